@@ -30,13 +30,15 @@ import {
 import { advanceGap, findDurabilityBreach } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
 
-/** A change includes a checkpoint, which takes long on a busy server. The agent gives its server the same time. */
+/**
+ * The timeout is long because a change includes a checkpoint, which is slow on a busy server. The agent allows its
+ * server the same time for that checkpoint.
+ */
 const CHANGE_TIMEOUT_MS = 120_000;
 
 /**
  * Starts a change of durability, and replaces any change under way. `sync` says how many replicas must acknowledge;
- * null asks for asynchronous durability. The callback logs the request, and runs only if the request is accepted.
- * Spec: SYNC-8
+ * null asks for asynchronous durability. `logRequest` is called only if the request is accepted. Spec: SYNC-8
  */
 export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequest: () => void): ClusterResponse {
   const primary = activePrimary(ctx);
@@ -63,8 +65,8 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequ
   };
   emit(ctx, { kind: "durability-changing", op, from, to, k: sync?.k ?? 0, ...dropped }, op);
   ctx.durable = { ...ctx.durable, syncPolicy: sync ?? syncPolicy };
-  // The guarantee is withdrawn first. If a server stopped waiting before this is stored, a failover would count on
-  // commits that no replica has.
+  // The guarantee is withdrawn first. If a server stopped waiting for replicas before the withdrawal is stored, a
+  // failover would wrongly assume that the replicas have every commit.
   if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
   const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
   setStep(ctx, { op, step: { kind: step } });
@@ -124,7 +126,10 @@ function refuseIfBreached(ctx: StepContext, primary: MemberName, { k }: SyncPoli
   );
 }
 
-/** Advances the change under way, and the end of a durability gap, as far as the members' reports allow. */
+/**
+ * Advances the change under way as far as the members' reports allow. Also ends a durability gap (a time in which
+ * commits did not wait for replicas) once that is safe.
+ */
 export function advanceDurability(ctx: StepContext): void {
   advanceGap(ctx);
   const { durabilityChange: change } = ctx.durable;
@@ -158,8 +163,8 @@ export function advanceDurability(ctx: StepContext): void {
  */
 function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName): void {
   const { members, syncPolicy } = ctx.durable;
-  // MySQL reconnects a replica when it applies its set. No commit waits yet, so a missing stream is no reason to fail:
-  // this first count includes replicas that are not streaming.
+  // This first count includes replicas that are not streaming, because MySQL reconnects a replica when it applies its
+  // sync set. No commit waits for replicas yet, so a missing stream is no reason to fail.
   if (eligibleAcknowledgers(ctx, primary, Object.keys(members)).length < syncPolicy.k)
     return failChange(ctx, change, "too-few-replicas");
   const eligible = eligibleAcknowledgers(ctx, primary, []);
@@ -169,8 +174,8 @@ function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName
 }
 
 /**
- * Waits until every process of the primary's server uses the set, and records a position that was read after that.
- * Every commit beyond that position has waited for the set. Spec: SYNC-8
+ * Waits until every process of the primary's server uses the new sync set. Then records the primary's log position:
+ * every commit beyond it has waited for that set. Spec: SYNC-8
  */
 function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
   if (replaceOutdated(ctx, change, set)) return;
@@ -199,9 +204,9 @@ function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): vo
 }
 
 /**
- * Assigns the primary a new set if different replicas should acknowledge, and returns true if `set` is obsolete. With
- * too few replicas the change fails, because clients would wait without getting any guarantee. A replica joins only
- * once its own server uses a set.
+ * Checks whether `set` still names the replicas that should acknowledge. If not, assigns the primary a new set and
+ * returns true. A replica is added only once its own server uses a sync set. If too few replicas are left, fails the
+ * change and returns true, because clients would wait without getting any guarantee.
  */
 function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);
@@ -263,8 +268,8 @@ function completeChange(ctx: StepContext, { op }: DurabilityChange, to: Durabili
 }
 
 /**
- * Ends the operation with an error code. A change from asynchronous to synchronous is abandoned. A change that is
- * already stored (`relaxing`, `adjusting`) still takes effect later.
+ * Ends the operation with an error code. A change from asynchronous to synchronous is abandoned. In the steps
+ * `relaxing` and `adjusting` the new setting is already stored, so it still takes effect later.
  */
 function failChange(ctx: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
   const to = step.kind === "relaxing" ? "async" : "sync";

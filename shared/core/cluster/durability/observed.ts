@@ -15,12 +15,15 @@ import { findOwnEpoch } from "../voucher.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { listCaughtUpMembers } from "./sync-sets.ts";
 
-/** A server that is dying is also unresponsive for a moment, so a shorter time is not reported. */
+/**
+ * An unresponsive primary is reported only if it stayed so for this long, because a dying server is also unresponsive
+ * for a moment.
+ */
 const MIN_UNOBSERVED_MS = 1_000;
 
 /**
- * Why synchronous durability is not claimed: it is known to be `broken`, or it is `unseen` because the primary cannot
- * be observed.
+ * Why synchronous durability cannot be guaranteed now: it is known to be `broken`, or it is `unseen` because the
+ * primary cannot be observed.
  */
 export interface DurabilityDoubt {
   kind: "broken" | "unseen";
@@ -53,8 +56,8 @@ export function findDurabilityBreach(
 }
 
 /**
- * Returns why synchronous durability cannot be claimed now. Returns null if it is observed to hold, or if durability is
- * asynchronous. Spec: WATCH-3
+ * Returns why synchronous durability cannot be guaranteed now. Returns null if it is observed to hold, or if durability
+ * is asynchronous. Spec: WATCH-3
  */
 export function findDurabilityDoubt(state: ClusterState): DurabilityDoubt | null {
   const { durability, syncSets, syncGap } = state.durable;
@@ -88,8 +91,8 @@ function whyUnobserved(state: ClusterState, primary: MemberName): string | null 
 }
 
 /**
- * Logs each repair that an agent reports, once. Records a gap if the primary's commits are not waiting for replicas, or
- * were not until a repair. Spec: WATCH-1, WATCH-4
+ * Logs, once each, the server settings that an agent reports having repaired. Records a gap if the primary's commits
+ * are not waiting for replicas, or did not wait until such a repair. Spec: WATCH-1, WATCH-4
  */
 export function recordRepairs(ctx: StepContext, { host: member, startCount, server }: Poll): void {
   if (!server) return;
@@ -112,9 +115,9 @@ export function recordRepairs(ctx: StepContext, { host: member, startCount, serv
 }
 
 /**
- * Handles a gap that an old primary reports only after the election. That election assumed that all commits had waited
- * for replicas, so it no longer counts as lossless. Otherwise a rebuild could discard acknowledged commits without
- * reporting them. Spec: WATCH-4
+ * Handles an old primary that reports, only after the election, that some of its commits did not wait for replicas. The
+ * election assumed that all had waited, so its `isLossless` flag is removed. Otherwise a rebuild of the old primary
+ * could discard acknowledged commits without reporting them. Spec: WATCH-4
  */
 function recordLateGap(ctx: StepContext, deposed: MemberName): void {
   const { members, reigns, syncVersion } = ctx.durable;
@@ -139,8 +142,9 @@ function recordLateGap(ctx: StepContext, deposed: MemberName): void {
 }
 
 /**
- * Records where the primary's log ended when commits began to wait again. The gap ends once `k` replicas have that
- * position, because until then its commits may exist only on the primary. Spec: WATCH-4
+ * Advances a gap, a time in which commits did not wait for replicas. Records where the primary's log ended when commits
+ * began to wait again, and ends the gap once `k` replicas have that position. Until then the gap's commits may exist
+ * only on the primary. Spec: WATCH-4
  */
 export function advanceGap(ctx: StepContext): void {
   const { durability, phase, syncGap, syncSets } = ctx.durable;
@@ -164,7 +168,10 @@ function positionAfterRepair({ live }: StepContext, { primary }: PhaseOf<"reigni
   return isWaiting && !server.health.troubles.some(breaksDurability) ? server.position : null;
 }
 
-/** Reports during a failover that the winner may lack commits that were acknowledged during a gap. Spec: WATCH-4 */
+/**
+ * Reports during a failover that the winner may lack commits that the old primary acknowledged without waiting for
+ * replicas. Spec: WATCH-4
+ */
 export function emitUnprotected(
   ctx: StepContext,
   op: number,

@@ -29,7 +29,7 @@ export function possibleAcknowledgers(state: Stored, primary: MemberName): Membe
 
 /**
  * The members of the primary's sync set, plus the replicas that would join it if they streamed. The set alone is not
- * enough: when several replicas fail, it keeps only the last.
+ * enough: when several replicas fail one after another, only the last to fail remains in it.
  */
 export function expectedAcknowledgers(state: Stored, primary: MemberName): MemberName[] {
   const { members, syncTold } = state.durable;
@@ -41,8 +41,8 @@ export function expectedAcknowledgers(state: Stored, primary: MemberName): Membe
 }
 
 /**
- * Selects the replicas that are to acknowledge from the eligible ones. Replicas in the wrong site stand in only with
- * `degrade`, or after the loss of a site.
+ * Selects, from the eligible replicas, those that are to acknowledge. Replicas in a site that `syncSite` does not allow
+ * are used only with `degrade`, or after the loss of a site.
  */
 export function filterBySyncSite(state: ClusterState, primary: MemberName, eligible: MemberName[]): MemberName[] {
   const { settings, syncPolicy, isSiteLost } = state.durable;

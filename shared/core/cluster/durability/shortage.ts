@@ -8,8 +8,9 @@ import type { PhaseOf } from "../state.ts";
 const EVENT_KEY_PREFIX = '{"kind":"sync-degraded"';
 
 /**
- * Reports each shortage once. The replicas of a new dataservice first get `silentMs` to begin streaming. That wait is
- * not reported as a shortage, unless `k` is lowered meanwhile. Spec: SYNC-5
+ * Reports, once per shortage, that fewer than `k` replicas can acknowledge. The replicas of a new dataservice first get
+ * `silentMs` to begin streaming. During that time a shortage is reported only if the sync set's `k` is lowered because
+ * of it (`isLowered`). Spec: SYNC-5
  */
 export function reportShortage(
   ctx: StepContext,

@@ -3,14 +3,17 @@
  * read.
  *
  * If k of n members had to acknowledge a commit, then any n - k + 1 of them include at least one that has it. These are
- * a read quorum. So each set under which a commit may have been acknowledged is kept until a newer set covers it, which
- * is when k members of the newer set have flushed a position past every earlier acknowledged commit. Until then a
- * failover needs a read quorum of every kept set, or a candidate that has the position from which a later set was in
- * force. A set is stored before it is sent to a server. Apart from that, a change of sets may be interrupted at any
- * point.
+ * a read quorum.
  *
- * Sets outlive synchronous durability: after a change to asynchronous (change.ts) they are kept until every member has
- * the commits that were acknowledged under them.
+ * Each set under which a commit may have been acknowledged stays stored until a newer set covers it. A set covers the
+ * older ones when k of its members have flushed a position past every earlier acknowledged commit. Until then a
+ * failover needs, for every stored set, either a read quorum or a candidate whose log reaches the position at which a
+ * later set took effect.
+ *
+ * A set is stored before it is sent to a server. Apart from that, a change of sets may be interrupted at any point.
+ *
+ * Sets outlive synchronous durability: after a change to asynchronous (change.ts) they stay stored until every member
+ * has the commits that were acknowledged under them.
  *
  * Why older sets count: b alone acknowledges commit W. b is promoted with the set {c}, and dies before c has W. If only
  * {c} counted, c would be elected, and W would be lost.
@@ -90,8 +93,8 @@ export function usesAssignedSet({ durable, live }: ClusterState, name: MemberNam
 }
 
 /**
- * Stores the set that a member's server uses from its first write. Called when its epoch starts, because it may
- * acknowledge commits before the coordinator sees it open.
+ * Stores the sync set that a new primary uses from its first write. Called when its epoch starts, because it may
+ * acknowledge commits before the coordinator sees that it is writable.
  */
 export function recordOpeningSet(
   ctx: StepContext,
@@ -109,8 +112,9 @@ export function recordOpeningSet(
 }
 
 /**
- * If a successor's set names only members of a lost site, its commits would hang. So it gets a set of the remaining
- * replicas together with its epoch, and they can follow it at once. Spec: SITE-4
+ * Replaces a new primary's sync set if it names members of a lost site instead of the remaining replicas, because its
+ * commits would hang. The new set is assigned together with the epoch, so that the remaining replicas can follow at
+ * once. Spec: SITE-4
  */
 function replaceLostSiteInSet(ctx: StepContext, { epoch, primary }: EpochOwner): void {
   const { members: all, syncPolicy, syncTold } = ctx.durable;
@@ -123,8 +127,9 @@ function replaceLostSiteInSet(ctx: StepContext, { epoch, primary }: EpochOwner):
 }
 
 /**
- * Handles an opening in asynchronous mode while older sets still count. This epoch adds no guaranteed commits, so it
- * gets an empty set. Once the server is seen to use that set, its position covers all earlier sets.
+ * Stores an empty sync set for a new primary in asynchronous mode, if sets from the synchronous time are still stored.
+ * This epoch adds no guaranteed commits. So once the server is seen to use the empty set, its position is past every
+ * commit of the earlier sets.
  */
 function recordAsyncOpeningSet(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
   const { syncSets, syncTold } = ctx.durable;
@@ -140,10 +145,10 @@ function recordAsyncOpeningSet(ctx: StepContext, { epoch, member: name }: { epoc
 }
 
 /**
- * Replaces all sets with the worst case, because a restored coordinator does not know which were in force. The last
- * primary has every commit that was acknowledged in earlier epochs. A commit of its own epoch may be on any single
- * other member, so a failover must read all of them until a known set covers this one. The assumed set has version 0,
- * and each server gets a new set.
+ * Replaces all sync sets with the worst case, because a coordinator restored from a backup does not know which were in
+ * force. The last primary has every commit that was acknowledged in earlier epochs. A commit of its own epoch may be on
+ * any single other member, so a failover must read all members until a known set covers the assumed one. The assumed
+ * set has version 0, and each server gets a new set.
  */
 export function assumeWorstCaseSet(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const others = Object.keys(ctx.durable.members).filter((name) => name !== primary);
@@ -165,8 +170,9 @@ interface EpochOwner {
 }
 
 /**
- * Drops the sets of an epoch for which no lease was granted, or which its member has released without attempting it. No
- * commit was acknowledged in that epoch, so a failover need not wait for those read quorums.
+ * Drops the sync sets of an epoch in which no server can have become writable: no lease was granted, or the elected
+ * member released the epoch without beginning its promotion. No commit was acknowledged in that epoch, so a failover
+ * need not wait for those read quorums.
  */
 export function dropUnopenedSets(ctx: StepContext, owner: EpochOwner): void {
   const { epoch, primary } = owner;
@@ -176,9 +182,9 @@ export function dropUnopenedSets(ctx: StepContext, owner: EpochOwner): void {
 }
 
 /**
- * Drops the sets of an ended epoch if its member reports, after the end, that it never attempted that epoch. An earlier
- * report proves nothing, because the lease still allowed it to open. An agent that has lost its state is assumed to
- * have attempted the epoch.
+ * Drops the sync sets of an ended epoch if its primary reports, after the end, that it never began to make its server
+ * writable. An earlier report proves nothing, because the lease still allowed it to begin. An agent that has lost its
+ * state is assumed to have begun.
  */
 export function dropUnattemptedSets(ctx: StepContext, owner: EpochOwner): void {
   const { epoch, primary } = owner;
@@ -201,16 +207,16 @@ export interface MissingQuorum {
 }
 
 /**
- * Returns the sets for which the final positions of the `ready` members are no read quorum. Electing a successor
- * despite them could lose an acknowledged commit. The last primary's own log satisfies all sets: it had every commit
- * when it opened, and has written every commit since. Spec: SYNC-1
+ * Returns the sync sets of which too few members are `ready` (have a final position) to form a read quorum. Electing a
+ * successor despite such a set could lose an acknowledged commit. If the last primary is ready itself, its log
+ * satisfies all sets: it had every commit when it opened, and has written every commit since. Spec: SYNC-1
  */
 export function missingQuorums(state: ClusterState, ready: readonly MemberName[]): MissingQuorum[] {
   const { durable } = state;
   const last = durable.syncSets.at(-1);
   const ownEpoch = last === undefined ? 0 : (state.live.hosts[last.primary]?.poll.ownEpoch ?? 0);
-  // The last primary's log counts only if it is intact. After a duplicate agent, the other machine may have the
-  // acknowledged commits, and an older copy of the data directory lacks some of them.
+  // The last primary's log counts only if it is intact. If two agents have reported as that member, the other machine
+  // may have the acknowledged commits. If its data directory was replaced by an older copy, it lacks some of them.
   const isOwnLog = last !== undefined && isIntactSince(durable, last);
   if (isOwnLog && ready.includes(last.primary) && ownEpoch === last.epoch) return [];
   return durable.syncSets.flatMap((set, index): MissingQuorum[] => {
@@ -244,8 +250,8 @@ function isCoveredByLaterSet({ durable, live }: ClusterState, index: number, rea
 }
 
 /**
- * Whether a failover is certain to find every acknowledged commit. That needs every set to be known and to require an
- * acknowledgement, and no gap.
+ * Whether a failover is certain to find every acknowledged commit. For that, every sync set must be known and must
+ * require an acknowledgement, and no commit may have skipped the wait for replicas (`syncGap`).
  */
 export function isProtected(state: ClusterState): boolean {
   const { durable } = state;
@@ -270,7 +276,7 @@ export function updateSuspicion(ctx: StepContext, phase: Reigning): void {
   if (!isSync && !phase.isSuspected) return;
   // A restarted coordinator has not heard the primary yet. That is no sign of life, so a stored suspicion continues.
   const isStillUnheard = phase.isSuspected && live.hosts[phase.primary] === undefined;
-  // A primary that its replicas give promises to is alive, and only cannot reach the coordinator.
+  // If the replicas are giving the primary promises, it is alive and merely cannot reach the coordinator.
   const isSilent = (isStillUnheard || live.at >= silentFrom(ctx, phase)) && promisedUntil(ctx) === null;
   if (phase.isSuspected) {
     if (isSilent && isSync && durable.policy === "automatic") return;
@@ -304,8 +310,8 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
  */
 function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): number {
   const { suspicionMs, ttlMs } = state.durable.settings;
-  // A refused port shortens the wait. The short wait still applies during the suspicion, because a frozen replica no
-  // longer tries the port.
+  // If the primary's port refuses connections, the wait is shorter. The shorter wait also applies once the suspicion
+  // has begun, because frozen replicas no longer try the port.
   if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isPortRefusing(state, primary)))
     return Math.max(silentSince(state, primary), restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
@@ -330,9 +336,9 @@ function isPortRefusing(state: ClusterState, primary: MemberName): boolean {
 }
 
 /**
- * Whether the proof `revoked` holds: in each set that this epoch's primary may use, a read quorum is frozen, so too few
- * members are left to acknowledge a commit. Only a freeze by this suspicion's command counts, because a replica may
- * have followed the primary again after an earlier one. Spec: SYNC-6
+ * Whether the primary can no longer complete a commit (the proof `revoked`). That is so if, in each sync set that it
+ * may use, a read quorum is frozen, which leaves too few members to acknowledge. Only a freeze ordered by this
+ * suspicion counts, because after an earlier freeze a replica may have followed the primary again. Spec: SYNC-6
  */
 export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
@@ -360,15 +366,16 @@ function areReadQuorumsFrozen(
   { epoch }: Reigning,
   isFrozen: (name: MemberName) => boolean,
 ): boolean {
-  // During a gap the primary does not wait for its replicas, so freezing them does not stop its commits. Spec: WATCH-4
+  // While the primary is not waiting for its replicas (`syncGap`), freezing them does not stop its commits.
+  // Spec: WATCH-4
   if (state.durable.syncGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
     sets.length > 0 &&
     sets.every((set) => {
       const frozen = set.members.filter((entry) => isSameIncarnation(state, entry) && isFrozen(entry.name)).length;
-      // The set that a restored coordinator assumes (version 0) names the members to read. The primary may wait for
-      // other members, so that set proves nothing here.
+      // Version 0 is the set that a restored coordinator only assumes. It says whose positions to read, but the primary
+      // may really wait for other members, so freezing these proves nothing.
       return set.version > 0 && set.k > 0 && frozen >= readQuorum(set);
     })
   );
@@ -405,8 +412,8 @@ function assignEmptySet(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Records the position from which a set is in force. It must be read after every process of the primary's server uses
- * the set, or a commit beyond it might have waited for the older set.
+ * Records the log position from which a sync set is in force. That position must be read after every process of the
+ * primary's server uses the set. Otherwise a commit beyond it might have waited for the older set.
  */
 function recordSetInForce(ctx: StepContext, { primary, epoch }: Reigning): void {
   const server = ctx.live.hosts[primary]?.poll.server;
@@ -513,9 +520,9 @@ function changeSet(ctx: StepContext, { epoch, primary }: EpochOwner, desired: De
 }
 
 /**
- * Whether a change of the set should be postponed. That is so if the present set is not in force yet, or if the change
- * would only remove members while a new primary's commits wait for its first replica. A change takes CPU time from that
- * replica's login, and on MySQL blocks the login.
+ * Whether a change of the primary's sync set should be postponed. That is so in two cases: the present set is not in
+ * force yet, or the change would only remove members while a new primary's commits wait for its first replica. In the
+ * second case the change would take CPU time from that replica's login, and on MySQL would block the login.
  */
 function shouldPostponeChange(ctx: StepContext, present: OpenSyncSet, { k, members }: DesiredSet): boolean {
   if (present.from === null) return true;
@@ -558,9 +565,9 @@ export function eligibleAcknowledgers(
 }
 
 /**
- * Whether a member is OFFLINE only until it has caught up after a restart. It stays in the set, because a switch to it
- * may follow at once: MySQL reconnects a replica that leaves or joins the set, and the switch would find its target
- * without a stream.
+ * Whether a member is OFFLINE only until it has caught up after a restart. Such a member stays in the sync set, because
+ * a switch to it may follow at once. MySQL reconnects a replica that leaves or joins the set, so the switch would find
+ * its target without a stream.
  */
 function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: MemberName): boolean {
   const isRestarted = plan?.kind === "recover" && plan.restart !== undefined && plan.member === name;
@@ -585,8 +592,8 @@ function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: 
 }
 
 /**
- * Whether a set names the stream of the host that has this name now, and not that of a host it has replaced.
- * Spec: HOSTS-3
+ * Whether the set's stream tag for this member is current. The tag changes when `member replace` gives the member's
+ * name to a new host. Spec: HOSTS-3
  */
 function hasCurrentTag({ identities }: DurableState, { tags }: AssignedSet, name: MemberName): boolean {
   return tags?.[name] === identities[name]?.streamTag;
@@ -626,8 +633,9 @@ function storeSet(ctx: StepContext, set: OpenSyncSet): void {
 }
 
 /**
- * Converts an assigned set into the record that a failover counts. A member whose stream tag has changed gets an empty
- * incarnation and never counts, because the acknowledgements came from another host's stream. Spec: SYNC-4
+ * Converts an assigned set into the record that a failover counts. Each member is stored with the id of its data
+ * directory (`incarnation`). If a member's host was replaced since the assignment (its stream tag differs), that id is
+ * left empty. The member then never counts, because the acknowledgements came from the other host. Spec: SYNC-4
  */
 export function toOpenSyncSet(
   { durable }: StepContext,

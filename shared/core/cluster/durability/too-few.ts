@@ -21,15 +21,18 @@ export function refuseIfAcknowledgerNeeded(state: ClusterState, name: MemberName
   );
 }
 
-/** Whether commits would hang while this member is cloned. A replica whose applier has failed still receives and acknowledges them. */
+/**
+ * Whether commits would hang while this member is replaced by a clone. A replica whose applier has failed still
+ * receives and acknowledges commits, so it may be the last one that does.
+ */
 export function isLastAcknowledger(state: ClusterState, name: MemberName): boolean {
   const primary = activePrimary(state);
   return primary !== null && streamsFrom(state, name, primary) && refuseIfAcknowledgerNeeded(state, name) !== null;
 }
 
 /**
- * Returns the sync policy if `recover` or `provision` would refuse to clone this member because commits would hang. The
- * remedy that operators see must mention that.
+ * Returns the sync policy if `recover` or `provision` would refuse to clone this member because commits would hang;
+ * otherwise an empty object. The advice shown to operators must mention that refusal.
  */
 export function repairFacts(
   state: ClusterState,

@@ -13,8 +13,8 @@ export function abortElection(
   members: MemberName[],
 ): void {
   const { op, epoch, deposed, proof, cause } = phase;
-  // If the old primary's server counted as writable and is being asked again, that earlier result stays the reason,
-  // whatever has ended this attempt.
+  // An earlier attempt may have counted the old primary's server as writable, because it gave no clear answer. If the
+  // replicas are still asking it again, `upstream-writable` stays the reason, whatever has ended this attempt.
   const unanswered = phase.inquiry.kind === "asking" ? phase.unanswered : undefined;
   const code = unanswered ? "upstream-writable" : why;
   emit(ctx, { kind: "failover-aborted", op, deposed, code, members }, op);
@@ -36,8 +36,8 @@ export function abortElection(
 }
 
 /**
- * Whether the old primary becomes SHUNNED. A state that an operator has set is kept. Outside AUTOMATIC, a primary that
- * has only lost its lease keeps its reason too, so that it can still be reopened.
+ * Whether the old primary becomes SHUNNED. It does not in MAINTENANCE, or if an operator has set its state. In MANUAL,
+ * a primary that has only lost its lease also keeps its state and reason, so that it can still be reopened.
  */
 function shouldShunOldPrimary(ctx: StepContext, deposed: MemberName): boolean {
   const { reason } = member(ctx, deposed);

@@ -2,7 +2,7 @@
  * The bootstrap, which starts a dataservice's first epoch (the phase `founding`). Every member must have reported, with
  * the same system identifier. None may know an epoch, because that would mean that the coordinator's storage was
  * restored. Only the named primary may be writable. If it is still read-only, it must have all the log that the others
- * have. Until then agents only observe.
+ * have. Until the bootstrap, agents only observe their servers.
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
@@ -39,7 +39,8 @@ export function evaluateBootstrap(state: ClusterState, { primary, isForced }: Ph
   if (watchOnly.length > 0) return { kind: "blocked", why: "host-only-watches", members: watchOnly };
   const systems = new Set(servers.map(({ server }) => server?.systemId));
   if (systems.size > 1) return { kind: "blocked", why: "several-systems", members: names };
-  // A withdrawn adoption has used up an epoch that no member attempted, so the coordinator's epoch need not be 0 here.
+  // The coordinator's epoch need not be 0 here. If the adoption of a watched dataservice was begun and then withdrawn,
+  // it has used up an epoch in which no member opened.
   const { epoch } = state.durable;
   const op = epoch === 0 ? 0 : state.durable.op;
   const withEpoch = namesWhere(
@@ -55,9 +56,10 @@ export function evaluateBootstrap(state: ClusterState, { primary, isForced }: Ph
     ({ name, server }) => name !== primary && server?.report.state !== "running" && server?.report.state !== "stopped",
   );
   if (unclear.length > 0) return { kind: "blocked", why: "another-member-is-unclear", members: unclear };
-  // Check for a synchronous replication setting that the operator made by hand. Under Interrex, commits would hang or
-  // lose that protection, so `durability sync` must replace it. No agent rewrites such a setting at a failover, as a
-  // former manager would have, so it only survives if every possible successor has one too.
+  // Checks for synchronous replication that the operator configured by hand. Under Interrex, commits would hang or lose
+  // that protection, so `durability sync` must replace it. A former cluster manager would have rewritten such a setting
+  // at a failover, but no agent does. So the protection survives a failover only if every possible successor has its
+  // own setting.
   const endsWithPrimary =
     !!state.durable.watch ||
     names.some((name) => !state.durable.members[name]?.neverPrimary && !findOwnDurability(state, name));
@@ -117,7 +119,7 @@ const WITHOUT_POSITION: ReadonlySet<string> = new Set([
   "no-service-table",
 ]);
 
-/** An old report does not show which server is writable now. Spec: FOUND-2 */
+/** Whether the member has polled recently. An old report does not show which server is writable now. Spec: FOUND-2 */
 function isFresh(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
   return host !== undefined && state.live.at - host.handledAt <= 3 * state.durable.settings.pollMs;

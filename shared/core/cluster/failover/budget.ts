@@ -25,7 +25,7 @@ export function budgetDelayMs(state: ClusterState, phase: BudgetedElection): num
   return isBudgeted(state, phase) && excess >= 0 ? Math.min(MAX_DELAY_MS, MIN_DELAY_MS * 2 ** excess) : 0;
 }
 
-/** Counts a failover against the budget, once its winner is chosen. Spec: CHOOSE-7 */
+/** Counts a failover against the budget. Called once its winner is chosen. Spec: CHOOSE-7 */
 export function countFailover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   // If the old primary has returned after all members were down, no other member has taken over, so nothing is counted.
   if (!isBudgeted(ctx, phase) || isOldPrimaryAwaited(ctx, phase)) return;
@@ -33,9 +33,9 @@ export function countFailover(ctx: StepContext, phase: PhaseOf<"collecting">): v
 }
 
 /**
- * Records that a reign has ended on purpose, so that no later election for it counts against the budget. The cause
- * alone would not do: if all members are stopped, the first election finds nobody, and later ones have the cause
- * `retry`. Spec: CHOOSE-7
+ * Records that a reign was ended on purpose, so that no election of its successor counts against the budget. The
+ * election's cause is not enough to tell: if all members are stopped, the first election finds nobody, and later ones
+ * have the cause `retry`. Spec: CHOOSE-7
  */
 export function recordOrderlyEnd(
   ctx: StepContext,

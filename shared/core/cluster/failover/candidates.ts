@@ -80,7 +80,8 @@ export function whyIneligible(
   const isAsserted = phase.proof === "asserted";
   if (record?.neverPrimary && phase.isForced !== true) return "never-primary";
   if (record?.replicator === "offline" && phase.isForced !== true) return "replicator-offline";
-  // The old primary has asked only the electorate for promises. It may still be writing without this member's.
+  // The old primary has asked only the electorate for promises. It may still be writing without a promise from this
+  // member.
   if (!record || (!isElectable(state, name) && !isAsserted)) return "not-in-electorate";
   // In AUTOMATIC an OFFLINE member comes back by itself, so it may be elected. Under other policies it stays out,
   // unless it is the named target or the primary that a switch has stopped.
@@ -90,7 +91,8 @@ export function whyIneligible(
   const isOldPrimary = durable.reigns.some(
     (reign) => (reign.epoch === phase.epoch || reign.epoch === lastOpened) && reign.member === name,
   );
-  // The old primary may be SHUNNED only because its reign has ended. It has the most log, so it can be reopened.
+  // A SHUNNED member is not elected, except the old primary: it may be SHUNNED merely because its reign has ended. It
+  // has the most log, so it can be reopened.
   if (record.state === "shunned" && !isOldPrimary) return "shunned";
   if (hasDuplicateAgent(state, name)) return "identity-forked";
   const host = live.hosts[name];
@@ -139,7 +141,7 @@ export function presentCandidates(state: ClusterState, phase: Parameters<typeof 
 
 /**
  * Whether a replica had stopped replicating before the failover, and another candidate has more log. Such a replica
- * reports a final position before any healthy one. If it won for that reason, log would be lost, or the loss limit
+ * reports a final position before any healthy one does. If it won by being first, log would be lost, or the loss limit
  * would stop the failover. Spec: CHOOSE-3
  */
 function isStaleReplica({ durable, live }: ClusterState, name: MemberName, eligible: readonly MemberName[]): boolean {
@@ -210,8 +212,8 @@ function wasProbedSinceReignEnd({ live }: ClusterState, name: MemberName): boole
 
 /**
  * Returns the member from which `name` must replicate before it can win. That is the most advanced other candidate, if
- * it has more log but may not win itself, because of a named target or because of its site. Returns null if `name`
- * lacks nothing, or is not waited for. Spec: CHOOSE-5, SITE-2
+ * it has more log but cannot win itself: an operator has named `name` as the target, or the other's site may not have
+ * the primary. Returns null if `name` lacks no log, or if it is not favoured by target or site. Spec: CHOOSE-5, SITE-2
  */
 export function findCatchUpSource(state: ClusterState, phase: Collecting, name: MemberName): MemberName | null {
   const server = state.live.hosts[name]?.poll.server;
@@ -228,7 +230,8 @@ export function findCatchUpSource(state: ClusterState, phase: Collecting, name: 
 }
 
 /**
- * Whether this member is the named target, or is in a site that may have the primary while some other member is not.
+ * Whether this member is the named target. Without a target: whether its site may have the primary, while some other
+ * member's site may not.
  */
 function isFavoured(state: ClusterState, phase: Collecting, name: MemberName): boolean {
   if (phase.target !== null)
@@ -285,7 +288,7 @@ export function hasUnappliedLog({ position, applied, latencyMs }: MemberServerRe
 
 /**
  * The age of the oldest change that a replica has not applied, or null if that is unknown. MariaDB reports no lag once
- * its primary is gone, so the coordinator's own record of the primary's positions is used then.
+ * its primary is gone. The age then comes from the coordinator's record of when the primary reached each position.
  */
 export function backlogAgeMs({ live }: ClusterState, name: MemberName): number | null {
   const { poll, replay } = live.hosts[name] ?? {};
@@ -296,14 +299,14 @@ export function backlogAgeMs({ live }: ClusterState, name: MemberName): number |
 /** A replica with more unapplied log than this would delay its promotion noticeably. */
 const MAX_QUICK_BACKLOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, transactions: 10_000 };
 /**
- * So would older unapplied log, however small: MariaDB needs as long to apply a transaction as the primary took to run
- * it.
+ * Unapplied log older than this also delays a promotion, however small it is: MariaDB needs as long to apply a
+ * transaction as the primary took to run it.
  */
 const MAX_QUICK_BACKLOG_AGE_MS = 2_000;
 
 /**
- * Whether the promotion would be slow. It cannot finish at all while replay is paused, however little is left.
- * Spec: CHOOSE-4
+ * Whether the promotion would be slow, because much or old log is unapplied, or because replay is paused. While replay
+ * is paused the promotion cannot finish at all, however little is left. Spec: CHOOSE-4
  */
 function isReplayLate(server: MemberServerReport, ageMs: number | null): boolean {
   const { position, applied, health } = server;

@@ -12,18 +12,24 @@ interface Consequence {
   electsWhen: "always" | "outside-maintenance" | "automatic-or-asked" | "automatic" | "on-request";
   /** Whether the failover counts against the failover budget. An intended or orderly stop does not. */
   isBudgeted: boolean;
-  /** Whether an operator planned the end, or asserts it. The election then does not wait for members that are down. */
+  /**
+   * Whether an operator planned the end of the reign, or asserts that it is over. The election then does not wait for
+   * members that are down.
+   */
   isPlanned: boolean;
   /** Whether, outside AUTOMATIC, only the old primary may be reopened. */
   isOnlyForOldPrimary: boolean;
   /** Whether the failover counts as automatic even if an operator's failover was already under way. */
   overridesOperator: boolean;
-  /** The kind of operation that opens the next primary. If no switch is under way, `switch` means a failover. */
+  /**
+   * The kind of operation that opens the next primary. The value `switch` is treated as `failover` if no switch is
+   * under way.
+   */
   operation: "failover" | "reopening" | "switch";
   /**
    * When the election waits for the old primary to come back: never; always; if it has only lost its lease
-   * (`while-failsafe`); during the budget's delay (`while-held-back`); or if a switch has stopped it (`of-switch`).
-   * After a power loss it is waited for in any case.
+   * (`while-failsafe`); while the failover budget delays the election (`while-held-back`); or if a switch has stopped
+   * it (`of-switch`). After a power loss it is waited for in any case.
    */
   waitsForOldPrimary: "never" | "always" | "while-failsafe" | "while-held-back" | "of-switch";
   /** The state that the old primary gets under every policy. Null if it has failed: `failsAs` then applies. */

@@ -7,8 +7,8 @@ import type { Candidate } from "./candidates.ts";
 import { possibleLoss } from "./loss.ts";
 
 /**
- * Whether the loss is larger than the operator has accepted, or the candidate that it was computed for is gone.
- * Spec: SITE-3, COMMAND-3
+ * Whether the loss is larger than the operator has accepted, or the member for which the accepted loss was computed is
+ * no longer a candidate. Spec: SITE-3, COMMAND-3
  */
 export function exceedsAcceptedLoss(
   state: ClusterState,

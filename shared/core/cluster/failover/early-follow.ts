@@ -20,6 +20,7 @@ export function shouldFollowEarly(state: ClusterState, name: MemberName): boolea
   if (!isPossibleSuccessor(state, name) && !isDemotedPrimary) return false;
   // On MariaDB and MySQL, applying the sync set creates the account that an acknowledging replica logs in with.
   if (!usesAssignedSet(state, phase.primary)) return false;
-  // MariaDB refuses a replica that has applied more transactions than it has applied itself.
+  // The successor must have applied all its log first: a MariaDB server refuses a replica that has applied more
+  // transactions than the server itself.
   return syncTold[phase.primary]?.members.includes(name) === true && !hasUnappliedLog(successor);
 }

@@ -52,8 +52,8 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
   // An operator who leaves AUTOMATIC during the election wants no more automatic decisions.
   if (isForbiddenByPolicy(ctx, phase)) return abortElection(ctx, phase, "not-automatic", []);
 
-  // If the old primary has not itself reported that it has stopped, it may still be writing on the replicas' promises not
-  // to take over. Those must end first, unless its report arrives meanwhile. Spec: ALONE-4
+  // If the old primary has not itself reported that it has stopped, it may still be writing on the replicas' promises
+  // not to take over. Those promises must end first, unless the old primary reports its stop meanwhile. Spec: ALONE-4
   if (isProofByTimeout(phase.proof) && mustWaitForPromises(ctx, phase.epoch)) return upgradeProofIfReleased(ctx, phase);
   // A coordinator that was restored from a backup may have forgotten a newer primary, which writes on promises. A
   // successor would be a second writer. Only an operator's assertion overrides that.
@@ -66,9 +66,11 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
 
   // A planned switch has its winner already, and only checks that it has the complete log.
   if (phase.cause === "switch") return advanceHandover(ctx, phase);
-  // A switch that is undone has stopped a healthy primary with every commit. A short silence must not cost it its role.
+  // When a switch is undone, the stopped primary is healthy and has every commit. A short silence of its agent must not
+  // lead to the election of another member.
   if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return;
-  // Without this, the operator would wait for `failoverMs`, and would not learn why the server does not start.
+  // If the target's agent has refused to start its server, give up at once. Otherwise the operator would wait for
+  // `failoverMs`, and would not learn why the server does not start.
   if (abortIfStartRefused(ctx, phase)) return;
   // An operator has asked to reopen the old primary, whose crash recovery can take minutes. That must not time out.
   if (startingOldPrimary(ctx) !== null) {
@@ -105,7 +107,8 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   if (returning !== null && mustWaitForReturn(ctx, phase, returning, progress)) return;
 
   const mayDecide = hasEnoughPositions(ctx, phase, progress);
-  // If the most advanced candidate is in a site that may not have the primary, one that may win first copies its log.
+  // The most advanced candidate may be in a site that is not allowed to have the primary. A candidate in an allowed
+  // site then first copies the missing log from it.
   if (mayDecide && lacksWinnerInSite(ctx, phase, ready)) return waitForWinnerInSite(ctx, phase);
   // Likewise, a target that an operator has named must first have all the log that the other candidates have.
   const isTargetPending =
@@ -117,7 +120,8 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
     return;
   }
 
-  // If there is a tail, the likely winner fetches it first, and a later call elects that member.
+  // If the old primary's disk has log that no replica has, the likely winner fetches it first. A later call then elects
+  // that member.
   if (beginSalvage(ctx, phase, ready)) return;
   electBest(ctx, phase, { eligible, ready, preferred: returning });
 }
@@ -150,7 +154,8 @@ function abortAfterTimeout(
 /** Whether too many recent failovers delay this one. Spec: CHOOSE-7 */
 function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, ready }: Progress): boolean {
   const forMs = budgetDelayMs(ctx, phase);
-  // A fetch of the tail begins only after the delay, and resets `waitedMs`. That must not start the delay again.
+  // The fetch of the old primary's remaining log begins only after the delay, and resets `waitedMs`. That reset must
+  // not start the delay again.
   if (waitedMs >= forMs || phase.salvage.kind !== "none") return false;
   // The delay gives the old primary's server time to restart, so it ends when that server is back.
   const wasOpen = ctx.durable.reigns.some(({ epoch, opened }) => epoch === phase.epoch && opened);
@@ -171,20 +176,22 @@ function findReturningPrimary(ctx: StepContext, phase: Collecting): MemberName |
   // While a failover is delayed, the old primary's server is started again, and may be reopened.
   if (budgetDelayMs(ctx, phase) > 0 && waitsForOldPrimary === "while-held-back") return phase.deposed;
   if (isOldPrimaryAwaited(ctx, phase)) return phase.deposed;
-  // A primary that stopped itself at the end of its lease comes back by itself. With any other reason it would not.
+  // A primary that stopped itself at the end of its lease (`failsafe-shun`) comes back by itself. One that is out for
+  // any other reason does not.
   const hasOnlyLostLease =
     waitsForOldPrimary === "while-failsafe" && member(ctx, phase.deposed).reason.kind === "failsafe-shun";
   return hasOnlyLostLease ? phase.deposed : null;
 }
 
-/** Whether the old primary that is expected back is not ready yet, and still has time. */
+/** Whether to keep waiting for an old primary that is expected back: it is not ready yet, and its time is not up. */
 function mustWaitForReturn(ctx: StepContext, phase: Collecting, returning: MemberName, progress: Progress): boolean {
   const { failsafeReturnMs, failoverMs } = ctx.durable.settings;
   const { waitsForOldPrimary } = CONSEQUENCES[phase.cause];
   // After a switch or a power loss, its server must first be started, which is worth a longer wait.
   const returnMs =
     waitsForOldPrimary === "of-switch" || isOldPrimaryAwaited(ctx, phase) ? failoverMs : failsafeReturnMs;
-  // `while-held-back` is a crashed server. `mustWaitForBudget` has waited for it, and it gets no more time than that.
+  // `while-held-back` means that the old primary's server has crashed. `mustWaitForBudget` has already waited for it,
+  // and it gets no more time than that.
   return (
     waitsForOldPrimary !== "while-held-back" && !progress.ready.includes(returning) && progress.waitedMs < returnMs
   );
@@ -258,16 +265,21 @@ function dropTargetIfAutomatic(ctx: StepContext, phase: Collecting): Collecting 
 /** Whether the policy has changed since the election began, and no longer allows it. */
 function isForbiddenByPolicy(ctx: StepContext, { cause, target, deposed, byOperator, isForced }: Collecting): boolean {
   if (byOperator || isForced || ctx.durable.policy === "automatic") return false;
-  // After some causes, such as a lost lease, MANUAL still allows reopening the old primary, but electing no other member.
+  // After some causes, such as a lost lease, MANUAL still allows the old primary to be reopened, but allows no other
+  // member to be elected.
   return (
     whyPolicyForbidsElection(ctx, cause) !== null || (CONSEQUENCES[cause].isOnlyForOldPrimary && target !== deposed)
   );
 }
 
-/** If the old primary has reported meanwhile that it has stopped, that is the better proof: promises no longer matter. */
+/**
+ * Changes the proof to `released` if the old primary has meanwhile reported that it has stopped. The election then need
+ * not wait for promises.
+ */
 function upgradeProofIfReleased(ctx: StepContext, phase: Collecting): void {
   if (!hasReleased(ctx, { epoch: phase.epoch, primary: phase.deposed })) return;
-  // If this epoch never opened, its release says nothing about the primary before it, which the promises may be for.
+  // If this epoch's primary never opened, its release says nothing about the primary before it. That earlier primary
+  // may be the one that writes on the promises.
   if (effectiveProof(ctx, phase.epoch, "released") !== "released") return;
   ctx.durable = { ...ctx.durable, phase: { ...phase, proof: "released", inquiry: { kind: "clear" } } };
 }

@@ -43,8 +43,8 @@ export function fencePrimary(
 }
 
 /**
- * Ends a reign for which there is a proof. An election begins, unless the policy or missing members make it wait.
- * Spec: PROOF-1
+ * Ends a reign once it is proved that its primary can no longer commit. An election begins, unless the policy or
+ * missing members make it wait. Spec: PROOF-1
  */
 export function endReign(
   ctx: StepContext,
@@ -133,8 +133,8 @@ function emitMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: numbe
 }
 
 /**
- * After all members were down, the election waits for those that may have more log. An operator's failover does not
- * wait. Returns null if there is nobody to wait for. Spec: CHOOSE-11
+ * Returns `members-awaited` if the election must wait, and otherwise null. After all members were down, it waits for
+ * those that may have more log. An operator's failover does not wait. Spec: CHOOSE-11
  */
 function whyWait(
   ctx: StepContext,
@@ -176,8 +176,8 @@ function resolveSwitch(ctx: StepContext, primary: MemberName, cause: FailoverCau
     emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: step.kind, code: "primary-lost" }, op);
   const isCancelled = step.kind === "undoing" && step.code === "cancelled";
   if (isCancelled && mayBeBusyWithSwitch(ctx, plan)) recordUnconfirmedHosts(ctx, [plan.primary], "work");
-  // A switch that was being undone keeps its own failure code, unless it failed before it blocked any session. That
-  // failure was probably the first sign of the primary's end.
+  // A switch that was being undone keeps its own failure code. The exception is a switch that failed before it blocked
+  // any session: that failure was probably the first sign that the primary was dying, so the code is `primary-lost`.
   const isExplained = step.kind === "undoing" && (isCancelled || step.isOpen !== true);
   endPlan(ctx, isExplained ? step.code : "primary-lost");
   return cause;

@@ -23,8 +23,8 @@ export function hasCompleteLog(state: ClusterState, phase: Collecting, name: Mem
 }
 
 /**
- * Returns the end of the old primary's log. Returns null unless its agent saw the server stop and has read that log,
- * and nothing suggests that the log was once longer.
+ * Returns the end of the old primary's log, or null if that is not certain. It is certain if the agent saw the server
+ * stop and has read its log, and nothing suggests that the log was once longer.
  */
 function finalPosition(state: ClusterState, { proof, epoch, deposed }: Collecting): Position | null {
   const { durable, live } = state;

@@ -17,8 +17,8 @@ export const STOP_TIMEOUT_MS = 3_000;
 
 /**
  * Checks whether the target has everything that the stopped primary wrote, including its shutdown checkpoint. The end
- * of the log is known only after a clean shutdown. Returns `unread` while the agent is still looking for it in the log.
- * Spec: SWITCH-4
+ * of the log is known only after a clean shutdown. Returns `unread` while the agent is still searching the log for that
+ * checkpoint. Spec: SWITCH-4
  */
 export function evaluateHandover(
   state: ClusterState,

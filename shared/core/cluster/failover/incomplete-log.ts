@@ -18,7 +18,10 @@ const UNFLUSHED: Record<string, string> = {
 };
 const LOG_STOPPED = "it had stopped writing its binary log";
 
-/** Stores such a setting while the primary runs, because it can no longer be asked once it has died. */
+/**
+ * Stores why the running primary's log may lack acknowledged commits, if it reports such a problem. That must be stored
+ * in advance, because a dead server cannot be asked.
+ */
 export function recordIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
   const { phase, incompleteLog: known } = ctx.durable;
   if (!server || phase.kind === "founding" || epoch !== phase.epoch) return;
@@ -43,7 +46,8 @@ export function whyLogIsIncomplete(
 
 function describeCause({ code, names }: ProblemReport): string | undefined {
   if (code === "log-stopped") return LOG_STOPPED;
-  // Every synchronous_commit but `off` waits for the primary's own disk. Older agents do not name the values.
+  // Every value of synchronous_commit except `off` waits for the primary's own disk. Older agents do not report the
+  // values, so `off` is assumed for them.
   const isFlushed = code.endsWith("-do-not-wait") && names?.includes("off") === false;
   return Object.hasOwn(UNFLUSHED, code) && !isFlushed ? UNFLUSHED[code] : undefined;
 }

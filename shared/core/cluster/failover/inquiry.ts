@@ -1,8 +1,8 @@
 /**
  * After the proof `expired`, only clocks say that the old primary has stopped. The inquiry is a second check: the
  * replicas ask its server whether it accepts writes, and the coordinator checks whether they still receive its log.
- * That must happen before they are frozen. It is also done with a lease firewall, because a copy of this coordinator
- * may be extending the lease. Spec: UPSTREAM-1
+ * That must happen before they are frozen. The inquiry is made even if a firewall closes the primary's port at the end
+ * of its lease, because a copy of this coordinator may be extending that lease. Spec: UPSTREAM-1
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -30,15 +30,15 @@ const RETRY = { afterMs: 5_000, times: 6 };
 
 /**
  * Whether this proof needs an inquiry. It is skipped if two agents report as the old primary: both may be writing on
- * promises, and only the replicas' freeze ends those.
+ * promises, and the replicas stop promising only when they are frozen.
  */
 export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndProof): boolean {
   return proof === "expired" && !hasDuplicateAgent(ctx, primary);
 }
 
 /**
- * Whether the election must begin with an inquiry. It need not if every replica has just made one, during the lease's
- * safety margin.
+ * Whether the election must begin with an inquiry. It need not if every replica has just asked the old primary's
+ * server, during the lease's safety margin (see `mustInquireEarly`).
  */
 export function mustInquire(ctx: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
   const { epoch, primary } = ended;
@@ -67,8 +67,9 @@ export function firewallClosesAt(state: ClusterState): number | null {
 }
 
 /**
- * Whether a replica should ask the old primary's server now, before the reign has ended. Once the firewall has closed,
- * only the safety margin is left to wait, and asking during it costs no time.
+ * Whether a replica should ask the primary's server now whether it accepts writes, before the reign has ended. Once the
+ * lease firewall has closed its port, only the safety margin is left to wait, and asking during that margin costs no
+ * time.
  */
 export function mustInquireEarly(state: ClusterState, name: MemberName): boolean {
   const closesAt = firewallClosesAt(state);
@@ -126,8 +127,9 @@ export function advanceInquiry(ctx: StepContext, phase: PhaseOf<"collecting">): 
 }
 
 /**
- * Whether to ask a server again that gave no clear response, because its agent reports it as read-only. A host that has
- * just booted is slow, and its agent's release is not believed then (ID-13).
+ * Whether to repeat the inquiry, because the old primary's server gave no clear response last time and its agent now
+ * reports it as read-only. This happens on a host that has just booted: it answers slowly, and the coordinator does not
+ * yet believe its agent's release of the epoch (ID-13).
  */
 export function mayInquireAgain(ctx: StepContext, { unanswered, deposed, proof }: PhaseOf<"vacant">): boolean {
   const { live } = ctx;
@@ -138,8 +140,8 @@ export function mayInquireAgain(ctx: StepContext, { unanswered, deposed, proof }
 }
 
 /**
- * Whether the member still has the address that was asked. A copy of it at another address says nothing about that
- * server.
+ * Whether the member still has the address at which its server was asked. A copy of the member at another address says
+ * nothing about that server.
  */
 function hasSameAddress({ durable }: ClusterState, name: MemberName, { at }: UnclearInquiry): boolean {
   const endpoint = durable.members[name]?.endpoint;
@@ -165,8 +167,8 @@ function isStillReceiving({ lease, live }: ClusterState, name: MemberName, prima
 }
 
 /**
- * Returns the two polls between which the host's log last grew. `poll` arrives at `at`, and `known` has the poll before
- * it.
+ * Returns the times of the two polls between which the host's log last grew. `poll` arrives at `at`, and `known` has
+ * the poll before it.
  */
 export function findLastLogGrowth(known: LiveHost | undefined, poll: Poll, at: number): LiveHost["received"] {
   const [had, has] = [known?.poll.server?.position, poll.server?.position];

@@ -26,8 +26,9 @@ import { isRestoring, leaseReportedBy, buildVoucher } from "../voucher.ts";
 import { markForReclone } from "./restored-coordinator.ts";
 
 /**
- * Adds the epochs that the agent started by itself to the table of reigns. A member whose promise the operator has
- * waived is removed from the electorate, because the primary writes without it.
+ * Records what `rex agent continue` has done without the coordinator. The epochs that the agent started by itself are
+ * added to the table of reigns. A member that the operator has excused from promising is removed from the electorate,
+ * because the primary writes without its promise.
  */
 export function recordLocalDecisions(ctx: StepContext, poll: Poll): void {
   const { host, localReigns, waived = [] } = poll;
@@ -53,8 +54,8 @@ function recordLocalReigns(ctx: StepContext, poll: Poll, reported: LocalReign[])
   beginOperation(ctx, op, "reopening", true);
   for (const reign of unknown) addReign(ctx, poll, reign, op);
   const { epoch, timeline } = newest;
-  // An epoch that is not released yet starts as not opened, so that the usual code sees it open and completes the
-  // operation.
+  // An epoch that is not released yet is recorded as not opened. `advanceOpening` then sees that the server is open,
+  // and completes the operation as usual.
   const opened = poll.released >= epoch && ctx.durable.reigns.at(-1)?.opened === true;
   setPhase(ctx, {
     kind: "reigning",
@@ -112,8 +113,8 @@ function addReign(ctx: StepContext, { host, server }: Poll, local: LocalReign, o
   const { reigns } = ctx.durable;
   const created = { epoch, member: host, parent: epoch - 1, proof: "released" } as const;
   const opened = !!server?.position && includesTimeline(server.position, local.timeline);
-  // If the coordinator had already started an epoch with this number, its start time is kept, because members' vouchers
-  // contain it.
+  // If the coordinator had already started an epoch with this number, that start time stays. Members hold signed
+  // summaries of the coordinator's state (vouchers) that contain it.
   const mintedWallMs = reigns[epoch - 1]?.mintedWallMs ?? ctx.live.wallMs;
   const reign: Reign = { ...local, ...created, opened, isLocal: true, isLossless: true, mintedWallMs };
   ctx.durable = { ...ctx.durable, epoch, reigns: reigns.toSpliced(epoch - 1, 1, reign) };

@@ -10,8 +10,8 @@ import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 
 /**
- * Whether this coordinator took over by force. The lost one may have changed the electorate or the sync sets, and told
- * only members that are lost too.
+ * Whether this coordinator took over from another by force, so that its state may be outdated. The other coordinator
+ * may have changed the electorate or the sync sets, and told only members that were lost with it.
  */
 export function mayBeOutdated({ durable }: ClusterState): boolean {
   return durable.installation.standing === "forced";
@@ -41,7 +41,7 @@ export function possibleLoss(
  * - the old primary's position, as last reported or as stored with its lease;
  * - the position that a member had before its data directory was replaced by an older copy;
  * - each other candidate. Only a forced winner can lack log of one of those.
- * Spec: CHOOSE-6 Spec: CHOOSE-6
+ * Spec: CHOOSE-6
  */
 export function measureLostLog(
   ctx: ClusterState,
@@ -63,8 +63,8 @@ export function measureLostLog(
 }
 
 /**
- * Whether the loss exceeds the configured limit. If the successor also lacks data that was never logged, whose size is
- * unknown, any loss does.
+ * Whether the loss exceeds the configured limit. If the successor also lacks data that was never logged, the limit is
+ * 0, because the size of that data is unknown.
  */
 export function isBeyondLimit(state: ClusterState, position: Position, lost: number): boolean {
   return lost > (isLackingUnlogged(state, position) ? 0 : getLossLimit(state.durable.settings, position.engine).bytes);

@@ -1,4 +1,4 @@
-/** The point of no return: starts an epoch for one member, with the proof that the one before is over. */
+/** The point of no return: starts an epoch for one member, given a proof that the previous epoch is over. */
 import type { MemberName } from "../../../domain/names.ts";
 import { withoutLocalWrites } from "../../../domain/position.ts";
 import { type ProofKind, nextTimeline } from "../../../domain/reign.ts";
@@ -14,7 +14,7 @@ interface NewEpoch {
   isLossless?: boolean;
 }
 
-/** The highest timeline that any member has reported, even one that a server got when it was promoted by hand. */
+/** The highest timeline that any member has reported, including one that a server got when it was promoted by hand. */
 function findHighestTimeline({ durable, live }: StepContext): number {
   return Math.max(live.timelineSeen, ...Object.values(durable.identities).map(({ timeline }) => timeline));
 }

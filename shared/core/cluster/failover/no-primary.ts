@@ -23,8 +23,8 @@ import { mayWin } from "../sites.ts";
 
 /** Starts another election as soon as a member can be elected, unless an operator has to decide first. Spec: STATE-5 */
 export function advanceVacant(ctx: StepContext, phase: PhaseOf<"vacant">): void {
-  // MAINTENANCE changes no member's state, so the old primary may still be ONLINE. It is marked once that policy has
-  // ended.
+  // MAINTENANCE changes no member's state, so the old primary may still be ONLINE. It is marked as failed once that
+  // policy has ended.
   if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
   const next = nextAttempt(ctx, phase);
   if (next) retryElection(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
@@ -155,9 +155,9 @@ export function retryElection(ctx: StepContext, phase: PhaseOf<"vacant">, attemp
 }
 
 /**
- * Returns the proof for the next election. If the old primary has released its epoch since, that replaces the stored
- * proof. But the release of an epoch that never opened says nothing about the primary before it, so an operator's
- * assertion is kept then.
+ * Returns the proof for the next election. If the old primary has released its epoch since the last one, `released`
+ * replaces the stored proof. But the release of an epoch that never opened says nothing about the primary before it. In
+ * that case an operator's assertion remains the proof.
  */
 function bestProof(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
   if (!hasReleased(ctx, { epoch, primary: deposed })) return proof;

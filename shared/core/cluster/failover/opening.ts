@@ -24,19 +24,23 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
     poll?.attempted === phase.epoch;
   if (isOpen) return completeOpening(ctx, phase);
 
-  // Another candidate may still hold the log that this one has lost since the election, so the election is repeated.
+  // The elected member has lost log since the election. Another candidate may still have that log, so the election is
+  // repeated.
   if (hasLostElectedLog(ctx, phase)) return fencePrimary(ctx, phase, "promotion-failed");
-  // A running primary was to be adopted, but was restarted read-only before its agent took over. It needs a promotion.
+  // A primary that was already writable was to be taken over as it is (`adopt`), but its server was restarted read-only
+  // first. It now needs a promotion.
   const isReadOnly = isInRecovery(server?.report) && server?.phase === "observing";
   if (phase.how === "adopt" && isReadOnly) return promoteInsteadOfAdopting(ctx, phase);
-  // The timeout starts only when all received log is applied. After a fence, the server would have to apply it again.
+  // The promotion's timeout starts only when all received log is applied. If the server were fenced now, it would have
+  // to apply that log again.
   if (isApplying(ctx, phase)) {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
     return;
   }
   // A timeout must not fence a healthy new primary whose report merely cannot reach the coordinator.
   if (mayBeOpenUnreported(ctx, phase)) return;
-  // The promotion and its lease travel in a reply. While no poll arrives they cannot be sent, so that time does not count.
+  // The command to promote and its lease are sent in the reply to a poll. Time in which no poll could reach the
+  // coordinator therefore does not count towards the timeout.
   if (ctx.lease?.epoch !== phase.epoch)
     ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - reachableForMs(ctx)) };
   // An adoption has no timeout, because that server was writable before and stays so until its agent takes over.
@@ -80,7 +84,7 @@ function completeOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   if (previous && previous !== primary)
     emit(ctx, { kind: "failover-completed", op, member: primary, deposed: previous, epoch }, op);
   emitCommandDone(ctx, primary, op);
-  // If a plan is left, it is a switch that is being undone, and that plan ends the operation.
+  // If a plan is left, it is a switch that is being undone. That switch ends the operation itself.
   if (!ctx.durable.plan) endOperation(ctx, "");
 }
 
@@ -130,7 +134,10 @@ function promoteInsteadOfAdopting(ctx: StepContext, phase: PhaseOf<"reigning">):
   setPhase(ctx, { ...phase, how: "promote", timeline });
 }
 
-/** Whether the poll being handled says that the server still applies log. That counts for `recoverMs` at most. Spec: OPEN-8 */
+/**
+ * Whether the poll being handled says that the elected server is still applying log. Returns false once `recoverMs` has
+ * passed since its epoch started. Spec: OPEN-8
+ */
 function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<"reigning">): boolean {
   const host = live.hosts[primary];
   const server = host?.poll.server;
@@ -145,8 +152,9 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
 }
 
 /**
- * Whether the member has its lease, is silent, and may have opened in time. That is plausible if the coordinator hears
- * no member at all, or if another member has given it a promise: only an open primary asks for those. Spec: OPEN-8
+ * Whether the elected member may have opened without being able to report it: it has its lease, and is silent. That is
+ * plausible if the coordinator hears no member at all. It is also plausible if another member has given it a promise,
+ * because only an open primary asks for promises. Spec: OPEN-8
  */
 function mayBeOpenUnreported(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
   if (ctx.lease?.epoch !== epoch || isReporting(ctx, primary)) return false;

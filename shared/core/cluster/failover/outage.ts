@@ -43,9 +43,9 @@ export function listAwaitedMembers(state: ClusterState, ended: EndedReign): Memb
 }
 
 /**
- * Gives up an election that began before the outage was noticed, to wait for the members in the phase `vacant`. That
- * happens if a router saw the lease expire, or the old primary's agent was back first. Returns true if it gave up.
- * Spec: CHOOSE-11
+ * Gives up an election that began before the outage was noticed, and waits for the members in the phase `vacant`
+ * instead. Such an election begins if a router host's clock confirmed the lease's expiry, or if the old primary's agent
+ * was back first. Returns true if it gave up. Spec: CHOOSE-11
  */
 export function suspendForBootingMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { epoch, deposed, op, proof, cause } = phase;
@@ -71,8 +71,8 @@ function isBooting(state: ClusterState): boolean {
 }
 
 /**
- * Whether the old primary is back after such an outage, or is still expected. The election then waits for its position.
- * A restarted coordinator gives it `failoverMs` to report.
+ * Whether all members were down, and the old primary is back or still expected. The election then waits for its
+ * position. A restarted coordinator gives it `failoverMs` to report.
  */
 export function isOldPrimaryAwaited(state: ClusterState, ended: EndedReign): boolean {
   const why = whyIneligible(state, ended, ended.deposed);
@@ -81,8 +81,8 @@ export function isOldPrimaryAwaited(state: ClusterState, ended: EndedReign): boo
 }
 
 /**
- * Whether every agent that reports now has started since the old primary's lease was last extended. If none reports, an
- * outage that was already noticed continues.
+ * Whether all members were down at once. That is assumed if every agent that reports now has started since the old
+ * primary's lease was last extended. If no agent reports, returns true only if the outage was already noticed.
  */
 function wereAllDown(state: ClusterState, { epoch, code }: EndedReign): boolean {
   const { durable, lease } = state;

@@ -68,7 +68,8 @@ function advancePhase(ctx: StepContext): void {
     case "deposing":
       return advanceDeposing(ctx, phase);
     case "collecting":
-      // If the old primary never began to open, no commit can be on its sync set, and the election need not read that.
+      // If the old primary never began to open, no commit was acknowledged under its sync set, and the election need
+      // not wait for that set's members.
       dropUnattemptedSets(ctx, { epoch: phase.epoch, primary: phase.deposed });
       return advanceCollecting(ctx, phase);
     case "vacant":
@@ -123,7 +124,10 @@ function advanceReigning(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   else advanceOpening(ctx, phase);
 }
 
-/** Fences a primary that is alive but unfit, and starts the proof `revoked` if its agent has fallen silent. */
+/**
+ * Fences a primary that is alive but unfit. If its agent has fallen silent, may begin to freeze the replicas, so that
+ * it can complete no commit (the proof `revoked`).
+ */
 function checkOpenPrimary(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   // A primary whose data was replaced by an older copy would write on top of a log that lacks acknowledged commits.
   if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
@@ -137,7 +141,8 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
   // A primary that has not confirmed the end of MAINTENANCE may still believe that its lease never ends.
   if (phase.opened && ctx.durable.policy !== "maintenance" && hasNoExpiry(ctx) && isSilent(ctx, primary))
     emitOnce(ctx, { kind: "lease-without-end", member: primary, epoch });
-  // A running server that is being adopted was writable without a lease, so the end of one does not stop it.
+  // A server that is being adopted (taken over while it is already writable) needed no lease to write, so the end of a
+  // lease does not stop it.
   if (!phase.opened && phase.how === "adopt") return false;
   if (!isExpired(ctx, epoch) || reportsValidLease(ctx, phase)) return false;
   // A primary that cannot reach the coordinator keeps writing if all other electable members promise not to take over.
@@ -149,8 +154,9 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
 }
 
 /**
- * Whether a member has reported since the lease ended, so that a promise would be known. Without this, a coordinator that
- * returns from an outage would end a healthy reign at the first poll of a router. Spec: PROOF-7
+ * Whether a member has reported since the lease ended, so that the coordinator would know of any promise. Without this
+ * check, a coordinator that returns from an outage would end a healthy reign if a router host happened to poll first.
+ * Spec: PROOF-7
  */
 function arePromisesKnown(ctx: StepContext, { primary }: { primary: MemberName }): boolean {
   const { lease, live } = ctx;
@@ -197,7 +203,8 @@ function findReleaseCause(ctx: StepContext, phase: PhaseOf<"reigning">): Failove
     case "log-lost":
       return "log-lost";
     case "commanded":
-      // A commanded fence normally ends in `deposing`. Here its operation was given up, or the coordinator has restarted.
+      // A fence that the coordinator has commanded is normally reported in the phase `deposing`. Here its operation was
+      // given up, or the coordinator has restarted.
       return ctx.durable.plan?.kind === "switch" ? "switch-undone" : "release-unexplained";
     case "unexpectedly-writable":
     case "none":
@@ -212,9 +219,10 @@ function advanceDeposing(ctx: StepContext, phase: PhaseOf<"deposing">): void {
   const wasGranted = ctx.lease?.epoch === phase.epoch;
   if (wasGranted && isExpired(ctx, phase.epoch)) emitEmptyElectorate(ctx, phase);
   const isTimedOut = !wasGranted || (isExpired(ctx, phase.epoch) && needsPromises(ctx, phase));
-  // The primary may be writing on promises, so those must end first. Two agents that report as the primary are the
-  // exception: both are refused, and would renew their promises for ever. So the phase moves on to `collecting`. There
-  // the replicas are told to freeze, which ends their promising, while the election waits for the last promise to end.
+  // The primary may be writing on promises, so those must end first. The exception is when two agents report as the
+  // primary: the coordinator refuses both, so they would renew their promises for ever. In that case the phase moves on
+  // to `collecting`. There the replicas are frozen, which stops them from promising, and the election waits for the
+  // last promise to end.
   const mayEnd =
     hasDuplicateAgent(ctx, phase.primary) || !(mustWaitForPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
   if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
@@ -231,10 +239,14 @@ function mayHoldPromises(ctx: StepContext, phase: PhaseOf<"deposing">): boolean 
   return (hasReportedLease && !isOtherMemberReporting) || !arePromisesKnown(ctx, phase);
 }
 
-/** When the phase can next change without an event, on the machine's clock. Returns null if only an event can change it. */
+/**
+ * When the phase can next change without an event, on the coordinator's clock (`live.at`). Returns null if only an
+ * event can change it.
+ */
 export function phaseDeadline(state: ClusterState): number | null {
   const due = nextPhaseTimeout(state);
-  // If that timeout has passed without effect, promises may be the reason. Their end is the next chance.
+  // If that timeout has passed and the phase has not changed, running promises may be the reason. The phase can then
+  // next change when they end.
   return due !== null && due <= state.live.at ? (promisedUntil(state) ?? due) : due;
 }
 
@@ -258,8 +270,8 @@ function nextPhaseTimeout(state: ClusterState): number | null {
         return earlier.length === 0 ? expiry : Math.min(...earlier, expiry ?? Infinity);
       }
       const opening = since + settings.promoteMs;
-      // An expiry time in the past is only waiting for an agent's clock to confirm it. It must not hide the promotion's
-      // timeout.
+      // An expiry time in the past means that the coordinator waits for an agent's clock to confirm the expiry. The
+      // promotion's timeout is then the next deadline.
       return expiry !== null && expiry > state.live.at ? Math.min(expiry, opening) : opening;
     }
     case "deposing":

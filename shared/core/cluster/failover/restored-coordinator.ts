@@ -1,14 +1,16 @@
 /**
- * How a coordinator recovers after its storage was restored to an earlier state. It notices that from a voucher: a
- * signed summary of its own later state, which members keep and send back.
+ * How a coordinator recovers after its storage was restored to an earlier state. It notices the restore from a voucher:
+ * a signed summary of its own later state, which members keep and send back.
  *
  *   (a voucher is newer) -> reporting -> unconfirmed -> (an operator sets the policy)
  *
  * While members report, the coordinator decides nothing, but keeps extending the lease of the newest primary. Then it
- * rebuilds its state from their reports: counters above those of all vouchers, the current or last reign, and the
- * members that operators had excluded. AUTOMATIC becomes MANUAL, because an operator's last decision may be lost, and
- * nothing automatic may undo it (Spec: G4). Only a coordinator with a standby stays in AUTOMATIC, if its copy has every
- * request that the vouchers know of.
+ * reconstructs its state from their reports: counters above those of all vouchers, the current or last reign, and the
+ * members that operators had excluded.
+ *
+ * AUTOMATIC becomes MANUAL, because an operator's last decision may be lost, and nothing automatic may undo it (Spec:
+ * G4). The exception is a coordinator with a standby, if its copy of the state has every operator's request that the
+ * vouchers know of.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
@@ -51,21 +53,23 @@ import {
 } from "../context.ts";
 
 /**
- * Compares a poll's voucher with the stored state. If the sender is the newest primary, its reign is rebuilt at once,
- * so that its lease continues.
+ * Compares a poll's voucher (the summary of the coordinator's state that its sender last received) with the stored
+ * state, to detect a restore. If the sender is the newest primary, its reign is reconstructed at once, so that its
+ * lease continues.
  */
 export function checkVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   if (voucher && isStaleRouterVoucher(ctx, poll, voucher)) return;
   if (voucher && isHarmlessLateVoucher(ctx, voucher)) return raiseVersion(ctx, voucher);
   if (voucher && isVoucherAhead(ctx.durable, voucher)) learnFromVoucher(ctx, poll, voucher);
   if (!isRestoring(ctx) || !isLeaseHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
-  // The agent's claim alone is not enough. A signed voucher or this coordinator's own table must confirm the epoch.
+  // The agent's own word that it is the primary is not enough. Its signed voucher, or this coordinator's table of
+  // reigns, must confirm the epoch.
   if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
 }
 
 /**
- * Rebuilds the state once every member has reported, and none is being opened or fenced. Returns true if it did, and
- * the coordinator may then decide again. Spec: ID-9
+ * Reconstructs the coordinator's state once every member has reported, and none is being opened or fenced. Returns true
+ * if it did, and the coordinator may then decide again. Spec: ID-9
  */
 export function restoreFromMembers(ctx: StepContext): boolean {
   recordReports(ctx);
@@ -91,8 +95,9 @@ function listUnknownUpstreams({ durable, live }: StepContext): MemberName[] {
 }
 
 /**
- * Handles `coordinator restored`. An operator says that the storage is old, or, by force, that the missing members will
- * not report.
+ * Handles `coordinator restored`. The first time, the operator says that the coordinator's storage is from a backup,
+ * and the members' reports are collected. While they are, the operator can say with `force` that the missing members
+ * will not report.
  */
 export function coordinatorRestored(
   ctx: StepContext,
@@ -127,8 +132,9 @@ export function coordinatorRestored(
 }
 
 /**
- * Whether a router brings a voucher of the coordinator that this one has replaced, or is replacing as its standby.
- * Routers get no leases or commands, so it is ignored. Spec: ONE-5
+ * Whether a router host's voucher (a signed summary of a coordinator's state) comes from the coordinator that this one
+ * has replaced, or is replacing as its standby. Such a voucher is ignored, because routers get no leases or commands.
+ * Spec: ONE-5
  */
 function isStaleRouterVoucher(
   { durable: { installation, pair } }: StepContext,
@@ -144,8 +150,9 @@ function isStaleRouterVoucher(
 }
 
 /**
- * Whether the replaced coordinator has replied to a member after the takeover, without starting an epoch, operation or
- * sync set. That happens if both return from an outage and reach each other first, and needs no recovery. Spec: ONE-5
+ * Whether this voucher only shows that the replaced coordinator has replied to a member after the takeover, without
+ * starting an epoch, operation or sync set. That happens if the member and the old coordinator return from an outage
+ * and reach each other first. The state then need not be reconstructed. Spec: ONE-5
  */
 function isHarmlessLateVoucher(
   { durable }: StepContext,
@@ -161,7 +168,10 @@ function isHarmlessLateVoucher(
   );
 }
 
-/** Raises the state's version, because a host accepts a policy and a voucher only with a higher version than it has. */
+/**
+ * Raises the state's version to the voucher's. A host accepts a new policy or voucher only if its version is higher
+ * than the one that the host has.
+ */
 function raiseVersion(ctx: StepContext, { version }: Voucher): void {
   const { durable } = ctx;
   if (version >= durable.version) ctx.durable = { ...durable, version };
@@ -217,13 +227,16 @@ function raiseCounters(ctx: StepContext, voucher: Voucher): void {
   };
 }
 
-/** A claim of more forgotten epochs than this is not believed. Each one would add a row to the table of reigns. */
+/**
+ * A member's report is not believed if it is more than this many epochs ahead of the coordinator. Each epoch would add
+ * a row to the table of reigns.
+ */
 const MAX_EPOCHS_FORGOTTEN = 10_000;
 const MAX_FORGOTTEN = 2 ** 32;
 
 /**
- * Accepts the counters that a member claims without a voucher, if they are plausible. This is done only when an
- * operator forces it. Spec: ID-12
+ * Accepts the counters that a member reports without a signed voucher to confirm them, if they are plausible. This is
+ * done only when an operator forces it. Spec: ID-12
  */
 function acceptClaims(ctx: StepContext, name: MemberName): void {
   const poll = ctx.live.hosts[name]?.poll;
@@ -242,7 +255,7 @@ function acceptClaims(ctx: StepContext, name: MemberName): void {
 
 /**
  * Whether this epoch number was given out twice, before and after the restore, and opened both times. Only the member
- * in the table gets a lease.
+ * that the table of reigns names gets a lease.
  */
 function isOpenedByAnother({ durable }: StepContext, { attempted, host }: Poll): boolean {
   return durable.reigns.some(({ epoch, member: name, opened }) => epoch === attempted && opened && name !== host);
@@ -268,7 +281,9 @@ function isAtRest(ctx: StepContext, name: MemberName): boolean {
   return Math.max(poll.epochSeen, poll.attempted) <= known.epoch && poll.opSeen <= known.op;
 }
 
-/** Whether a member is the primary of the rebuilt reign, or has released every epoch that it attempted. */
+/**
+ * Whether a member is the primary of the reconstructed reign, or has released every epoch in which it began to open.
+ */
 function isSettled(ctx: StepContext, name: MemberName): boolean {
   const poll = ctx.live.hosts[name]?.poll;
   if (!poll?.server) return false;
@@ -277,7 +292,7 @@ function isSettled(ctx: StepContext, name: MemberName): boolean {
   return isClosed && poll.released >= poll.attempted;
 }
 
-/** Rebuilds a reign from its primary's own report, so that a healthy primary keeps its lease. */
+/** Reconstructs a reign from its primary's own report, so that a healthy primary keeps its lease. */
 function rebuildReign(ctx: StepContext, poll: Poll): void {
   const { attempted: epoch, host: primary, server } = poll;
   const { phase, settings, op } = ctx.durable;
@@ -340,8 +355,8 @@ function markReignOpened(
   const restated = (reign: Reign): Reign => {
     if (reign.epoch !== epoch) return reign;
     if (reign.proof !== "restated" && reign.member === name) {
-      // A backup from before the promotion has only the position at the election, so the exact fork is taken from the
-      // report.
+      // A coordinator backup from before the promotion knows only the member's position at the election. The exact fork
+      // point is therefore taken from the member's report.
       const isPromoted = !reign.opened && position !== null && position.timeline >= reign.timeline;
       return toOpenedReign(reign, isPromoted ? position : null);
     }
@@ -364,7 +379,10 @@ function markReignOpened(
   ctx.durable = { ...ctx.durable, reigns: before.map(restated) };
 }
 
-/** Rebuilds the phase, the members' states, the policy and the counters from the reports. Spec: ID-9, STANDBY-5 */
+/**
+ * Reconstructs the phase, the members' states, the policy and the counters from the reports. `waived` are the members
+ * that have not reported, and that an operator has declared dead. Spec: ID-9, STANDBY-5
+ */
 function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
   const { waived, mayStayAutomatic } = how;
   const known = buildVoucher(ctx.durable);
@@ -402,7 +420,9 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
   raisePhaseOp(ctx);
   const { epoch, op, phase } = ctx.durable;
   if (phase.kind === "reigning" || phase.kind === "deposing") assumeWorstCaseSet(ctx, phase);
-  // If an operator has given up the newest primary, an older primary's log cannot prove that its commits are safe.
+  // The old primary gets the assumed sync set in the newest epoch, even if it was last writable in an earlier one. If
+  // an operator has declared the newest primary dead, an older primary's log cannot prove that the newest commits are
+  // safe.
   if (phase.kind === "vacant") {
     const isNewest = lastWritableEpoch(ctx, phase.deposed) >= known.epoch;
     assumeWorstCaseSet(ctx, {
@@ -415,8 +435,8 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
 }
 
 /**
- * Members refuse commands with a lower operation number than they have seen, so the phase takes the highest.
- * Spec: POLICY-7
+ * Gives the phase the highest operation number, because members refuse commands with a lower number than they have
+ * seen. Spec: POLICY-7
  */
 function raisePhaseOp(ctx: StepContext): void {
   const { phase, op } = ctx.durable;
@@ -435,8 +455,8 @@ function durabilityFromMembers(
 }
 
 /**
- * Returns the member that reports itself as the newest epoch's primary. Returns null if none does, or an operator has
- * given it up.
+ * Returns the member that reports itself as the newest epoch's primary. Returns null if none does, or if an operator
+ * has declared that member dead (`waived`).
  */
 function findReportedPrimary(ctx: StepContext, waived: readonly MemberName[]): MemberName | null {
   const primary = activePrimary(ctx);
@@ -474,8 +494,8 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
   if (last) markReignOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
   const deposed = last?.host ?? getPhasePrimary(ctx);
   // An operator must choose the next primary if a member has not reported (it may have more log), if a log has
-  // diverged, or if no member was writable in the newest epoch. The same holds if none ever was, because a server may
-  // then still be running unmanaged.
+  // diverged, or if no member was writable in the newest epoch. That includes the case that no member was ever opened,
+  // because a server may then still be running unmanaged.
   const isOlder = !last || last.ownEpoch < epoch;
   const mustAsk = waived.length > 0 || isOlder || polls.some(({ host }) => identity(ctx, host).isStray);
   const code = mustAsk ? "coordinator-restored" : "not-automatic";
@@ -494,8 +514,8 @@ function getPhasePrimary({ durable: { phase } }: StepContext): MemberName {
 }
 
 /**
- * Keeps an old primary out that an operator had failed. Vouchers no longer list it once it is replaced, but no request
- * has brought it back since. Spec: REBUILD-1
+ * Shuns an old primary on which an operator had run `fail`, and excludes it from automatic recovery. Vouchers stop
+ * listing it as excluded once it has a successor, but no operator has brought it back since. Spec: REBUILD-1
  */
 function keepOut(ctx: StepContext, name: MemberName): void {
   const to = getPhasePrimary(ctx);
@@ -504,7 +524,9 @@ function keepOut(ctx: StepContext, name: MemberName): void {
   setMember(ctx, name, { isKeptOut: true });
 }
 
-/** Fences the primary if an operator had failed or shunned it in the time that the restore has lost. */
+/**
+ * Fences the primary if an operator has failed or shunned it since the backup from which the coordinator was restored.
+ */
 function fenceIfExcluded(ctx: StepContext, primary: MemberName): void {
   const { reason } = member(ctx, primary);
   const { epoch } = ctx.durable;

@@ -19,8 +19,8 @@ type Collecting = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;
 
 /**
- * Starts to fetch the tail, if the likely winner lacks part of it and it can be read. Returns true if it started.
- * Spec: CHOOSE-10
+ * Starts to fetch the tail (the end of the old primary's log), if the likely winner lacks part of it and it can be
+ * read. Returns true if it started. Spec: CHOOSE-10
  */
 export function beginSalvage(ctx: StepContext, phase: Collecting, ready: readonly MemberName[]): boolean {
   const salvage = planTailFetch(ctx, phase, ready);
@@ -32,7 +32,7 @@ export function beginSalvage(ctx: StepContext, phase: Collecting, ready: readonl
   return true;
 }
 
-/** Whether the fetch has no result yet, and has not timed out. */
+/** Whether the fetch of the old primary's remaining log has no result yet, and has not timed out. */
 export function mustWaitForTail(ctx: StepContext, phase: Collecting): boolean {
   if (!isFetchPending(ctx, phase) || hasLostFetcher(ctx, phase)) return false;
   const isActive = isFetcherActive(ctx, phase);
@@ -42,9 +42,9 @@ export function mustWaitForTail(ctx: StepContext, phase: Collecting): boolean {
 }
 
 /**
- * Whether the fetching member last reported that it is still working, which counts for `recoverMs` at most. Its agent
- * continues while the server applies log, and gives up by itself otherwise. A member that polls but has not accepted
- * the command yet counts too, and is sent it again. Spec: CHOOSE-10
+ * Whether the member that fetches the old primary's log is still working on it. A fetch that it has accepted counts for
+ * `recoverMs` at most: its agent continues while the server applies log, and otherwise gives up by itself. A member
+ * that polls but has not accepted the command yet also counts, and is sent the command again. Spec: CHOOSE-10
  */
 function isFetcherActive(state: ClusterState, phase: Collecting): boolean {
   const { salvage, op } = phase;
@@ -109,8 +109,9 @@ function planTailFetch(state: ClusterState, phase: Collecting, ready: readonly M
   if (!maySalvage(state, phase)) return null;
   const dead = state.live.hosts[deposed]?.poll;
   const { tail, position: reported, report } = dead?.server ?? {};
-  // After a clean stop the reported position is the start of the shutdown checkpoint, so the tail's end is used
-  // instead. If the successor lacked that record, the old primary could follow it only after a rebuild.
+  // After a clean stop the reported position is the start of the shutdown checkpoint, so the real end of the log
+  // (`tail.lsn`) is used instead. If the successor lacked that checkpoint record, the old primary could follow it only
+  // after a rebuild.
   const position = reported && tail && { ...reported, lsn: tail.lsn };
   if (!dead?.peer || !tail || !position || report?.state !== "stopped") return null;
   const winner = likelyWinner(state, phase, ready);

@@ -63,7 +63,10 @@ function countPollsSinceReignEnd({ live }: ClusterState, name: MemberName): numb
   return answered + Number(host.reply === null && host.handledAt === live.at);
 }
 
-/** A freeze that has only timed out does not count as failed, because it is sent again. */
+/**
+ * Whether the member's `freeze` has failed or was refused. One that has only timed out does not count, because it is
+ * sent again.
+ */
 function hasFailedToFreeze(state: ClusterState, { op }: Collecting, name: MemberName): boolean {
   const result = findCommandResult(state, name, { kind: "freeze", op });
   return (result?.outcome === "failed" || result?.outcome === "refused") && !hasCode(result, "not-in-time");

@@ -21,8 +21,8 @@ import { mayWin } from "../sites.ts";
 /** Returns why the running primary must be fenced, or null if it stays. */
 export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
   const { policy, plan } = ctx.durable;
-  // Only the poll being handled says how the disk is now. During a switch nothing is done, because that has its own
-  // timeouts.
+  // Only a poll of the primary that is being handled right now says how its disk is. During a switch nothing is done,
+  // because a switch has its own timeouts.
   if (policy !== "automatic" || plan?.kind === "switch" || ctx.live.hosts[primary]?.handledAt !== ctx.live.at)
     return null;
   const symptom = findSymptom(ctx, primary);
@@ -44,9 +44,9 @@ export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"re
 }
 
 /**
- * Whether a restart may help a primary that nobody can replace, because the replicas that its commits wait for cannot
- * connect. It acknowledges nothing, and the replicas cannot get the log that a successor would need. After a restart it
- * can be elected itself, because its own log has every acknowledged commit. Spec: FENCE-2
+ * Whether to restart a primary that nobody can replace. That may help if the replicas that its commits wait for cannot
+ * connect to it: it then completes no commit, and they cannot get the log that a successor would need. After the
+ * restart it can be elected again, because its own log has every acknowledged commit. Spec: FENCE-2
  */
 function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
   const k = requiredAcknowledgements(ctx);
@@ -76,9 +76,9 @@ function findSymptom(ctx: StepContext, primary: MemberName): FailoverCause | nul
 }
 
 /**
- * Whether too few acknowledging replicas can reach the primary, while enough of them have been able to reach another
- * replica for `stallMs`. That replica would be a better primary. A link that is down or has only just come back shows
- * no such difference. Spec: FENCE-9
+ * Whether a replica would be a better primary. That is so if too few acknowledging replicas can reach the primary,
+ * while enough of them have been able to reach that replica for `stallMs`. A network link that is down, or has only
+ * just come back, does not produce this difference. Spec: FENCE-9
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = requiredAcknowledgements(ctx);
@@ -103,14 +103,17 @@ function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (nam
     );
 }
 
-/** A shorter network outage is within the tolerance, and must not cause a failover. Spec: CALM-1 */
+/**
+ * How long the replicas must have been cut off from the primary. A shorter network outage is within the configured
+ * tolerance, and must not cause a failover. Spec: CALM-1
+ */
 function cutOffMs({ durable: { settings } }: StepContext): number {
   return Math.max(settings.stallMs, toleranceMs(settings, "sync"));
 }
 
 /**
- * Whether enough members are left to commit. None may be low on disk space, because the same data may fill their disks
- * too.
+ * Whether these members are enough for a new primary and the replicas that must acknowledge its commits. None may be
+ * low on disk space, because the data that filled the primary's disk may fill theirs too.
  */
 function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
   const problems = names.flatMap((name) => getHealth(ctx, name)?.troubles ?? []);
@@ -121,7 +124,7 @@ function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
 }
 
 /**
- * Whether the likely successor has disk space, and so have enough replicas to acknowledge its commits.
+ * Whether the likely successor has disk space, and enough replicas to acknowledge its commits have space too.
  * Spec: FENCE-10
  */
 function hasSuccessorWithSpace(ctx: StepContext, names: MemberName[]): boolean {

@@ -20,9 +20,9 @@ export function findBestReachable(
 }
 
 /**
- * Returns `best`, unless it is unreachable and the election could do without it, as if its host were down. Log that
- * only `best` has is then lost, because nobody can fetch it. That never includes a synchronously acknowledged commit.
- * Spec: REACH-2
+ * Returns `best`, or a reachable candidate instead if `best` is unreachable. The replacement is made only if the
+ * election could also succeed with the host of `best` down. Log that only `best` has is then lost, because nobody can
+ * fetch it. That never includes a synchronously acknowledged commit. Spec: REACH-2
  */
 export function replaceIfUnreachable(
   state: ClusterState,

@@ -77,8 +77,8 @@ export function chooseCandidate({ durable }: StepContext, candidates: Candidate[
   if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
   const onTimeline = (timeline: number) => candidates.filter(({ position }) => includesTimeline(position, timeline));
   const newest = durable.reigns.findLast(({ timeline }) => onTimeline(timeline).length > 0);
-  // The proof `restated` marks a reign that was reconstructed after a restore. Its election is not known, so nothing was
-  // certainly given up.
+  // The proof `restated` marks a reign that was reconstructed after a restore of the coordinator. Nothing is known
+  // about its election, so it is not certain that the old primary's extra log was given up.
   return !newest || newest.opened || newest.proof === "restated"
     ? choice
     : chooseMostAdvanced(onTimeline(newest.timeline));
@@ -118,7 +118,7 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
 
   emitUnprotected(ctx, op, winner);
   emitUnobserved(ctx, phase, winner);
-  // This must come after `emitUnobserved`, because it checks whether that has logged a doubt.
+  // This must come after `emitUnobserved`, because `recordLoss` looks for the event that it emits.
   recordLoss(ctx, phase, winner, candidates);
   countFailover(ctx, phase);
   const { lsn, timeline } = winner.position;
@@ -158,16 +158,17 @@ function recordLoss(ctx: StepContext, phase: Collecting, best: Candidate, candid
   const isReopened = best.member === phase.deposed;
   const isFlushed = isReopened && (CONSEQUENCES[phase.cause].isPlanned || phase.cause === "operator-restart");
   const cause = lost === null || isFlushed ? undefined : whyLogIsIncomplete(ctx, phase);
-  // A successor's loss is recorded on any doubt. A reopened primary's is recorded only if log is known to be missing.
+  // If another member wins, a loss is recorded whenever one is possible. If the old primary is reopened, a loss is
+  // recorded only if log is known to be missing.
   const mayHaveLost = isReopened ? (lost ?? 0) > 0 : isInDoubt;
   if (cause !== undefined || mayHaveLost)
     recordPossibleLoss(ctx, phase.deposed, isAmountUnknown ? null : toLogAmount(best.position, lost ?? 0), cause);
 }
 
 /**
- * Whether the dataservice's original primary may still accept writes although its epoch counts as released. That happens after a restore
- * of the coordinator, if the command to adopt the running server never reached its agent: nobody has stopped that
- * server, so a successor would be a second writer. Spec: ID-9
+ * Whether the dataservice's original primary may still accept writes although its epoch counts as released. That
+ * happens after a restore of the coordinator, if the command to adopt the running server never reached its agent.
+ * Nobody has stopped that server then, so a successor would be a second writer. Spec: ID-9
  */
 function mayStillWriteUnmanaged(ctx: StepContext, { epoch, deposed, proof }: Collecting): boolean {
   const server = ctx.live.hosts[deposed]?.poll.server;

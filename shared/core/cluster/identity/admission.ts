@@ -44,8 +44,9 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   }
   if (identity.isForked) return duplicateAgentRefusal(poll.host);
   if (identity.startCount > 0) {
-    // An agent with another incarnation has lost its state. It may have forgotten an epoch that it attempted or a
-    // promise that it gave, so it is admitted only if the change is expected.
+    // An agent that reports another `incarnation` (the id of its data directory's content) has lost its state. It may
+    // have forgotten an epoch in which it began to open, or a promise that it gave. So it is admitted only if the
+    // change is expected.
     const isKnown = poll.incarnation === identity.incarnation || isReadmitted(state, poll);
     if (!isKnown && !isRebuilding(state, poll) && !wasAdmittedAfterBackup(state, voucher)) {
       // A new state directory counts its starts from one, so a low count alone proves nothing. There are two agents
@@ -68,8 +69,9 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
         detail: `the state directory of the agent of '${poll.host}' belongs to another dataservice (epoch ${poll.epochSeen}, operation ${poll.opSeen}; here they are ${state.durable.epoch} and ${state.durable.op}): start it with an empty state directory`,
       };
     }
-    // An earlier start is refused, so that an agent that was frozen cannot report beside its replacement. A readmitted
-    // agent is exempt, because it has lost its start count with its state.
+    // A poll from an earlier start of the agent is refused, so that a paused agent cannot resume and report beside its
+    // replacement. An agent that an operator has readmitted is exempt, because it has lost its start count with its
+    // state.
     if (poll.startCount < identity.startCount && !isReadmitted(state, poll)) {
       return secondAgentRefusal(poll, identity.startCount);
     }
@@ -114,8 +116,8 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
 
 /**
  * Whether an agent that has lost its state reports a writable server, while another member is seen to be the open
- * primary. Such an agent cannot tell its server from one that was never bootstrapped, so it fences only on an order.
- * Without that order, two servers would accept writes. Spec: ID-3
+ * primary. Such an agent cannot tell its server from one that was never bootstrapped, so it fences only when the
+ * coordinator tells it to. Otherwise two servers would accept writes. Spec: ID-3
  */
 function isSecondWriter(state: ClusterState, { host, server, protocol }: Poll): boolean {
   const { phase, members, identities } = state.durable;
@@ -135,7 +137,10 @@ function hasStoppedPolling(state: ClusterState, host: HostName): boolean {
   return state.live.at - lastPollAt(state, host) >= state.durable.settings.silentMs;
 }
 
-/** Whether a new data incarnation comes from a rebuild that the coordinator ordered. Spec: RECOVER-3 */
+/**
+ * Whether the poll's new data directory id (`incarnation`) comes from a rebuild that the coordinator has commanded.
+ * Spec: RECOVER-3
+ */
 export function isRebuilding(state: ClusterState, poll: Poll): boolean {
   const rebuildOp = state.durable.identities[poll.host]?.rebuildOp ?? 0;
   return rebuildOp > 0 && poll.opSeen >= rebuildOp && poll.ownEpoch === 0;
@@ -173,9 +178,9 @@ function secondAgentRefusal(poll: Poll, knownStartCount: number): RequestRefusal
 }
 
 /**
- * Whether a later start reports from another location although the previous start has just polled. No host reboots that
- * fast, so the newcomer is a copy. Once the previous start is silent, the newcomer is taken for the same host after a
- * reboot. Spec: ID-13
+ * Whether a later start of the agent reports from another machine or boot, although the previous start has just polled.
+ * No host reboots that fast, so the newcomer is a copy. Once the previous start is silent, the newcomer is taken for
+ * the same host after a reboot. Spec: ID-13
  */
 function isTooSoonForReboot(state: ClusterState, { host, place, startCount, incarnation }: Poll): boolean {
   const { durable, live } = state;

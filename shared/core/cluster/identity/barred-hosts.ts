@@ -9,7 +9,10 @@ import { KNOWS_BARS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 
-/** More than the hosts of any dataservice. Beyond this limit, the removed host that was barred first is forgotten. */
+/**
+ * The limit on the list of barred hosts, which is more than any dataservice has hosts. Beyond it, the oldest entry of a
+ * host that has been removed is dropped.
+ */
 const MAX_BARRED = 128;
 
 export function isBarred({ durable }: Pick<ClusterState, "durable">, host: HostName): boolean {
@@ -28,8 +31,8 @@ export function barHost(ctx: StepContext, host: HostName): void {
 }
 
 /**
- * Called for an admitted poll, which proves that the host has a valid token again. Creating a token is not enough,
- * because the old agent may still be running.
+ * Lifts a host's bar. Called for an admitted poll, which proves that the host has a valid token again. Creating a token
+ * does not lift the bar, because the old agent may still be running.
  */
 export function unbarHost(ctx: StepContext, host: HostName): void {
   if (!isBarred(ctx, host)) return;

@@ -1,6 +1,6 @@
 /**
  * Detects two agents with one identity: a copy of a virtual machine, or of a state directory, polls beside the
- * original, with the same token, start count and data incarnation (Spec: ID-10).
+ * original, with the same token, start count and data directory id (Spec: ID-10).
  *
  * In a single process, some values never decrease from poll to poll, whichever messages are lost, delayed or repeated:
  * the newest nonce that it has received, its clocks within one boot, and the numbers that it stores with fsync. A newer
@@ -17,7 +17,10 @@ import type { DuplicateEvidence } from "../events.ts";
 import { type ClusterState, type DurableState, type LiveHost, type LiveState, NEW_IDENTITY } from "../state.ts";
 import { type StepContext, emit, identity, member, nextOp, setIdentity, setPhase, setState } from "../context.ts";
 
-/** Whether two polls come from one process. Start counts are comparable only within one data incarnation. */
+/**
+ * Whether two polls come from one agent process. Start counts are comparable only if the data directory's id
+ * (`incarnation`) is the same.
+ */
 export function isSameStart(a: Poll, b: Poll): boolean {
   return a.startCount === b.startCount && a.incarnation === b.incarnation;
 }
@@ -27,7 +30,9 @@ export function hasDuplicateAgent({ durable }: Pick<ClusterState, "durable">, ho
   return durable.identities[host]?.isForked === true;
 }
 
-/** Whether a poll comes from another location than the known one. Returns false if either location is unknown. */
+/**
+ * Whether a poll comes from another machine or boot (`place`) than the known one. Returns false if either is unknown.
+ */
 export function isElsewhere(known: string | null | undefined, place: string | null): boolean {
   return known !== null && known !== undefined && place !== null && place !== known;
 }
@@ -79,14 +84,15 @@ export function stalePollEvidence({ durable, live }: ClusterState, poll: Poll): 
 
 /**
  * Whether a poll returns a new nonce that its agent had already received when the previous poll was sent. A single
- * process would have returned it in that poll. This is the only sign of two agents whose polls alternate.
+ * process would have returned it in the previous poll, so the two polls come from different processes. This is the only
+ * sign of two agents whose polls alternate.
  */
 function wasNonceWithheld(before: Poll, { nonce, nonceClocks }: Poll): boolean {
   return nonceClocks !== null && nonce !== before.nonce && nonceClocks.monoMs < before.clocks.monoMs;
 }
 
 /**
- * The newest nonce that this start has returned, including in `poll`. Nonces of other coordinator instances are
+ * The newest nonce that this agent process has returned, including in `poll`. Nonces of other coordinator instances are
  * ignored, because they are not comparable.
  */
 export function newestReturnedNonce(live: LiveState, known: LiveHost | undefined, poll: Poll): string | null {
@@ -110,7 +116,10 @@ export function parseNonceCounter({ generation, nonceCounter }: LiveState, nonce
   return Number.isSafeInteger(counter) && counter <= nonceCounter ? counter : null;
 }
 
-/** The agent stores these numbers with fsync before it reports them, so not even a restart lowers them. */
+/**
+ * Whether one of the agent's counters has decreased. The agent stores them with fsync before it reports them, so not
+ * even a restart lowers them.
+ */
 function hasStateRegressed(before: Poll, now: Poll): boolean {
   return (
     now.epochSeen < before.epochSeen ||
@@ -152,7 +161,10 @@ export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvid
   deposeDuplicatePrimary(ctx, host);
 }
 
-/** Only an operator can say which of the two agents is the member's. */
+/**
+ * The refusal of a command for a member as which two agents have reported. Only an operator can say which of them is
+ * the real one.
+ */
 export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, name: MemberName): ClusterResponse {
   return refused(
     "needs-force",
@@ -203,9 +215,10 @@ function deposeDuplicatePrimary(ctx: StepContext, host: HostName): void {
 }
 
 /**
- * Ends the quarantine when an operator says that one of the agents is gone. The remaining agent may be the copy, which
- * does not know what the original has promised. A primary that was succeeded must be rebuilt (`isStray`): both servers
- * may have written in its last reign, and no position tells their logs apart.
+ * Ends the quarantine when an operator says that one of the two agents is gone. The remaining agent may be the copy,
+ * which does not know what the original has promised. If the member was the primary and now has a successor, it is
+ * marked for a rebuild (`isStray`). Both servers may have written in its last reign, and no position tells their logs
+ * apart.
  */
 export function resolveDuplicate(ctx: StepContext, name: MemberName): void {
   const { isStray, forkedEpoch } = identity(ctx, name);
@@ -219,8 +232,8 @@ export function resolveDuplicate(ctx: StepContext, name: MemberName): void {
 
 /**
  * The id under which a member's acknowledgements count. It changes after a duplicate agent, a new data directory, a
- * return to an older copy, or a new stream tag. In each case the member may lack commits that were acknowledged under
- * the old id.
+ * return to an older copy of the data, or a replacement of the host (a new stream tag). In each case the member may
+ * lack commits that were acknowledged under the old id.
  */
 export function acknowledgerId({ identities }: Pick<DurableState, "identities">, name: MemberName): string {
   const { incarnation, forks, losses, streamTag } = identities[name] ?? NEW_IDENTITY;

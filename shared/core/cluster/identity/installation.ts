@@ -1,13 +1,14 @@
 /**
  * Ensures that only one of several coordinators decides. A self-hosted coordinator is a folder, and folders get copied:
- * by a move, by a restore while the original runs, or with a cloned machine.
+ * by a move, by a restore while the original runs, or with a cloned machine. Each such copy is an installation, and has
+ * a number.
  *
  *   (moved, or `takeover`) -> unconfirmed -> confirmed -> (a poll names a higher number) -> superseded
  *
- * A coordinator that takes over gives its installation a higher number. Members store the highest number that they have
- * seen, obey no lower one, and name it in each poll. The new coordinator decides nothing and grants no lease until
- * every member that another coordinator could open has named the new number. Otherwise each coordinator could open a
- * primary. Meanwhile the primary writes on promises.
+ * A coordinator that takes over gives itself a higher number. Members store the highest number that they have seen,
+ * obey no lower one, and name it in each poll. The new coordinator decides nothing and grants no lease until every
+ * member that another coordinator could open has named the new number. Otherwise each coordinator could open a primary.
+ * Meanwhile the primary writes on promises.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -25,7 +26,10 @@ import { setAndConfirm } from "../confirmations.ts";
  * has the higher number.
  */
 const NUMBERS_PER_SECOND = 2 ** 20;
-/** How many past installations are remembered. A voucher of an older one counts as unknown. */
+/**
+ * How many earlier installation numbers are remembered. A member's voucher (a signed summary of the coordinator's
+ * state) with an older number counts as unknown.
+ */
 const MAX_PAST_INSTALLATIONS = 16;
 
 /** Whether this coordinator may grant leases and give commands. */
@@ -39,10 +43,10 @@ export function isStandby({ durable: { installation, pair } }: Pick<ClusterState
 }
 
 /**
- * Begins a takeover if the coordinator has started in another location than last time, because the original may still
- * be running. Storage without a recorded location does not count as moved. A dataservice that was created again over
- * existing members takes over too, since their earlier coordinator may still run. A moved coordinator that has a
- * standby becomes the standby instead, because the other one may be deciding with newer state. Spec: ONE-1
+ * Begins a takeover if another coordinator may still be running. That is so if this one has started in another location
+ * than last time, or if the dataservice was created again over existing members. Storage without a recorded location
+ * does not count as moved. A moved coordinator that has a standby becomes the standby instead, because the other one
+ * may be deciding with newer state. Spec: ONE-1
  */
 export function checkLocation(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
   const { installation, restoration } = ctx.durable;
@@ -79,9 +83,9 @@ export function takeOver(
 }
 
 /**
- * Lets `restore` run while a takeover waits for confirmation. That is safe because no other coordinator can open the
- * members that the operator gives up in it. It is refused while older agents poll: they have had no reply yet, and
- * would be given up although they are running.
+ * Lets `restore` run while a takeover waits for the members' confirmation. That is safe, because the members that the
+ * operator declares dead in `restore` cannot be opened by another coordinator. It is refused while agents of an older
+ * version poll: they have had no reply yet, and would be declared dead although they are running.
  */
 export function restoreDuringTakeover(ctx: StepContext, restore: () => ClusterResponse): ClusterResponse {
   const hasOldAgents = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
@@ -99,14 +103,15 @@ export function beginTakeover(ctx: StepContext, by: { random: number; cause: Tak
   const number = second * NUMBERS_PER_SECOND + Math.floor(by.random * NUMBERS_PER_SECOND);
   const past = appendToPast(ctx.durable);
   setInstallation(ctx, { number, standing: "unconfirmed", supersededBy: null, past });
-  // The reports so far may have been meant for an earlier installation, so they must not confirm this one.
+  // The reports so far may have been sent to the previous coordinator's number, so they must not count as confirming
+  // this takeover.
   ctx.live = { ...ctx.live, hosts: {} };
   emit(ctx, { kind: "coordinator-taking-over", installation: number, cause: by.cause });
 }
 
 /**
- * The installation record for a state that is only a copy from now on. It remembers the original's version, so that the
- * copy's own writes do not make it look up to date.
+ * Builds the `installation` field for a copy of the state `source`, which must not decide. It records the original's
+ * version, so that the copy's own writes do not make it look up to date.
  */
 export function installationForCopy(source: DurableState, place: string | null): Installation {
   const { number, supersededBy } = source.installation;
@@ -114,8 +119,8 @@ export function installationForCopy(source: DurableState, place: string | null):
 }
 
 /**
- * The list of past installations once this state leaves its present one. An unconfirmed installation is not added,
- * because it has signed no voucher.
+ * Returns the list of earlier installation numbers with the present one added. An unconfirmed number is not added,
+ * because no voucher was signed under it.
  */
 function appendToPast({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
   const { number, standing, past } = installation;
@@ -124,8 +129,8 @@ function appendToPast({ version, epoch, op, syncVersion, installation }: Durable
 }
 
 /**
- * Stops deciding if a coordinator with a higher number exists, because members no longer obey this one. `host` has
- * reported the number; null means that the other coordinator has. Spec: ONE-2
+ * Stops deciding if a coordinator with a higher number exists, because members no longer obey this one. `host` is the
+ * host that has reported that number, or null if the other coordinator has reported it itself. Spec: ONE-2
  */
 export function supersedeIfHigher(ctx: StepContext, host: HostName | null, signedNumber: number): void {
   const { number, supersededBy } = ctx.durable.installation;
@@ -148,8 +153,9 @@ export function confirmTakeover(ctx: StepContext): boolean {
 }
 
 /**
- * Resets the in-memory state as after a restart, so that all waits begin again. Another coordinator may have extended
- * the lease until this moment.
+ * Makes this coordinator the deciding one. `waived` are the members whose confirmation an operator has skipped by
+ * force. The in-memory state is reset as after a restart, so that all waits begin again: another coordinator may have
+ * extended the lease until this moment.
  */
 function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
   inheritLease(ctx);
@@ -162,9 +168,9 @@ function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
 }
 
 /**
- * Updates the stored lease from the holder's report. A lease changes without a new state version, so no voucher shows
- * that the copy is outdated. With an outdated, shorter lease, a successor could open while the primary still writes.
- * Spec: ONE-3
+ * Updates the stored lease from the primary's report. A lease can change without a new state version, so nothing else
+ * would show that this coordinator's copy of it is outdated. With an outdated, shorter lease, a successor could open
+ * while the primary still writes. Spec: ONE-3
  */
 function inheritLease(ctx: StepContext): void {
   const { lease, live } = ctx;
@@ -173,7 +179,7 @@ function inheritLease(ctx: StepContext): void {
   ctx.lease = { ...lease, ...leaseReportedBy(poll, lease), grantedWallMs: live.wallMs };
 }
 
-/** The members that must still confirm the number of this installation. Spec: ONE-3 */
+/** The members that must still confirm this coordinator's takeover, by naming its number in a poll. Spec: ONE-3 */
 export function unconfirmedMembers(state: ClusterState): MemberName[] {
   const { number } = state.durable.installation;
   return [...new Set(electableElsewhere(state, state.live.hosts))].filter((name) => {

@@ -4,8 +4,9 @@
  *
  * A server never loses flushed log by itself. So each member's furthest position is remembered, by its agent on disk
  * and by this coordinator instance in memory. A log that ends before that position may lack commits that the member has
- * acknowledged. Until the log reaches that far again, the member is not elected and counts for no read quorum. Its
- * earlier acknowledgements do not count even then, because the remembered position is only as recent as the last poll.
+ * acknowledged. Until the log reaches that far again, the member is not elected and counts for no read quorum. Even
+ * afterwards its earlier acknowledgements do not count, because it may have acknowledged more after the last poll that
+ * reported a position.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { LogPoint, Poll } from "../../../domain/messages.ts";
@@ -63,8 +64,8 @@ export function isLogReset({ live }: Pick<ClusterState, "live">, name: MemberNam
 }
 
 /**
- * A member's position, or its furthest position if its log has become shorter. Replicas are compared with this, or
- * those that received the lost part would look diverged. Spec: ID-14
+ * A member's position, or the furthest position that it ever had if its log has become shorter. Replicas are compared
+ * with this position. Otherwise those that received the lost part would look diverged. Spec: ID-14
  */
 export function longestLog({ live }: Pick<ClusterState, "live">, name: MemberName): Position | null {
   const { poll, furthest } = live.hosts[name] ?? {};

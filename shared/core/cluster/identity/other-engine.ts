@@ -8,7 +8,10 @@ import { type EngineName } from "../../../domain/position.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 
-/** The refusal uses the code `wrong-system`, because agents of every version know it. Spec: ID-4 */
+/**
+ * Returns the refusal for an agent with the wrong engine, or null. It uses the code `wrong-system`, because agents of
+ * every version know that code. Spec: ID-4
+ */
 export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;

@@ -42,7 +42,7 @@ export function listRefusedAgents({
     .map(([host, { code, systemId, needed }]) => ({ host, code, systemId, needed: needed ?? null }));
 }
 
-/** Whether an operator has resolved the refusal, or the same start has been admitted since. */
+/** Whether an operator has resolved the refusal, or the same agent process has been admitted since. */
 function isResolved(
   { durable, live }: Pick<ClusterState, "durable" | "live">,
   host: HostName,

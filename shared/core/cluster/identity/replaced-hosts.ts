@@ -1,8 +1,9 @@
 /**
- * Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3
+ * Handles a host whose name was given to a new host by `member replace`.
  *
- * The new host streams under a tagged name, so that the old server cannot acknowledge for it. Changing the replication
- * password instead would wait for every host, break a clone in progress, and not cover an operator's own login.
+ * The new host replicates under its name plus a tag, so that the old server cannot acknowledge commits in its place.
+ * Changing the replication password would be worse: that would have to wait for every host, would break a clone in
+ * progress, and would not cover an operator's own login. Spec: HOSTS-3
  */
 import type { Poll } from "../../../domain/messages.ts";
 import { isCopyIncarnation } from "../../../domain/host-replacement.ts";

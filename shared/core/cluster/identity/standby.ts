@@ -22,10 +22,14 @@ import {
 /** A standby compares its copy every few seconds, so after this long it counts as missing. */
 const MISSING_AFTER_MS = 10_000;
 /**
- * An agent that gets no answer polls again after its timeout on a new connection, plus a pause of at most half of this.
+ * Extra time for an agent's next poll to arrive. An agent that gets no answer times out on a new connection, and then
+ * pauses for at most half of this.
  */
 const RETRY_SLACK_MS = 2_000;
-/** Long enough for a takeover that is due to begin, and for a member to report the new installation number. */
+/**
+ * How long a coordinator that returns from an outage answers nobody. That is long enough for the standby to begin a
+ * takeover that is due, and for a member to report the standby's new number.
+ */
 const RETURN_WAIT_MS = 5_000;
 
 export function describeStanding({ durable }: Pick<ClusterState, "durable">): PairStatus {
@@ -36,16 +40,17 @@ export function describeStanding({ durable }: Pick<ClusterState, "durable">): Pa
 }
 
 /**
- * Whether `source` may replace this state. It must come from the newest known installation, and that must be deciding.
- * Otherwise an outdated coordinator could overwrite a newer copy. Spec: STANDBY-1
+ * Whether the state `source` may replace this coordinator's copy. It must come from the coordinator with the highest
+ * known number, and that coordinator must be deciding. Otherwise an outdated coordinator could overwrite a newer copy.
+ * Spec: STANDBY-1
  */
 export function mayCopy({ installation: { supersededBy } }: DurableState, source: DurableState): boolean {
   return supersededBy !== null && isDeciding({ durable: source }) && source.installation.number >= supersededBy;
 }
 
 /**
- * Converts another coordinator's state into the copy that is stored at `place`. The copy decides nothing until it has
- * taken over. Spec: STANDBY-1
+ * Converts another coordinator's state into the standby's copy. `place` identifies where the standby runs. The copy
+ * decides nothing until it has taken over. Spec: STANDBY-1
  */
 export function toStandbyCopy(source: DurableState, place: string | null): DurableState {
   return {
@@ -83,9 +88,9 @@ export function reportMissingStandby(ctx: StepContext): void {
 }
 
 /**
- * Records an admissible poll at the standby, and begins the takeover once every member that must confirm it polls here.
- * A coordinator that has just become the standby first waits for `takeoverMs`, or the two would keep taking over from
- * each other. Spec: STANDBY-2
+ * Records an admissible poll at the standby. Begins the takeover once every member that would have to confirm it is
+ * polling the standby. A coordinator that has just become the standby first waits for `takeoverMs`, or the two would
+ * keep taking over from each other. Spec: STANDBY-2
  */
 export function recordStandbyPoll(ctx: StepContext, poll: Poll): void {
   const { at, random, standby } = ctx.live;
@@ -114,8 +119,9 @@ function hearsNoMember({ durable: { members, settings }, live }: ClusterState, a
 }
 
 /**
- * A coordinator that returns just as its standby takes over answers nobody for a moment. A reply would carry a newer
- * voucher, which makes the standby's copy outdated and turns the takeover into a restore.
+ * Makes a coordinator that returns from an outage answer nobody for a moment, in case its standby is just taking over.
+ * A reply would give a member a summary of newer state (a voucher) than the standby's copy has. The standby would then
+ * have to recover as after a restore from a backup.
  */
 function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
   const { durable, live } = state;

@@ -55,8 +55,8 @@ function recordTimer(ctx: StepContext, { host, backup }: Poll): void {
 }
 
 /**
- * Schedules a backup after a gap in the archive. It restarts the last round instead of opening a new one, so that a
- * timer that fires soon still gets a backup of its own. Spec: WINDOW-3
+ * Schedules a backup after a gap in the log archive. It reuses the last round of backup timers instead of opening a new
+ * one. A timer that fires soon therefore does not join this backup, and still gets one of its own. Spec: WINDOW-3
  */
 function scheduleGapBackup(ctx: StepContext, primary: MemberName): void {
   const { gap, round } = getBackups(ctx);

@@ -26,7 +26,8 @@ export const RECHECK_EVERY_MS = 300_000;
 
 export const CHECKS: JobHandler = {
   recordPoll: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
-  // A check runs only while replies order it, so that a failover or a switch ends it at once. Spec: VALIDATE-1
+  // A check runs only as long as each reply asks for it, so that a failover or a switch ends it at once.
+  // Spec: VALIDATE-1
   order: (ctx, { host }) => {
     const check = canCheck(ctx, host) ? advanceCheck(ctx, ctx.live.checks, host) : undefined;
     setCheck(ctx, host, check);

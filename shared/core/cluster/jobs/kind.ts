@@ -8,7 +8,8 @@ export interface JobHandler {
   /** Called in every step: ends a job that cannot or must not continue, and begins one that is due. */
   advance?: (ctx: StepContext) => void;
   /**
-   * Returns the id of the job to order in the reply to this poll. The agent ends a job that the reply does not order.
+   * Returns the id of the job that the reply to this poll tells the agent to run. The agent ends a job that the reply
+   * does not name.
    */
   order: (ctx: StepContext, poll: Poll) => string | undefined;
 }

@@ -29,9 +29,12 @@ import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 import type { JobHandler } from "./kind.ts";
 
-/** The last good record is always kept in addition to these. */
+/** How many records of each kind are stored. The record of the last successful job is always stored in addition. */
 const MAX_RECORDS = 20;
-/** This is long, so that a short silence of the agent does not throw away hours of work. */
+/**
+ * A job fails if its agent is silent for this long. The time is long, so that a short silence does not throw away hours
+ * of work.
+ */
 const SILENCE_TIMEOUT_MS = 120_000;
 export const SCHEDULE = "schedule";
 
@@ -97,7 +100,10 @@ export function listJobs(state: ClusterState, kind: ListedJobKind): (JobRecord &
   return getJobRecords(state, kind).map(withProgress);
 }
 
-/** The id includes the start time, because a restored coordinator reuses record numbers. */
+/**
+ * The id under which the agent is told to run a job. It includes the start time, because a restored coordinator reuses
+ * record numbers.
+ */
 function orderId({ id, startedWallMs }: JobRecord): string {
   return `${id}-${Math.floor(startedWallMs)}`;
 }

@@ -71,7 +71,10 @@ function parseBackupNames(label: string): string[] {
   return names.map((name) => name.replace(/ .*/, ""));
 }
 
-/** While a backup is running, the verification waits, because that new backup is the one to verify. */
+/**
+ * Begins a verification if one is due. It waits while a backup is running, because that new backup is the one to
+ * verify.
+ */
 function schedule(ctx: StepContext, primary: MemberName): void {
   if (ctx.durable.settings.verifyBackupEveryMs === 0 || ctx.durable.plan !== null || runningJob(ctx, "backup")) return;
   const name = isDue(ctx) ? pickJobMember(ctx, VERIFICATIONS, primary) : undefined;

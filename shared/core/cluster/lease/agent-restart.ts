@@ -1,7 +1,7 @@
 /**
  * Handles an announced restart of the primary's agent. On a busy host the new agent may need longer than a lease to
- * start. So the running agent first gets a long lease, and its silence raises no suspicion meanwhile. That is safe,
- * because the coordinator waits for the end of a long lease like any other. Spec: LEASE-11
+ * start. So the running agent first gets a long lease, and the coordinator does not treat its silence as a failure
+ * meanwhile. That is safe, because the coordinator waits for the end of a long lease like any other. Spec: LEASE-11
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -23,7 +23,8 @@ export function isAboutToRestart({ live }: Pick<ClusterState, "live">, { host, s
 }
 
 /**
- * Until when this host's agent is expected to be silent, on the machine's clock. Returns 0 if no restart was announced.
+ * Until when this host's agent is expected to be silent, on the coordinator's clock (`live.at`). Returns 0 if no
+ * restart was announced.
  */
 export function restartsUntil({ live }: Pick<ClusterState, "live">, host: HostName): number {
   return live.agentRestart?.host === host ? live.agentRestart.until : 0;

@@ -34,8 +34,8 @@ export function updateElectorate(ctx: StepContext): void {
       return;
     case "collecting":
     case "vacant":
-      // After a proof by timeout the old primary may still be using the old list. After `released` or `asserted` nobody
-      // is, so members can be added without a confirmation.
+      // After a proof by timeout the old primary may still be using the old list, so the list must not change. After
+      // `released` or `asserted` no primary uses it, so members can be added without a confirmation.
       if (isProofByTimeout(phase.proof)) return;
       return setElectorate(
         ctx,
@@ -54,8 +54,8 @@ export function updateElectorate(ctx: StepContext): void {
 const MAX_FORGOTTEN = 1_000_000;
 
 /**
- * Moves past a newer version that a member reports, which means that this coordinator was restored. The members of that
- * list are unknown, so the primary must confirm all members again.
+ * Raises the electorate's version above any newer one that a member reports. Such a report means that this coordinator
+ * was restored. It does not know who was on the newer list, so the primary must confirm all members again.
  */
 export function adoptNewerVersion(ctx: StepContext): void {
   const { electorate } = ctx.durable;
@@ -105,7 +105,7 @@ export function hasElectoratePolledSince(
   );
 }
 
-/** Logs once that an expired lease does not end the reign, if the primary needs no promises. */
+/** If the primary needs no promises, logs once that its expired lease does not end the reign. */
 export function emitEmptyElectorate(
   ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
@@ -114,8 +114,8 @@ export function emitEmptyElectorate(
 }
 
 /**
- * Removes a member whose agent has lost its state, because it may have forgotten a promise. It can be elected again
- * once the primary has confirmed a list that includes it.
+ * Removes a member whose promise cannot be relied on, for example because its agent has lost its state and may have
+ * forgotten one. It can be elected again once the primary has confirmed a list that includes it.
  */
 export function removeFromElectorate(ctx: StepContext, name: MemberName): void {
   const { version, members, unconfirmed } = ctx.durable.electorate;

@@ -30,8 +30,9 @@ import { isAboutToRestart } from "./agent-restart.ts";
 const NONCES_KEPT = 8;
 
 /**
- * The duration of the next lease for the sender of `poll`. A short lease is lengthened in two cases: it would not
- * outlast the clean shutdown of a switch, and an older agent cannot use it with a lease firewall. Spec: SETTING-5
+ * The duration of the next lease for the sender of `poll`. The lease is longer than `ttlMs` before an announced restart
+ * of the agent. A short lease is also lengthened during a switch, where it would not outlast the clean shutdown, and
+ * for an older agent with a lease firewall, which cannot use short leases. Spec: SETTING-5
  */
 export function nextLeaseMs(ctx: StepContext, poll: Poll): number {
   const { settings, plan } = ctx.durable;
@@ -61,7 +62,10 @@ export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "l
   return (durable.identities[lease.member]?.policyVersion ?? 0) < expiresFromPolicyVersion;
 }
 
-/** The earliest time at which the current lease can expire, on the machine's clock. Returns null if it never does. */
+/**
+ * The earliest time at which the current lease can expire, on the coordinator's clock (`live.at`). Returns null if it
+ * never does.
+ */
 export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): number | null {
   const wait = totalWaitMs(ctx);
   return wait === null || hasNoExpiry(ctx) ? null : ctx.live.leaseAt + wait;
@@ -101,8 +105,8 @@ export function hasRebooted(
 }
 
 /**
- * The earliest time at which this poll can have been sent. The agent reports how long after a known reply it sent it,
- * which exposes a poll that has waited in a socket.
+ * The earliest time at which this poll can have been sent. The agent reports how much time passed between a known reply
+ * and this poll. That exposes a poll that has waited in a socket.
  */
 export function estimateSentAt(host: LiveHost | undefined, poll: Poll, at: number): number {
   const issued = findIssuedNonce(host, poll);
@@ -131,9 +135,9 @@ function findIssuedNonce(host: LiveHost | undefined, poll: Poll): LiveHost["issu
 }
 
 /**
- * Returns the longest time for which the holder may write after this grant, and the margin for it. After `ttlMs` was
- * lowered, an earlier lease can outlast the new one. Such a lease may even still be on its way, until a poll shows that
- * the holder has the newest reply. Spec: SETTING-2
+ * Returns the longest time for which the primary may write after this grant, and the safety margin for that time. After
+ * `ttlMs` was lowered, an earlier lease can outlast the new one. The reply with that earlier lease may even still be in
+ * transit, until a poll shows that the primary has received the newest reply. Spec: SETTING-2
  */
 export function longestValidity(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
   const { durable, lease, live } = ctx;
@@ -147,7 +151,8 @@ export function longestValidity(ctx: StepContext, poll: Poll): Pick<LeaseRecord,
 }
 
 /**
- * Restarts the wait for the lease's end on every clock. The new serial number makes all witnesses start counting again.
+ * Restarts the wait for the lease's end. The new serial number also makes all witnesses (agents whose clocks confirm an
+ * expiry) start counting again.
  */
 export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
   ctx.lease = { ...lease, serial: lease.serial + 1 };
@@ -168,8 +173,9 @@ export function isLeaseRunningLow(ctx: StepContext, poll: Poll): boolean {
 }
 
 /**
- * Returns the host's witness record after this poll. It starts counting at the first reply after the grant with this
- * `serial`, and again if it restarts. Spec: LEASE-4
+ * Returns the point from which this host's clocks count the wait for the lease's end, or null if they do not count yet.
+ * They count from the first reply after the grant with this `serial`, and start again if the agent restarts.
+ * Spec: LEASE-4
  */
 export function updateWitness(host: LiveHost | undefined, poll: Poll, serial: number): Witness | null {
   const known = host?.witness ?? null;

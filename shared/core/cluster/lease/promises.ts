@@ -2,8 +2,8 @@
  * A primary that cannot reach the coordinator keeps writing if every electable member promises not to take over.
  * Members report their promises, and while one runs, the coordinator ends no reign by timeout.
  *
- * Safety does not depend on that, because a member that has promised refuses its promotion itself. But it leaves a
- * healthy primary alone, and starts no epoch in which no member would open.
+ * Safety does not depend on the coordinator's waiting, because a member that has promised refuses its promotion itself.
+ * But by waiting, the coordinator leaves a healthy primary alone, and starts no epoch in which no member would open.
  */
 import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
 import { KNOWS_LONG_PROMISES } from "../../../domain/protocol-history.ts";
@@ -13,7 +13,10 @@ import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
 import type { ClusterState, EndProof } from "../state.ts";
 import { type StepContext, emitOnce } from "../context.ts";
 
-/** When the last reported promise of the electorate ends, on the machine's clock. Returns null if none is running. */
+/**
+ * When the last reported promise of the electorate ends, on the coordinator's clock (`live.at`). Returns null if none
+ * is running.
+ */
 export function promisedUntil({ durable, live }: Pick<ClusterState, "durable" | "live">): number | null {
   let until = live.at;
   for (const name of durable.electorate.members) until = Math.max(until, findPromiseEnd({ durable, live }, name));
@@ -32,9 +35,9 @@ export function mustWaitForPromises(ctx: StepContext, epoch: Epoch): boolean {
 }
 
 /**
- * Whether a member has promised a primary of which this coordinator knows no reign in that epoch. A restored
- * coordinator may have forgotten that reign, and its primary may be writing on such promises. Nobody is elected until
- * they end, or that primary reports. Logs that once.
+ * Whether a member has a running promise for a reign that this coordinator does not know. A restored coordinator may
+ * have forgotten that reign, and its primary may be writing on such promises. Nobody is elected until they end, or
+ * until that primary reports. Logs that once.
  */
 export function mustWaitForForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
   const members = Object.keys(ctx.durable.members).filter((name) => hasPromiseToUnknownReign(ctx, name));

@@ -29,8 +29,8 @@ export function isReplacedStart({ durable }: Pick<ClusterState, "durable">, poll
 }
 
 /**
- * Records such a poll. Returns true if the earlier agent is still running: it has polled after its successor in the
- * same boot, or has kept polling for longer than a packet can be delayed.
+ * Records a poll from an earlier start of the host's agent. Returns true if that agent is still running: it has polled
+ * after its successor in the same boot, or has kept polling for longer than a packet can be delayed.
  */
 export function recordReplacedStart(ctx: StepContext, poll: Poll): boolean {
   const { host, startCount, place, clocks } = poll;
@@ -59,8 +59,8 @@ function isSentAfter(newest: Poll | undefined, { place, clocks }: Poll): boolean
 }
 
 /**
- * Returns the highest epoch whose release is believed. A copy reports the copied epoch as released, while the original
- * may still be writing. Spec: ID-13
+ * Returns the highest epoch that the coordinator believes this host has released. An agent on a copy of the state
+ * directory reports the copied epoch as released, while the original may still be writing. Spec: ID-13
  */
 export function findTrustedRelease(ctx: StepContext, { host, place, released: reported }: Poll): Epoch {
   const { lease } = ctx;
@@ -70,16 +70,19 @@ export function findTrustedRelease(ctx: StepContext, { host, place, released: re
   return mayStillHold(ctx, lease) ? Math.min(released, lease.epoch - 1) : released;
 }
 
-/** Whether this host was granted `epoch` at another location. Only one location may open in an epoch. Spec: ID-13 */
+/**
+ * Whether the lease of `epoch` was granted to another machine or boot than `place`, and may still be valid there. Only
+ * one of them may open in an epoch. Spec: ID-13
+ */
 export function isGrantedElsewhere(ctx: StepContext, epoch: Epoch, place: string | null): boolean {
   const { lease } = ctx;
   return lease?.epoch === epoch && isElsewhere(lease.place, place) && mayStillHold(ctx, lease);
 }
 
 /**
- * Whether the original may still hold the lease, whatever the relocated agent reports. If the reign can end by timeout,
- * only the timeout counts. If it cannot, the release is believed after the lease's whole wait, because an ordinary
- * reboot looks the same.
+ * Whether the original agent may still hold the lease, whatever the agent at the new location reports. If the reign can
+ * end by timeout, only the timeout counts. If it cannot, the new agent's release is believed once the lease's whole
+ * wait has passed, because an ordinary reboot looks the same as a copy.
  */
 function mayStillHold(ctx: StepContext, lease: LeaseRecord): boolean {
   const { durable, live } = ctx;

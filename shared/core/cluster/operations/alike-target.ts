@@ -1,6 +1,6 @@
 /**
- * Checks the target of a switch for defects before any client is held. It compares server profiles (their
- * configuration) that are read anew for this switch. Spec: ALIKE-3, DEFECT-3
+ * Checks the target of a switch for defects, before connectors make any client wait. It compares the servers' profiles
+ * (their configuration), which are read anew for this switch. Spec: ALIKE-3, DEFECT-3
  */
 import { hasUnverifiedConfig } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -78,8 +78,8 @@ export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
 function findTargetBlockers(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
   // A setting that awaits a restart of the primary does not count, because the switch is that restart.
   const pending = settingsAwaitingRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
-  // Nor does a defect that the primary has too, because clients lose nothing by the switch. Wrong results still count,
-  // except in a rolling restart, which cannot be forced.
+  // A defect that the primary has too does not count either, because clients lose nothing by the switch. A defect that
+  // gives wrong results still counts, except in a rolling restart, where the operator has no way to force the switch.
   const present = listDefects(state, primary).filter(({ harm }) => harm !== "wrong-results" || !needsNoRestart);
   const accepted = new Set([
     ...pending,
@@ -140,14 +140,17 @@ export function withMildestDefects(
 }
 
 /**
- * A configuration change that is still on trial weighs more than any known defect, because it is not yet known to work.
- * Spec: CONFIG-4
+ * How risky a member is as the target. A configuration change that has not yet been seen to work weighs more than any
+ * known defect. Spec: CONFIG-4
  */
 function riskWeight(state: ClusterState, name: MemberName): number {
   return hasUnverifiedConfig(state.durable.config, name) ? Infinity : weightForSwitch(state, name);
 }
 
-/** A slight defect is no reason to pass over the replica that has applied most, or has the higher priority. */
+/**
+ * The weight of a member's defects, without the slight ones. Those are no reason to pass over the replica that has
+ * applied most, or has the higher priority.
+ */
 function weightForSwitch(state: ClusterState, name: MemberName): number {
   return scoreDefects(listDefects(state, name).filter(({ grade }) => grade !== "slight"));
 }

@@ -59,8 +59,9 @@ function isIntact({ live }: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * Tells the agent which saved data it must keep (`held`) and which it may delete (`acknowledged`). Data of a loss that
- * no operator has acknowledged may be the only copy of those writes. Spec: REBUILD-5
+ * Builds the part of an automatic rebuild's command that is about data saved by earlier rebuilds: which the agent must
+ * keep (`held`), and which it may delete (`acknowledged`). Until an operator has acknowledged a loss, its saved data
+ * may be the only copy of those writes. Spec: REBUILD-5
  */
 export function buildAutomaticRebuild({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
   const { acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};

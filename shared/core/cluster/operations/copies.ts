@@ -26,7 +26,7 @@ export function findRunningCopy({ durable, live }: ClusterState, name: MemberNam
   return { source: command.upstream.member, progress: parseCopyProgress(result.value) };
 }
 
-/** The member whose copy no operation waits for; null if there is none. */
+/** A member that is still copying data although no operation waits for that copy; null if there is none. */
 export function unattendedCopy(state: ClusterState): MemberName | null {
   const { members, plan } = state.durable;
   const others = Object.keys(members).filter((name) => plan?.kind !== "recover" || plan.member !== name);

@@ -23,8 +23,9 @@ export function withDemotion(state: ClusterState, { protocol, server, host }: Po
 }
 
 /**
- * A connector that misses the switch stops sending writers to the old primary only if it finds that server down. After
- * a demotion it would send them to a read-only server. Spec: DOOR-7
+ * Whether all hosts with a connector are reporting, which a demotion requires. A connector that misses the switch stops
+ * sending writers to the old primary only if it finds that server down. After a demotion it would send them to a
+ * read-only server. Spec: DOOR-7
  */
 function areConnectorsReporting(state: ClusterState): boolean {
   return Object.keys(state.durable.identities).every(

@@ -8,8 +8,8 @@ import type { LogEvent } from "../events.ts";
 import type { SwitchPlan } from "../state.ts";
 
 /**
- * Called before any client is held. Returns the missing slots to store in the plan, because the primary cannot report
- * them once it is stopped.
+ * Warns about the slots that the target lacks, before any client has to wait for the switch. Returns them to be stored
+ * in the plan, because the primary cannot report them once it is stopped.
  */
 export function warnOfSlots(ctx: StepContext, { op, primary, target }: SwitchPlan): Pick<SwitchPlan, "missingSlots"> {
   const getSlots = (name: MemberName) => ctx.live.hosts[name]?.poll.server?.health.logicalSlots;
@@ -25,8 +25,8 @@ export function emitLostSlots(ctx: StepContext, { op, target, missingSlots }: Sw
 }
 
 /**
- * Also writes to the transcript of a configuration change: the operator of `config set --restart` reads that one, and
- * not the switch's.
+ * Emits the event, and also writes it to the transcript of a configuration change under way. The operator of `config
+ * set --restart` reads that transcript, and not the switch's.
  */
 function emitSlotEvent(ctx: StepContext, entry: Extract<LogEvent, { kind: "slots-missing" | "slots-lost" }>): void {
   emit(ctx, entry, entry.op);

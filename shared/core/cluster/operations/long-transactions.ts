@@ -1,6 +1,6 @@
 /**
- * Deals with long transactions while a switch is preparing and no client is held yet. If the first `prepare` reports
- * any, the step continues in stages:
+ * Deals with long transactions while a switch is preparing and no client has to wait yet. If the first `prepare`
+ * reports any, the step continues in stages:
  *
  *   waiting -> terminating -> rolling-back -> applying
  *       `----------------------------------------^
@@ -14,7 +14,10 @@ import { emit, setStep, type StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
 import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
 
-/** A host that is stopping its server waits only 90 s for the whole switch. */
+/**
+ * The longest wait for transactions if the primary's host is stopping its server. That host waits only 90 s for the
+ * whole switch.
+ */
 const MAX_WAIT_AT_STOP_MS = 30_000;
 /** InnoDB can take ten times as long to roll a transaction back as to write it. */
 const ROLLBACK_TIMEOUT_MS = 600_000;

@@ -44,7 +44,7 @@ export function heldLosses(record: MemberRecord | undefined): Loss[] {
 }
 
 /**
- * Records that the old primary's successor is not known to have all of its commits. `known` is the least that is
+ * Records that the old primary's successor may lack some of its commits. `known` is the amount of log that is certainly
  * missing.
  */
 export function recordPossibleLoss(
@@ -144,15 +144,15 @@ function recordHeldLosses(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Withdraws a possible loss if the old primary's whole log turns out to be part of the primary's. That proves nothing
- * if its log was ever found to be shorter than before.
+ * Withdraws a possible loss if the old primary's whole log turns out to be part of the present primary's. The loss
+ * stays if the old primary's log was ever found shorter than before, because the comparison then proves nothing.
  */
 function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const { lostWrites = [] } = member(ctx, name);
   const { incarnation, lostEpoch } = identity(ctx, name);
   const hasNothingOwn = !hasDiverged(ctx, name) || divergedLog(ctx, name, primary)?.bytes === 0;
   const isIntact = name === primary || (isMeasurable(ctx, name) && hasNothingOwn);
-  // Its log is longer than the primary's, but only by transactions that changed no data.
+  // The old primary's log is longer than the present primary's, but only by transactions that changed no data.
   const isHarmless = findErrantTransactions(ctx, name)?.isRepairable === true;
   if (!(isIntact || isHarmless) || hasLostLog(ctx, name)) return;
   const remaining = lostWrites.filter((loss) => {
@@ -209,7 +209,7 @@ function findLoss(ctx: StepContext, name: MemberName, incarnation: string | null
   );
 }
 
-/** Adds a loss. If the same writes are already recorded, the new findings are merged into that record. */
+/** Adds a loss. If the same writes are already recorded, the new details are merged into that record. */
 function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
   const { lostWrites = [] } = member(ctx, name);
   const known = findLoss(ctx, name, found.incarnation);
@@ -228,8 +228,8 @@ function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
 }
 
 /**
- * Dropping the oldest losses is harmless: the problem is shown as long as one is left, and a host reports a held loss
- * again.
+ * How many losses are stored per member. Dropping the oldest is harmless: the problem is shown as long as one is left,
+ * and a host that still has the saved data of a loss reports it again.
  */
 const MAX_LOSSES = 4 * MAX_REBUILD_REPORT.losses;
 
@@ -251,8 +251,8 @@ function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
     const shared = lineage.findIndex(({ timeline }) => includesTimeline(position, timeline));
     return shared <= 0 || lineage.slice(0, shared).some(({ isLossless }) => !isLossless);
   }
-  // What remains is an old primary whose log cannot be read to its end. A damaged member was already checked before its
-  // first rebuild.
+  // The only case left is an old primary whose log cannot be read to its end. A damaged member (its rebuild is
+  // unfinished) was already checked before its first rebuild.
   if (member(ctx, name).role !== "primary" || isEndKnown(server) || isDamaged) return false;
   return mayHaveMissed;
 }

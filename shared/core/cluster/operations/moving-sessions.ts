@@ -17,13 +17,13 @@ export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {
 }
 
 /**
- * The hosts that keep sessions and have not prepared them for this switch. A host counts until it is silent, because
- * its connector keeps serving while its agent restarts.
+ * The hosts whose connectors use `keep_sessions` and have not prepared their sessions for this switch. A host is
+ * included until it counts as silent, because its connector keeps serving while its agent restarts.
  */
 export function unpreparedHosts(state: ClusterState): HostName[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
     const { forecast, sessions, active = 0 } = poll.connector ?? {};
-    // Clients may have connected since that poll.
+    // An online connector counts even if it reported no sessions, because clients may have connected since that poll.
     const mayHaveSessions = active > 0 || poll.connector?.state === "online";
     const isKeeping = poll.protocol >= KNOWS_PREPARATION && forecast?.keepsSessions === true && mayHaveSessions;
     return isKeeping && sessions?.preparedFor !== state.durable.plan?.op && !isSilent(state, name) ? [name] : [];
@@ -49,16 +49,16 @@ function listSessionMoves(state: ClusterState, epoch: Epoch | undefined): Sessio
 }
 
 /**
- * Whether sessions have yet to be saved. Saving them needs the old primary to be open, or the target to be a replica
- * still. Spec: KEEP-2
+ * Whether connectors still have sessions to save. They can save them only while the old primary is open, or while the
+ * target is still a replica. Spec: KEEP-2
  */
 export function areSessionsLeaving(state: ClusterState): boolean {
   return listSessionMoves(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
 }
 
 /**
- * Fewer saved sessions than this are no progress. They may be transactions that end one by one, and those get only
- * `drainMs`.
+ * The timeout is extended only after this many more sessions were saved. Fewer may just be transactions that end one by
+ * one, and those get only `drainMs`.
  */
 const MIN_PROGRESS = 32;
 
@@ -86,8 +86,8 @@ const MIN_MOVE_MS = 1;
 const REPORTS_PER_DRAIN = 5;
 
 /**
- * The least time for which a switch will still wait only for kept sessions. Hosts can pause that long between polls,
- * which leaves the CPU to the connectors. Spec: POLL-7
+ * The minimum time for which the switch will wait for nothing but connectors that save or restore sessions. Hosts can
+ * pause that long between polls, which leaves the CPU to the connectors. Spec: POLL-7
  */
 export function remainingMoveMs(state: ClusterState): number {
   const { plan, epoch, settings } = state.durable;
@@ -103,7 +103,7 @@ export function remainingMoveMs(state: ClusterState): number {
   return Math.min(Math.max(0, ...counts) * MIN_MOVE_MS, Math.floor(settings.drainMs / REPORTS_PER_DRAIN));
 }
 
-/** Emits the totals of all connectors, if any keeps sessions. */
+/** Emits how many sessions all connectors together have moved or cut, if any connector uses `keep_sessions`. */
 export function emitSessionsMoved(ctx: StepContext, op: number): void {
   const reports = listSessionMoves(ctx, ctx.live.handedOver?.from);
   if (reports.length === 0) return;
@@ -116,8 +116,8 @@ export function emitSessionsMoved(ctx: StepContext, op: number): void {
 }
 
 /**
- * Tells a connector that this primary has every commit of the epoch that its saved sessions have left. Without that the
- * connector cuts them, because a silent move could hide a lost commit. Spec: KEEP-4
+ * Tells a connector that this primary has every commit of the previous primary, on which its sessions were saved.
+ * Without that the connector cuts those sessions, because moving them silently could hide a lost commit. Spec: KEEP-4
  */
 export function buildInherits({ live: { handedOver } }: ClusterState, route: Route): { inherits?: Epoch } {
   return handedOver?.to === route.epoch ? { inherits: handedOver.from } : {};

@@ -2,19 +2,20 @@
  * Recovery: brings members back as replicas.
  *
  *   verifying -> following
- *     |  ^  `-----'
- *     v  |
+ *     | ^ `-----'
+ *     v |
  *   rebuilding, provisioning, restarting
  *
- * `provision` begins with a copy of another member, and `restart` with a restart of the server. What follows is the same.
+ * `provision` begins with a copy of another member, and `restart` with a restart of the server. What follows is the
+ * same.
  *
- * A member is back when it streams and has applied what the primary had when the member began to follow. A log that
- * reaches beyond the fork of the present reign is given up only by a rebuild. The rebuild first keeps that log aside,
- * and the host's own configuration must allow it (Spec: G5). A member whose next log is gone from the primary is
- * rebuilt too: it has no other way back.
+ * A member is back when it streams and has applied what the primary had when the member began to follow. If its log has
+ * diverged from the primary's, only a rebuild discards the extra log. The rebuild first saves that log, and the host's
+ * own configuration must allow it (Spec: G5). A member is also rebuilt if the primary has removed the log that it needs
+ * next: it has no other way back.
  *
- * The repairs form one ladder: follow, rebuild (a rewind, or a reset of GTIDs), clone. When a step cannot work, the next one
- * is taken, as far as the host allows (Spec: RECOVER-5).
+ * The repairs are tried in this order: follow, rebuild (a rewind, or a reset of GTIDs), clone. When one cannot work,
+ * the next is tried, as far as the host allows (Spec: RECOVER-5).
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
@@ -60,7 +61,7 @@ const START_GRACE_MS = 2_000;
 /** How long a recovery waits for an agent to name its server's errant transactions. */
 const READ_ERRANT_MS = 5_000;
 
-/** How long a recovery waits to hear whether a server that was opened by hand has written anything. */
+/** How long a recovery waits to hear whether a server that was made writable by hand has written anything. */
 const READ_OWN_WRITES_MS = 10_000;
 
 /** How long a member tries to follow before an error in its own data or log counts as lasting. */
@@ -111,8 +112,8 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
  */
 function extendWhileCopying(ctx: StepContext, { member: name }: RecoverPlan): void {
   const { copiedBytes = 0, forMs = 0 } = findRunningCopy(ctx, name)?.progress ?? {};
-  // Agents report only when there is progress. Elapsed time counts too, because a copy that is being prepared makes
-  // progress without growing.
+  // The mark adds the copy's elapsed time to its size, because a copy that is being prepared makes progress without
+  // growing. That is safe, because agents report only when there is progress.
   const progressMark = copiedBytes + forMs;
   if (progressMark > ctx.live.progressMark) ctx.live = { ...ctx.live, progressMark, stepAt: ctx.live.at };
 }
@@ -238,7 +239,8 @@ function verify(
   }
   // All logs are compared with the primary's. A coordinator that was just started may not have heard the primary yet.
   if (getLogEnd(ctx, primary) === null) return failIfNoPosition(ctx, plan, { of: primary, waited });
-  // A damaged member is rebuilt as it is: it has no server that could report a position.
+  // A damaged member (an earlier rebuild is unfinished) is rebuilt without comparing logs: it has no server that could
+  // report a position.
   if (server.isDamaged) return isRebuilt ? failMember(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
   // PostgreSQL knows where its WAL ends only after replaying it, so a delayed replica has no position until its delay
   // is over.
@@ -277,8 +279,9 @@ function failIfNoPosition(
 }
 
 /**
- * A PostgreSQL agent waits for as long as the replay advances, so its `not-ready` means that the start hangs. Older
- * agents gave up after a fixed time, which proves nothing.
+ * Whether a PostgreSQL server's start hangs. Its agent waits for as long as the replay advances, so the result
+ * `not-ready` means that it has stopped advancing. Older agents gave up after a fixed time, so their `not-ready` proves
+ * nothing.
  */
 function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
   const poll = live.hosts[name]?.poll;
@@ -346,8 +349,8 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
 }
 
 /**
- * Continues a recovery with a clone of the primary, as `provision` would. The old data directory is kept complete, so
- * its log need not be readable. Returns false if a clone is not allowed. Spec: RECOVER-5, REBUILD-1
+ * Continues a recovery with a clone of the primary, as `provision` would. The whole old data directory is saved, so its
+ * log need not be readable. Returns false if a clone is not allowed. Spec: RECOVER-5, REBUILD-1
  */
 function tryClone(ctx: StepContext, plan: RecoverPlan): boolean {
   const { op, member: name } = plan;
@@ -362,8 +365,9 @@ function tryClone(ctx: StepContext, plan: RecoverPlan): boolean {
 }
 
 /**
- * Whether this recovery may clone the member. A second clone would end like the first. An empty data directory may only
- * be a disk that is not mounted. Cloning the last replica that acknowledges would make commits hang. Spec: RECOVER-5
+ * Whether this recovery may clone the member. It never clones twice, because a second clone would end like the first.
+ * It does not clone into an empty data directory, which may only be a disk that is not mounted. It does not clone the
+ * last replica that acknowledges, because commits would hang. Spec: RECOVER-5
  */
 function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }: RecoverPlan): boolean {
   if (isRestart || cloned === name) return false;
@@ -374,8 +378,7 @@ function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }
 }
 
 /**
- * Takes the last step of the ladder, a clone. If the host forbids that, the recovery fails with advice on how to allow
- * it.
+ * Tries the last possible repair, a clone. If the host forbids that, the recovery fails with advice on how to allow it.
  */
 function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
   if (tryClone(ctx, plan)) return;
@@ -386,8 +389,8 @@ function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
 
 /**
  * The position after which a member's log differs from the primary's. A server that was promoted by hand may have a
- * last timeline that shares only its number with the primary's. Then that whole timeline differs, provided that its log
- * still exists.
+ * last timeline that shares only its number with the primary's. The start of that timeline is then returned, provided
+ * that the member still has the log from there.
  */
 function findFork(
   { wroteOutsideReign, health: { logStart } }: MemberServerReport,
@@ -405,8 +408,8 @@ function findFork(
 const SMALLEST_SEGMENT = 1_048_576n;
 
 /**
- * Agents save the log starting with the segment that contains the fork. If the log ends at the fork, and the fork is a
- * segment boundary, no such segment exists. The byte before the fork is used then.
+ * Returns the fork, or the byte before it if the log ends at the fork and that is a segment boundary. Agents save the
+ * log starting with the segment that contains the fork, and in that case no such segment exists.
  */
 function withinLog(fork: LogPoint, end: LogPoint): LogPoint {
   const bytes = parseLsn(fork.lsn);
@@ -466,7 +469,10 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   failMember(ctx, rest, CANCELLED);
 }
 
-/** A restart can outlive its operation, like a copy. A later command is then queued behind it on the host. */
+/**
+ * Whether the member may still be restarting its server. A restart can outlive its operation, like a copy. A later
+ * command is then queued behind it on the host.
+ */
 function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
   const command = ctx.durable.commands[name];
   if (command?.kind === "restart") return !hasCommandEnded(findCommandResult(ctx, name, command));
@@ -550,7 +556,7 @@ function follow(
     emit(ctx, { kind: "recovery-completed", op, member: name }, op);
     return continueWithNextMember(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
   }
-  // `verifying` decides whether it can be rebuilt.
+  // The member needs a rebuild after all. The step `verifying` decides whether that is possible.
   if (mustBeRebuilt(ctx, name)) {
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
   }
@@ -563,8 +569,8 @@ function follow(
 }
 
 /**
- * Moves on from a delayed replica after the timeout. Its delay can last for hours, and no switch could begin while the
- * restart waits. Spec: RESTART-1
+ * In a rolling restart, stops waiting for a delayed replica after the timeout, and continues with the next member. Its
+ * delay can last for hours, and no switch could begin meanwhile. Spec: RESTART-1
  */
 function skipDelayedReplica(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name } = plan;

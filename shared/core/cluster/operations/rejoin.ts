@@ -81,15 +81,16 @@ function setBackoff(ctx: StepContext, name: MemberName, attempts: number): void 
 }
 
 /**
- * Renews the backoff during an automatic recovery, so that it counts from the recovery's end. Ends the recovery, and
- * returns true, if it has had its turn and another member cannot return without a recovery of its own. A running copy
- * continues. Spec: REBUILD-6
+ * Renews the backoff during an automatic recovery, so that the backoff counts from the recovery's end. After `TURN_MS`,
+ * ends the recovery and returns true if another member is waiting that cannot return without a recovery of its own. A
+ * running copy continues. Spec: REBUILD-6
  */
 export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverPlan): boolean {
   if (!isRecoveringAutomatically(ctx) || step.kind === "cancelling") return false;
   setBackoff(ctx, name, ctx.live.rejoins[name]?.attempts ?? 1);
   if (ctx.live.at - ctx.live.planAt < TURN_MS || !ctx.durable.settings.autoRebuild) return false;
-  // Until the agent has accepted the rebuild, nothing would keep a second copy from starting.
+  // The recovery must not end before the agent has accepted the rebuild, because nothing would then keep a second copy
+  // from starting.
   if ("automatic" in step && findRunningCopy(ctx, name) === null) return false;
   const isWaiting = membersDue(ctx).some(
     (other) => other.state === "shunned" || rebuildNeeded(ctx, other.name) !== null,
@@ -161,12 +162,13 @@ function membersDue(ctx: StepContext): MemberRecord[] {
 
 function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   const { name, state, reason } = record;
-  // Such a member returns by itself, and a recovery would disconnect its readers.
+  // A replica that was only missed during an outage returns by itself, and a recovery would disconnect its readers.
   if (record.isMissedInOutage) return false;
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isReporting(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
-  // A synchronous failover can end while the lost host still counts as reporting, so a more recent poll is required.
+  // With synchronous durability a failover can be so fast that the lost host still counts as reporting, so a more
+  // recent poll is required.
   if (ctx.live.at - lastPollAt(ctx, name) >= ctx.durable.settings.suspicionMs) return false;
   if (state === "offline" && !server.isDamaged) return false;
   if (ctx.durable.settings.autoRebuild)

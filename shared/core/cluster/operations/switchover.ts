@@ -60,11 +60,14 @@ import { countUnlogged } from "../unlogged.ts";
 import { requestProfiles } from "../profiles.ts";
 import { hasTargetStopped, evaluateSwitchTarget, withMildestDefects } from "./alike-target.ts";
 
-/** How long connections that were admitted just before the hold get to send their startup packets. */
+/**
+ * How long to wait for the startup packets of connections that were admitted just before connectors began to make new
+ * clients wait.
+ */
 const SETTLE_MS = 30;
 /**
- * How long the target may be without a stream while it reconnects, as when it changes to its own account. It retries
- * after a second.
+ * How long the target may be without a stream while it reconnects, for example to change to its own replication
+ * account. It retries after a second.
  */
 const TARGET_RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
@@ -200,7 +203,7 @@ export function rollBack(ctx: StepContext, plan: SwitchPlan, code: SwitchFailure
 
 /**
  * Ends an undone switch once the session block is lifted and the primary has been probed again. Without such a report
- * it waits until the block has expired, and does not claim that any primary serves. Spec: SWITCH-9
+ * it waits until the block has expired, and then does not tell the operator that a primary serves. Spec: SWITCH-9
  */
 function advanceUndo(
   ctx: StepContext,
@@ -245,12 +248,13 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (decision === "staged") return;
   if (decision !== null && decision !== "ready") return rollBack(ctx, plan, decision);
   const stage = getPreparingStage(plan.step);
-  // Where lag is counted in transactions, a target looks close even with a long transaction left to apply. So after
-  // long transactions it must have applied all of them.
+  // If lag is counted in transactions, a target looks nearly caught up even with one long transaction left to apply. So
+  // if the switch has waited for long transactions, the target must have applied all of them.
   const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : decision === "ready";
   if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
     if (plan.savesIdleSessions || unpreparedHosts(ctx).length === 0) return beginHold(ctx, plan);
-    // A host that is stopping its server waits only for a limited time.
+    // If the primary's host is stopping its server, it waits only a limited time for the switch, so connectors get less
+    // time to save sessions.
     const forMs = ctx.durable.settings.switchMs / (isStoppedByHost(ctx, plan.primary) ? 4 : 1);
     return void beginStage(ctx, { ...plan, savesIdleSessions: true }, { kind: "saving-sessions", forMs });
   }
@@ -276,7 +280,10 @@ function beginHold(ctx: StepContext, plan: SwitchPlan): void {
   setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
 }
 
-/** A primary serves no readers, so connectors cut the target's readers that they cannot move. */
+/**
+ * Warns how many read-only sessions on the target will be cut. A primary serves no readers, so connectors cut those
+ * that they cannot move.
+ */
 function warnOfReaders(ctx: StepContext, { op, target: member }: SwitchPlan): void {
   const count = Object.values(ctx.live.hosts)
     .flatMap(({ poll }) => (isReporting(ctx, poll.host) ? (poll.connector?.forecast?.wouldCut ?? []) : []))
@@ -305,7 +312,8 @@ function checkTarget(ctx: StepContext, plan: SwitchPlan): boolean {
 }
 
 /**
- * Whether the target can catch up within moments. Clients are held only then, because they wait while it catches up.
+ * Whether the target can catch up within moments. Only then do connectors make new clients wait, because that wait
+ * lasts until the target has caught up.
  */
 function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const source = ctx.live.hosts[primary]?.poll.server;
@@ -316,8 +324,9 @@ function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolea
 }
 
 /**
- * Waits until every reporting connector holds new connections, so that clients wait instead of getting errors from the
- * session block. A connector that is not reporting admits nobody once its proof expires. Spec: SWITCH-2
+ * Waits until every reporting connector makes new connections wait, so that clients get no errors when the primary
+ * blocks sessions. A connector that is not reporting admits nobody once its route to the primary expires.
+ * Spec: SWITCH-2
  */
 function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const admitting = Object.entries(ctx.live.hosts)
@@ -330,8 +339,8 @@ function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 }
 
 /**
- * Whether a connector may still admit clients. Its report can be outdated: an operator may have put it online since, or
- * a reply may have ended an earlier hold.
+ * Whether a connector may still admit clients. Its report can be outdated: since then an operator may have put it
+ * online, or a reply may have told it to stop making clients wait.
  */
 function mayAdmitClients(
   { durable, live }: StepContext,
@@ -347,8 +356,9 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
 }
 
 /**
- * Waits for kept sessions, which leave when their transactions end. That wait is deducted from `drainMs`, so that
- * clients are not held for it twice. Spec: KEEP-2
+ * The step `settling`: waits for connectors with `keep_sessions` to save their sessions, which they do as each
+ * transaction ends. That wait is deducted from `drainMs`, so that clients do not wait for the same transactions twice.
+ * Spec: KEEP-2
  */
 function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { drainMs } = ctx.durable.settings;
@@ -373,8 +383,8 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     emitOpenTransactions(ctx, plan, result, { fate: "terminated" });
     emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
     emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
-    // The target has confirmed this to the primary over its stream, so there is no need to wait for the target's next
-    // poll.
+    // The target has confirmed over its replication stream that it has all the log, so there is no need to wait for the
+    // target's next poll.
     if (hasSuccessorAll && isTargetNear(ctx, plan)) return stop(ctx, plan);
     return setStep(ctx, { ...plan, step: { kind: "flushing", until: position } });
   }
@@ -386,14 +396,14 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     rollBack(ctx, plan, plan.noKill ? "open-transactions" : "drain-failed");
 }
 
-/** With `noKill` no transaction is terminated, so none needs time to roll back. */
+/** The timeout of the step `draining`. With `noKill` no transaction is terminated, so none needs time to roll back. */
 function drainLimitMs({ drainMs, flushMs }: ClusterState["durable"]["settings"], noKill = false): number {
   return noKill ? Math.max(drainMs, flushMs) : drainMs + flushMs;
 }
 
 /**
- * The step `flushing`: waits until the target has flushed and applied everything. Up to here a slow target costs only a
- * rollback of the switch; after the stop it would cost a new epoch. Spec: SWITCH-3
+ * The step `flushing`: waits until the target has flushed and applied everything. Up to here, a slow target only means
+ * that the switch is undone. After the stop, undoing it would need a new epoch. Spec: SWITCH-3
  */
 function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: Position; waited: number }): void {
   if (hasTargetAll(ctx, plan, until) && streamsFrom(ctx, plan.target, plan.primary)) return stop(ctx, plan);
@@ -415,8 +425,9 @@ function stop(ctx: StepContext, plan: SwitchPlan): void {
 }
 
 /**
- * The step `returning`: waits until the old primary streams, kept sessions are restored, and clients can commit. After
- * `RETURN_TIMEOUT_MS` the switch ends anyway, and fails only if the new primary does not serve. Spec: SWITCH-7
+ * The step `returning`: waits until the old primary streams, connectors have restored their saved sessions, and clients
+ * can commit. After `RETURN_TIMEOUT_MS` the switch ends anyway, and fails only if the new primary does not serve.
+ * Spec: SWITCH-7
  */
 function advanceReturning(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;

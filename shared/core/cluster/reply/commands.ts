@@ -50,7 +50,7 @@ import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identit
 import { mayWin } from "../sites.ts";
 import { isAdopting } from "../confirmations.ts";
 
-/** A command that was sent, and that no poll lists yet, is repeated after this long. */
+/** A command is sent again after this long, if no poll has reported its receipt. */
 const REPEAT_MS = 500;
 /** If a command has ended and its goal is still not met, a new one is given after this long. */
 const RETRY_MS = 2_000;
@@ -100,8 +100,8 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   if (!command || !isDue(ctx, poll, command)) return [];
   setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
   if (command.kind === "start") recordStartAttempt(ctx, name);
-  // This is set again with each repetition. An agent that died after its rebuild runs the repeated command too, and its
-  // second new incarnation would otherwise be refused.
+  // `rebuildOp` allows the agent to report a new data directory id. It is set again each time the command is sent: an
+  // agent that died after its rebuild runs the repeated command too, and its second new id would otherwise be refused.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
   ctx.confirm = true;
   return [withDemotion(ctx, poll, command)];
@@ -138,16 +138,17 @@ function deriveGoal(ctx: StepContext, name: MemberName, server: MemberServerRepo
 }
 
 /**
- * A switch may have ended while its primary was silent. Without a `reopen`, that primary would go on waiting for
- * transactions or terminating them. Spec: CANCEL-1
+ * Returns `reopen` if the primary is still preparing for a switch that has ended, which can happen while the primary is
+ * silent. Otherwise it would go on waiting for transactions or terminating them. Spec: CANCEL-1
  */
 function cancelPreparationGoal(ctx: StepContext, primary: MemberName): Goal | null {
   return ctx.durable.plan?.kind !== "switch" && mayBePreparing(ctx, primary) ? { kind: "reopen" } : null;
 }
 
 /**
- * `systemctl start` starts a server read-only in every policy and state, as a person could by hand. It waits only for a
- * failover, or the member's own recovery, to end. Spec: SERVICE-3
+ * Returns `start` if somebody has run `systemctl start` on the host. That starts the server read-only in every policy
+ * and state, as a person could by hand. It waits only for a failover, or the member's own recovery, to end.
+ * Spec: SERVICE-3
  */
 function hostStartGoal(ctx: StepContext, { host, hostOrder, server }: Poll): Goal | null {
   const { phase, plan } = ctx.durable;
@@ -159,8 +160,8 @@ function hostStartGoal(ctx: StepContext, { host, hostOrder, server }: Poll): Goa
 /** What the plan (a switch or a recovery) requires of a member. */
 function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | "wait" | "defer-to-phase" {
   const { plan, phase } = ctx.durable;
-  // No plan gives commands during a suspicion. It could make a frozen replica follow again, which would then
-  // acknowledge commits while it counts as frozen.
+  // No plan gives commands while the replicas are frozen because the primary is silent (`isSuspected`). A command could
+  // make a frozen replica follow again, and it would then acknowledge commits while it counts as frozen.
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || !plan) return "defer-to-phase";
   if (plan.kind === "recover")
     return plan.member === name ? (recoveryGoal(ctx, plan, name, server) ?? "wait") : "defer-to-phase";
@@ -183,8 +184,8 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
       return { kind: "prepare", ...transactionOrder(step, settings) };
     case "draining":
       if (hasCommandEnded(findCommandResult(ctx, primary, { kind: "shut", op }))) return null;
-      // With `noKill`, the drain is made longer than the block, so that it never reaches the point of terminating
-      // transactions. This works with agents of every version.
+      // With `noKill`, `drainMs` is set longer than the session block lasts, so that the agent never reaches the point
+      // of terminating transactions. This works with agents of every version.
       if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir };
       return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir };
     case "undoing":
@@ -267,9 +268,9 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
 }
 
 /**
- * Fences a writable server, because only the primary may write. An agent that only observes leaves its server to the
- * owner, with one exception: the server is fenced if a reign of its member was ended without a release. Until that
- * fence, the operator who asserted the end is responsible for there being only one writer. Spec: POLICY-3, FENCE-3
+ * Fences a writable server, because only the primary may write. A server whose agent only observes it is left alone,
+ * unless this member had a reign that was ended without its release. Until that fence, the operator who asserted the
+ * end of the reign is responsible for there being only one writer. Spec: POLICY-3, FENCE-3
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
@@ -278,7 +279,8 @@ function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServe
 }
 
 function owesRelease(ctx: StepContext, name: MemberName): boolean {
-  // Another manager may have promoted its server at the moment of an adoption. Spec: TRIAL-5
+  // While a watched dataservice is being adopted, its former cluster manager may have just promoted this server.
+  // Spec: TRIAL-5
   if (isAdopting(ctx)) return true;
   const { reigns, phase } = ctx.durable;
   const last = reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
@@ -336,8 +338,9 @@ function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name
 }
 
 /**
- * Whether a member has less log than before, and may still find the rest in its own files. If it streamed, it would
- * receive the rest within milliseconds, and an older copy of its data directory would never be noticed (Spec: ID-14).
+ * Whether a member has less log than before, and may still find the rest in its own files. It must not stream yet: it
+ * would receive the rest within milliseconds, and nobody would notice that its data directory is an older copy (Spec:
+ * ID-14).
  */
 function isStillReading(ctx: StepContext, name: MemberName): boolean {
   if (findLogProblem(ctx, name) !== "log-unread") return false;
@@ -364,7 +367,7 @@ function followsAlready(
 ): boolean {
   const { receiver, health } = server;
   // A server keeps reporting a stream from a vanished address until its own timeout, so the agent's connection test
-  // counts first.
+  // takes precedence over that report.
   if (health.unreached && !sameEndpoint(health.unreached, upstream)) return false;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;
@@ -429,8 +432,9 @@ function upstreamCheckGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collectin
 }
 
 /**
- * Behind a lease firewall, replicas check the primary's server as soon as its lease is over. The check then runs during
- * the safety margin, and does not delay the failover. Spec: KERNEL-4
+ * If a firewall closes the primary's port at the end of its lease, replicas ask its server whether it accepts writes as
+ * soon as the lease is over. That check then runs during the safety margin, and does not delay the failover.
+ * Spec: KERNEL-4
  */
 function earlyUpstreamCheckGoal(
   ctx: StepContext,
@@ -489,7 +493,8 @@ function isOldPrimaryNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vac
   if (waitsForOldPrimary(ctx, phase)) return true;
   const eligible = eligibleMembers(ctx, phase);
   const winners = eligible.filter((name) => mayWin(ctx, name, phase.kind === "collecting" ? phase : {}));
-  // The members that may win have not caught up from another site within a whole `failoverMs`.
+  // This election is a retry: the members that may win have failed to catch up from another site within a whole
+  // `failoverMs`.
   if (
     phase.kind === "collecting" &&
     phase.cause === "retry" &&
@@ -530,7 +535,10 @@ function mayRestart({ durable: { policy, plan } }: StepContext, name: MemberName
   return policy === "automatic" || (plan?.kind === "switch" && plan.primary === name);
 }
 
-/** A server that does not start is retried after growing pauses, even if a failover waits for it. Spec: SWITCH-7 */
+/**
+ * Returns `start` once the pause before the next start has passed. A server that does not start is retried after
+ * growing pauses, even if a failover waits for it. Spec: SWITCH-7
+ */
 function restartGoal(ctx: StepContext, name: MemberName, isUrgent = false): Goal | null {
   const { plan } = ctx.durable;
   const restart = ctx.live.restarts[name];
@@ -562,8 +570,8 @@ function findOrIssueCommand(ctx: StepContext, name: MemberName, goal: Goal): Com
   if (known && matchesGoal(known, goal, ctx, name)) {
     const isEnded = hasCommandEnded(findCommandResult(ctx, name, known));
     const sentAt = host?.sent?.id === known.id ? host.sent.at : ctx.live.phaseAt;
-    // A promotion is never issued twice: its epoch was attempted, and another attempt needs a new epoch. An `adopt` may
-    // be, because a member that has refused it has attempted nothing.
+    // A `promote` is never issued twice: once a promotion was attempted, another attempt needs a new epoch. An `adopt`
+    // can be issued again, because a member that has refused it has attempted nothing.
     if (!isEnded || known.kind === "promote") return known;
     const hasOwnBackoff = goal.kind === "start" && findCommandResult(ctx, name, known)?.outcome !== "refused";
     if (!hasOwnBackoff && ctx.live.at - sentAt < RETRY_MS) return null;

@@ -1,7 +1,7 @@
 /**
- * Selects the hosts that an agent nudges when its poll has brought news: those that the operation waits for, and those
- * that must fetch something that clients wait for. All others poll as usual, because they would only take CPU time from
- * these.
+ * Selects the hosts that an agent nudges (tells to poll now) after its own poll has advanced an operation. These are
+ * the hosts that the operation waits for, and those that must fetch something that clients wait for. All others poll as
+ * usual, because their polls would only take CPU time from these hosts.
  */
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -47,8 +47,8 @@ function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
 }
 
 /**
- * Whether a connector must hold clients, admit them, or use another primary. It needs no nudge for a lost primary,
- * which it notices by itself.
+ * Whether a connector must make clients wait, admit them again, or use another primary. It needs no nudge for a lost
+ * primary, which it notices by itself.
  */
 function hasRouteChanged(known: WritersRoute | null, now: WritersRoute | null): boolean {
   if (known === null || now === null) return false;

@@ -1,6 +1,6 @@
 /**
- * The parts of a reply other than lease and commands: orders for connectors, the WAL that other members need, and the
- * member's own state.
+ * The parts of a reply other than lease and commands: instructions for connectors, the WAL that other members need, and
+ * the member's own state.
  */
 import {
   type ConnectorOrders,
@@ -20,7 +20,10 @@ import { syncState } from "../durability/sync-sets.ts";
 import { dataAgeMs, isSlowToAnswer, isReplicationStalled } from "../replication.ts";
 import { areInDifferentSites } from "../sites.ts";
 
-/** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1, SITE-5 */
+/**
+ * The instructions for a host's connector: whether to be online, which members to drain, and which to use only as a
+ * second choice. Null if there are none, or if its agent is too old to read them. Spec: ROUTER-1, SITE-5
+ */
 export function ordersFor(state: StepContext, { host, connector, protocol }: Poll): ConnectorOrders | null {
   if (connector === null || protocol < KNOWS_ORDERS) return null;
   const order = state.durable.identities[host]?.connectorOrder ?? "online";
@@ -31,9 +34,9 @@ export function ordersFor(state: StepContext, { host, connector, protocol }: Pol
 }
 
 /**
- * The members to which a host's connector sends new readers only if the others fail. These are members with a defect
- * that readers would notice, and members in other sites, unless every replica in the host's own site has such a defect.
- * Spec: DEFECT-4
+ * The members to which a host's connector sends new readers only if the others fail. These are the members with a
+ * defect that readers would notice, and the members in other sites. The latter are not included if every replica in the
+ * host's own site has such a defect. Spec: DEFECT-4
  */
 function secondChoices(ctx: StepContext, host: HostName): MemberName[] {
   const records = Object.values(ctx.durable.members);
@@ -92,8 +95,8 @@ export function ownDatasource(
   const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
   const primaryEnd = end && formatLsn(BigInt(recordsEnd(end)));
   const isSync = ctx.durable.durability === "sync" && syncState(ctx)?.members.includes(host) === true;
-  // A load balancer has no notion of a second choice, so an avoided replica counts as unreadable while a better one
-  // exists. Spec: DEFECT-4
+  // A load balancer has no notion of a second choice. So a replica with a defect that readers would notice counts as
+  // unreadable, as long as a better one exists. Spec: DEFECT-4
   const isPassedOver =
     isAvoided(ctx, host) && Object.values(ctx.durable.members).some((other) => isFirstChoice(ctx, other));
   return {
@@ -102,9 +105,9 @@ export function ownDatasource(
 }
 
 /**
- * Whether readers may reach a replica: its data is fresh enough, and comes from the running primary. Without a primary,
- * its data is the best there is. A replica leaves the list when it is elected, so that nobody writes through the
- * read-only port. Spec: READ-1
+ * Whether readers may use a replica: its data must be fresh enough, and come from the running primary. While there is
+ * no primary, the replica's data is the best there is. An elected replica is no longer readable, so that nobody writes
+ * through the read-only port. Spec: READ-1
  */
 export function isReadable(
   ctx: StepContext,

@@ -19,9 +19,12 @@ import { owesConfirmation } from "../confirmations.ts";
 import { areSessionsLeaving, isSavingSessions, remainingMoveMs } from "../operations/moving-sessions.ts";
 import { mustWaitForProfile } from "../operations/alike-target.ts";
 
-/** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
+/**
+ * If no poll has reported the receipt of a command for this long, it is not under way: it was lost, or its agent has
+ * restarted.
+ */
 const COMMAND_LOST_MS = 1_000;
-/** How long after the primary the other members poll. */
+/** The other members poll this long after the primary's poll for its lease renewal. */
 const WITNESS_LAG_MS = 150;
 /** Hosts that an operation does not wait for poll at this multiple of `pollInOperationMs`. */
 const ALERT_INTERVAL_FACTOR = 5;
@@ -59,8 +62,8 @@ export function computeNextPollMs(state: ClusterState, poll: Poll): number {
 
 /**
  * The time until a host should poll for the lease's renewal. The primary polls when its lease is due, even if it has
- * polled out of turn. The other members poll just after it: as witnesses they count from their first reply after a
- * grant, so any delay of that reply would delay a failover. Spec: LEASE-7
+ * polled out of turn. The other members poll just after it. Their clocks must confirm a lease's expiry, and count from
+ * their first reply after the renewal, so a late reply would delay a failover. Spec: LEASE-7
  */
 function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { host, server }: Poll): number {
   if (!lease || !server || !isTolerantLease(settings.ttlMs)) return Infinity;
@@ -76,8 +79,8 @@ function sharedIntervalMs(hosts: Record<HostName, unknown>, maxPollsPerSecond: n
 
 /**
  * The poll interval at rest. A longer interval needs a longer lease (Spec: LEASE-9), so until the primary has that
- * lease, agents poll as often as its present lease requires. That includes connectors, whose proof lasts no longer than
- * the lease. Spec: SETTING-3
+ * lease, agents poll as often as its present lease requires. That includes hosts with only a connector, because a route
+ * is valid no longer than the lease. Spec: SETTING-3
  */
 function restingPollMs({ durable: { settings }, lease }: ClusterState): number {
   const { pollMs, pollTimeoutMs, ttlMs } = settings;
@@ -92,14 +95,14 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
   // The agent polls by itself when it has carried out its command.
   if (hasCommandUnderWay(state, poll)) return false;
   const { phase, plan } = state.durable;
-  // While promises run, no timeout ends the reign, so no witness is waited for.
+  // While promises run, no timeout ends the reign, so no agent's clock is needed to confirm the lease's expiry.
   const expiry = promisedUntil(state) === null ? expiryAt(state) : null;
   switch (phase.kind) {
     case "founding":
     case "vacant":
       return false;
     case "deposing":
-      // The coordinator's own clock has counted the whole wait, so the next poll of a witness completes the proof.
+      // By the coordinator's own clock the lease has expired, so the next poll of any member can confirm the expiry.
       if (expiry !== null && state.live.at >= expiry) return true;
       return phase.primary === poll.host;
     case "collecting":

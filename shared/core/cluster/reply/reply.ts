@@ -54,8 +54,8 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
 }
 
 /**
- * The reply of a dataservice that is only watched. It has only the fields that are listed here, so that none can order
- * a change. Spec: TRIAL-1
+ * The reply of a dataservice that is only watched. It has only the fields that are listed here, so that no field can
+ * tell an agent to change its server. Spec: TRIAL-1
  */
 function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
@@ -173,8 +173,8 @@ function decide(ctx: StepContext, poll: Poll): ReplyDecisions {
     commands,
     lease: grantLease(ctx, poll, commands.some(isPromotion)),
     leaseEndedEpoch: endedEpoch(ctx, poll),
-    // Sending the set needs no write. It was stored when it was assigned, and its version is unique, so a replaced
-    // coordinator can only repeat it.
+    // Sending the sync set needs no write to the storage. The set was stored when it was assigned, and its version is
+    // unique, so a replaced coordinator can only repeat it.
     sync: syncSetForReply(ctx, poll.host),
     logNeeds: logNeedsFor(ctx, poll),
     writers: readWriteRoute(ctx),
@@ -247,7 +247,7 @@ function isExtensionDue(ctx: StepContext, poll: Poll): boolean {
 
 /**
  * Returns the epoch whose lease this host still counts on although its reign has ended, or null. The agent fences its
- * server as soon as it gets this. Spec: POLL-4, POLL-5, PROOF-6
+ * server as soon as a reply names that epoch. Spec: POLL-4, POLL-5, PROOF-6
  */
 function endedEpoch(ctx: StepContext, poll: Poll): number | null {
   if (!poll.server || poll.attempted === 0 || poll.released >= poll.attempted) return null;
@@ -259,9 +259,9 @@ function endedEpoch(ctx: StepContext, poll: Poll): number | null {
 }
 
 /**
- * The route for writers, which is the connectors' proof that the primary still reigns. It never outlasts the primary's
- * lease, or a connector could send writes to the old primary after a successor has opened. Null leaves the connector's
- * present route as it is. Spec: SWITCH-2, ALONE-1, DOOR-1
+ * The route for writers, which tells connectors for how long they may send writes to the primary. It never outlasts the
+ * primary's lease, or a connector could send writes to the old primary after a successor has opened. Null leaves the
+ * connector's present route as it is. Spec: SWITCH-2, ALONE-1, DOOR-1
  */
 function readWriteRoute(ctx: StepContext): Route | null {
   const { durable } = ctx;
@@ -275,18 +275,19 @@ function readWriteRoute(ctx: StepContext): Route | null {
   if (isBarred(ctx, phase.primary)) return closed;
   const { endpoint } = member(ctx, phase.primary);
   const validMs = provenForMs(ctx, phase.primary, ctx.lease);
-  // Until this coordinator instance has heard the primary, the proofs of the previous instance stay valid.
+  // Until this coordinator instance has heard the primary, connectors keep the routes that the previous instance gave
+  // them.
   if (validMs === null) return null;
-  // The lease is over by the coordinator's count, but the primary may still write on promises. Its own agent then gives
-  // the proof.
+  // The lease is over by the coordinator's count, but the primary may still write on promises. Connectors then get
+  // their route from the primary's own agent.
   if (validMs <= 0 && !hold && isHolderOpen(ctx, phase.primary)) return null;
   if (!endpoint || validMs <= 0) return closed;
   return { service: "read-write", epoch, target: { member: phase.primary, ...endpoint }, hold, validMs };
 }
 
 /**
- * Whether somebody is stopping the primary's server. It refuses new sessions then, so clients are held for its
- * successor.
+ * Whether somebody is stopping the primary's server. It refuses new sessions then, so connectors make clients wait for
+ * its successor.
  */
 function isStopping({ live }: StepContext, phase: Phase): boolean {
   const troubles = phase.kind === "reigning" ? (live.hosts[phase.primary]?.poll.server?.health.troubles ?? []) : [];
@@ -294,7 +295,7 @@ function isStopping({ live }: StepContext, phase: Phase): boolean {
 }
 
 /**
- * Whether the primary still reports its server as open, in which case connectors can get their proof from its agent.
+ * Whether the primary still reports its server as open, in which case connectors can get their route from its agent.
  * Spec: DOOR-6
  */
 function isHolderOpen({ live }: StepContext, holder: MemberName): boolean {
@@ -302,8 +303,9 @@ function isHolderOpen({ live }: StepContext, holder: MemberName): boolean {
 }
 
 /**
- * For how long the primary certainly may write; null if this coordinator instance has not heard it yet. An inherited
- * lease may have begun at any earlier time, so the primary's own count is used for it. Spec: DOOR-1
+ * For how long the primary certainly may write; null if this coordinator instance has not heard it yet. A lease that an
+ * earlier instance granted may have begun at any time, so the primary's own count of its remaining time is used.
+ * Spec: DOOR-1
  */
 function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): number | null {
   const ttlMs = Math.min(lease.ttlMs, ctx.durable.settings.ttlMs);
@@ -326,8 +328,9 @@ function buildRoutes(ctx: StepContext, writers: Route | null, { protocol }: Poll
 }
 
 /**
- * Adds to a route for writers the age of the primary's last poll, and what kept sessions need. A connector that has
- * found the server down uses the age to ignore routes that are based on an earlier poll. Spec: DOOR-7, KEEP-2
+ * Adds to a route for writers the age of the primary's last poll, and what connectors need to move sessions in a
+ * switch. A connector that has found the server down uses the age to ignore routes that are based on an earlier poll.
+ * Spec: DOOR-7, KEEP-2
  */
 function withRouteDetails(ctx: StepContext, route: Route | null, protocol: number): Route | null {
   if (route?.service !== "read-write" || route.target === null) return route;
@@ -347,8 +350,8 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
 }
 
 /**
- * Whether a replica that serves readers has not been heard yet, while the coordinator has not listened long enough to
- * call it silent. A list without that replica would disconnect its readers.
+ * Whether a replica that serves readers has not been heard yet, and the coordinator has not listened long enough to
+ * call it silent. No read-only route is sent then, because one without that replica would disconnect its readers.
  */
 function isReaderUnheard(ctx: StepContext): boolean {
   const { durable, live } = ctx;
@@ -361,8 +364,9 @@ function isReaderUnheard(ctx: StepContext): boolean {
 }
 
 /**
- * The replicas that readers may reach. Like any proof, the list expires if a connector hears nothing more. A drained
- * replica stays on the list for connectors that know not to send new readers there. Spec: READ-1, ROUTER-2
+ * The replicas that readers may reach. Like any route, the list expires if a connector hears nothing more. A replica
+ * that is being drained stays on the list, if the connector is new enough to know that it must send no new readers
+ * there. Spec: READ-1, ROUTER-2
  */
 function readOnlyRoute(ctx: StepContext, protocol: number): Route {
   const { epoch, members, settings } = ctx.durable;
