@@ -3,8 +3,8 @@
  * lease to it. When that lease expires and the agent is gone or silent, the guardian kills every process of the
  * database server.
  *
- * It starts nothing, writes none of the agent's files and releases no epoch. An agent releases the epoch when it finds
- * the server dead.
+ * It starts nothing, and writes none of the agent's files. It also does not release the epoch (declare that the server
+ * can no longer write in it). An agent does that when it finds the server dead.
  */
 import { statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
@@ -97,8 +97,8 @@ export class Guardian {
   }
 
   /**
-   * Reads the clocks and acts on the deadline. It never throws, and an error schedules another check, because nothing
-   * else watches the deadline.
+   * Reads the clocks and acts on the lease's deadline. Nothing else watches that deadline, so this never throws: after
+   * an error it schedules another check.
    */
   check(): void {
     if (this.#timer) clearTimeout(this.#timer);
@@ -117,8 +117,8 @@ export class Guardian {
   }
 
   /**
-   * Rests, waits or kills, as the lease demands. The server outlives its agent only for as long as the lease runs.
-   * Spec: FENCE-5, GUARD-1, GUARD-3
+   * Does nothing, waits or kills the server, depending on the lease. Without its agent, the server runs only until the
+   * lease expires. Spec: FENCE-5, GUARD-1, GUARD-3
    */
   #act(): void {
     if (this.#isKilling) return;
@@ -142,7 +142,10 @@ export class Guardian {
     }
   }
 
-  /** Decides from the present clocks, not from the timer that fired, which may be late. Spec: GUARD-2 */
+  /**
+   * Decides whether to kill the server. It reads the clocks again, because the timer that led here may have fired late.
+   * Spec: GUARD-2
+   */
   #decide(): GuardianDecision {
     const clocks = readClocks();
     const { held, isFencing, fenceMs } = this.#report;

@@ -11,8 +11,9 @@ const POLL_EVERY_MS = 2;
  * Kills the server's processes until two scans in a row find none, and returns how many were killed. Returns null if
  * `shouldContinue` cancelled the kill.
  *
- * `shouldContinue` is called before each round, after all reports that the agent sent before the scan have been read.
- * So a server that was started after its epoch was released is not killed.
+ * `shouldContinue` is called between each scan and its kill. By then the guardian has read every report that the agent
+ * sent before the scan. So if the agent has ended the epoch and started a new, read-only server, that server is not
+ * killed.
  */
 export async function killAll(dataDirectory: string, shouldContinue: () => boolean): Promise<number | null> {
   const killed = new Set<number>();
@@ -37,7 +38,7 @@ export async function killAll(dataDirectory: string, shouldContinue: () => boole
   return areAllGone() ? killed.size : null;
 }
 
-/** Suspends the postmaster first, so that it cannot fork new processes. */
+/** Kills the processes. The postmaster is suspended first, so that it cannot fork new ones. */
 function killProcesses(pids: number[], postmaster: number | null): void {
   const isKnown = postmaster !== null && pids.includes(postmaster);
   if (isKnown) signal(postmaster, "SIGSTOP");

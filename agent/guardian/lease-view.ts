@@ -7,8 +7,9 @@ import type { HeldLease, MemberDurable } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 
 /**
- * The part of the agent's state that the guardian needs. The server may be writable only while `attempted` is above
- * `released`.
+ * The part of the agent's state that the guardian needs. `attempted` is the highest epoch in which the agent began to
+ * make the server writable, and `released` the highest in which the server can no longer write. So it may be writable
+ * only while `attempted` is above `released`.
  */
 export type LeaseView = Pick<MemberDurable, "attempted" | "released" | "policy" | "policyVersion" | "lease">;
 
@@ -46,7 +47,10 @@ export function decideGuardianAction(
   return forMs > 0 ? { kind: "wait", forMs, isOver: leftMs <= 0 } : { kind: "kill" };
 }
 
-/** Negative after the lease's expiry. Minus infinity if there is no lease for the attempted epoch and this boot. */
+/**
+ * The time left on the lease, negative after its expiry. Minus infinity if there is no lease for the attempted epoch
+ * and this boot.
+ */
 function leaseLeftMs({ lease, attempted }: LeaseView, { bootId, clocks }: { bootId: string; clocks: Clocks }): number {
   if (lease === null || lease.epoch !== attempted || lease.bootId !== bootId) return Number.NEGATIVE_INFINITY;
   return leaseRemainingMs(lease, bootId, clocks);
@@ -82,8 +86,8 @@ function laterLease(a: HeldLease | null, b: HeldLease | null, bootId: string): H
   if (b === null || b.bootId !== bootId) return a;
   if (a === null || a.bootId !== bootId) return b;
   if (a.epoch !== b.epoch) return a.epoch > b.epoch ? a : b;
-  // A late reply can bring a lease that ends later, although it began before the lease that promises have extended
-  // meanwhile.
+  // `b` wins if it ends later, even if it began earlier. That happens when a late reply brings `b` after promises have
+  // extended `a`.
   if (b.base.bootMs + b.ttlMs > a.base.bootMs + a.ttlMs) return b;
   return a.base.bootMs >= b.base.bootMs ? a : b;
 }

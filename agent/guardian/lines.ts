@@ -25,7 +25,7 @@ export interface AgentReport {
 export type GuardianMessage =
   /** The guardian's first message. */
   | { kind: "hello"; version: number; pid: number }
-  /** The agent's report. A guardian that yields also sends it to its successor, as its last message. */
+  /** The agent's report. A guardian that is being replaced also sends it to the new guardian, as its last message. */
   | ({ kind: "told" } & AgentReport)
   /** From the guardian to the agent: the lease has expired according to the guardian's clocks. */
   | { kind: "look" }

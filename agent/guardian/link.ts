@@ -1,6 +1,7 @@
 /**
- * The agent's connection to its guardian. It connects to a running guardian if there is one, starts one otherwise, and
- * replaces one that exits at once. Every connection begins with a complete report, so lost reports do not matter.
+ * The agent's connection to its guardian. It connects to a running guardian if there is one, and starts one otherwise.
+ * If the guardian exits, a new one is started immediately. Every connection begins with a complete report, so lost
+ * reports do not matter.
  */
 import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -18,7 +19,10 @@ import { startProcess, type ChildProcess } from "../os/programs.ts";
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
 /** The guardian needs little memory. These limits keep V8 from accumulating garbage. */
 const SMALL_HEAP_FLAGS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
-/** Only running from the TypeScript sources causes this warning, and Node before 20.11 does not start with the flag. */
+/**
+ * The ExperimentalWarning appears only when running from the TypeScript sources. It is disabled only then, because Node
+ * before 20.11 does not start with that flag.
+ */
 const NODE_FLAGS = PROGRAM.endsWith(".ts")
   ? [...SMALL_HEAP_FLAGS, "--disable-warning=ExperimentalWarning"]
   : SMALL_HEAP_FLAGS;
@@ -73,7 +77,7 @@ export class GuardianLink {
 
   /**
    * Sends the state to the guardian if it has changed. Call this before any effect that depends on the change, such as
-   * opening the server.
+   * making the server writable.
    */
   report(state: Pick<MemberState, "durable" | "phase">): void {
     if (this.#reported?.state.durable === state.durable && this.#reported.state.phase === state.phase) return;
@@ -169,7 +173,8 @@ export class GuardianLink {
     if (hasHelloTimedOut)
       return this.#retry(`process ${this.#readPidFile()} does not answer: kill it, and another one is started`);
     if (wasConnected) this.#options.log.warn("guardian lost");
-    // Reconnect first: if the guardian has yielded, its successor is listening already or will be in a moment.
+    // Try to reconnect before starting a guardian. If a newer guardian has replaced this one, it is listening already
+    // or will be in a moment.
     if (wasConnected) this.#connect();
     else this.#start();
   }

@@ -20,7 +20,8 @@ const [stateDirectory = "", dataDirectory = "", fenceMs = ""] = process.argv.sli
 void run();
 
 async function run(): Promise<void> {
-  // Even if the lock is free, a guardian of an older version may be running, because it used another kind of lock.
+  // Even if the lock is free, ask a running guardian to hand over. Older versions used another kind of lock, so one of
+  // them may still be running.
   const report = lockState(stateDirectory, "guardian")
     ? ((await requestYield(stateDirectory)) ?? emptyReport())
     : await takeOverFromOlderGuardian(stateDirectory);

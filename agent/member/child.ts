@@ -79,8 +79,8 @@ interface ChildSpawnOptions {
 }
 
 /**
- * Throws if the process cannot be started. The child does not share the agent's stderr, because Node would switch that
- * to blocking writes.
+ * Starts a child process, and throws if that fails. The child gets a pipe as its stderr. If it shared the agent's
+ * stderr, Node would switch that to blocking writes.
  */
 export function spawnChild({ program, env, inherited = [], ...options }: ChildSpawnOptions, log: Logger): ChildHandle {
   const child = startProcess(
@@ -129,7 +129,7 @@ export class Child<In extends Message, Out extends Message> {
     });
   }
 
-  /** Time during which the agent itself was stalled does not count. */
+  /** The time since the child's last message. Time during which the agent itself was stalled does not count. */
   get silentMs(): number {
     return awakeMs() - this.#lastMessageMs;
   }
@@ -142,7 +142,9 @@ export class Child<In extends Message, Out extends Message> {
     this.#messages.send(message);
   }
 
-  /** Only signals while the connection is open, because afterwards the pid may belong to another process. */
+  /**
+   * Kills the child. Does nothing once the connection has closed, because the pid may then belong to another process.
+   */
   kill(why: string): void {
     const { health, log } = this.#options;
     if (this.#isKilled || this.#messages.socket.destroyed) return;

@@ -24,14 +24,17 @@ type HookOptions = NonNullable<AgentConfig["hooks"]> & Pick<AgentConfig, "datase
 
 const MAX_LOGGED_CHARS = 2_000;
 /**
- * A shell starts the program, because `spawn` blocks if the program's file system hangs. The shell leaves a watcher
- * that kills the process group when stdin closes, so that a killed agent's hook cannot finish after the next agent's.
+ * A shell starts the hook, because `spawn` would block the agent if the hook's file system hangs. The shell also leaves
+ * a watcher that kills the process group when stdin closes, as it does when the agent dies. Otherwise a killed agent's
+ * hook could finish after the next agent's hook.
  */
 const LAUNCHER = 'exec 3<&0 </dev/null; ( (read -r _ <&3; kill -KILL 0) & ); exec "$@" 3<&-';
 
 /**
- * Computes the role to announce. A replica keeps its role while its state is undecided. A newly started agent also
- * waits for the decision, unless its member has no upstream: that may be an old primary whose hook has not run yet.
+ * Computes the role to pass to the hook. `before` is the previous result. While the server is in transition
+ * (`isUndecided`), a replica keeps its role, and a newly started agent keeps "unknown". The exception is a new agent
+ * whose member has no upstream and is not being promoted: that may be an old primary, whose hook has not yet been told
+ * that it lost the role.
  */
 export function computeRole(state: MemberState, clocks: Clocks, before: Role): Role {
   const { kind } = state.phase;
@@ -43,13 +46,13 @@ export function computeRole(state: MemberState, clocks: Clocks, before: Role): R
   return isFollowing && findStandbyProblem(state) === null ? "replica" : "none";
 }
 
-/** Whether the server is being opened or pointed at a primary, or has not responded to a probe. */
+/** Whether the server is being made writable, is being pointed at a primary, or has not responded to a probe. */
 function isUndecided({ phase, live }: MemberState): boolean {
   if (phase.kind !== "closed") return phase.kind === "opening";
   return phase.running?.kind === "follow" || live.view.report.state === "unresponsive";
 }
 
-/** Spec: ROLE-1 */
+/** Runs the hook for each change of role, one run at a time. Spec: ROLE-1 */
 export class RoleHook {
   readonly #options: HookOptions;
   readonly #log: Pick<Logger, "info" | "error">;

@@ -24,7 +24,10 @@ export function isPassedOn(key: string): boolean {
   return INHERITED_KEYS.some((pattern) => pattern.test(key));
 }
 
-/** `file` must be a configuration that the agent has already validated. */
+/**
+ * Reads the settings to report to the coordinator, for a host that may replace this one. `file` must be a configuration
+ * that the agent has already validated.
+ */
 export function keysToPassOn(file: string): AgentKeys {
   const entries = Object.entries(parseToml(readFileSync(file, "utf8"))).flatMap(([name, value]): [string, unknown][] =>
     typeof value === "object" && value !== null

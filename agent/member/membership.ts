@@ -26,7 +26,10 @@ export class Membership {
     [this.#server, this.#engine, this.#log] = [server, engine, log];
   }
 
-  /** Never blocks, and never throws. */
+  /**
+   * Acts on a poll's outcome: admits new member addresses, stops replication on a replaced host, or fences the server
+   * of an agent that has lost its state. Never blocks, and never throws.
+   */
   handlePollOutcome(outcome: PollOutcome, state: MemberState | undefined): void {
     if (!this.#pause.isExpired) return;
     if (outcome.kind === "reply") void this.#admit(outcome.reply);
@@ -34,7 +37,10 @@ export class Membership {
     else if (outcome.kind === "problem" && outcome.mustFence && state?.phase.kind === "observing") void this.#fence();
   }
 
-  /** This fence releases no epoch, because an agent that has lost its state knows of none. Spec: ID-3 */
+  /**
+   * Stops a writable server whose agent has lost its state. Unlike an ordinary fence, this reports no epoch as ended,
+   * because the agent knows of none. Spec: ID-3
+   */
   async #fence(): Promise<void> {
     this.#pause = new Deadline(FENCE_LIMITS.deadlineMs);
     const outcome = await this.#engine.fence(FENCE_LIMITS);
@@ -57,13 +63,13 @@ export class Membership {
     else this.#log.error(outcome, "this host was replaced, and its server still replicates: stop it");
   }
 
-  /** Spec: HOSTS-4 */
+  /** Adds lines to pg_hba.conf for members whose addresses it does not admit yet. Spec: HOSTS-4 */
   async #admit({ logNeeds, peers }: Reply): Promise<void> {
     if (this.#server.engine !== "postgres" || !logNeeds) return;
     const addresses = logNeeds.map(
       ({ member }) => [member, peers.find(({ host }) => host === member)?.endpoint.host ?? null] as const,
     );
-    // A member that stops reporting keeps its last address, so that a failover never waits for these files to be
+    // A member that stops reporting keeps its last address, so that a failover never waits for pg_hba.conf to be
     // rewritten.
     const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known.get(member) ?? null]));
     if ([...known].join(" ") === [...this.#known].join(" ")) return;

@@ -18,8 +18,8 @@ export interface PortOptions {
 }
 
 /**
- * Resolves after the first attempt. If that fails, this throws a ConfigError, or with `mayWait` logs the error and
- * retries in the background. An agent that exited over a port would take a healthy primary out of service.
+ * Opens the port, and resolves after the first attempt. If that fails, this throws a ConfigError. With `mayWait` it
+ * instead logs the error and retries in the background, because exiting would take a healthy primary out of service.
  */
 export async function openPort(options: PortOptions): Promise<void> {
   const { open, describeError, mayWait, log } = options;

@@ -1,4 +1,7 @@
-/** Reads the server's profile when the coordinator asks for it and periodically, and reports it. Spec: ALIKE-1 */
+/**
+ * Reads and reports the server's profile: its configuration, by which members are compared. It is read periodically,
+ * and whenever the coordinator asks for it. Spec: ALIKE-1
+ */
 import { createHash, createHmac } from "node:crypto";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { Reply } from "#shared/domain/messages.ts";
@@ -91,8 +94,8 @@ export class ProfileWatch {
 }
 
 /**
- * Replaces values that may be secret with their HMAC under the key that all agents share, so that they can be compared
- * but not guessed. Throws if the coordinator would reject a poll with the result.
+ * Builds the profile to report. Values that may be secret are replaced with their HMAC under the key that all agents
+ * share, so that they can be compared but not guessed. Throws if the coordinator would reject a poll with the result.
  */
 export function buildProfile(
   { engine, version, values, chosen, needed, rules }: RawProfile,

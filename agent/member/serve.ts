@@ -64,7 +64,7 @@ export function managedServer({ server }: AgentConfig): ServerConfig | undefined
   return server?.watch_only ? undefined : server;
 }
 
-/** Spec: PEER-3 */
+/** Runs the agent until it is stopped, and returns its exit status. Spec: PEER-3 */
 export async function serve(deps: {
   config: AgentConfig;
   agentKeys: AgentKeys;
@@ -85,7 +85,8 @@ export async function serve(deps: {
   let shell: AgentShell | null = null;
   const pollSoon = () => shell?.pollSoon();
   const ending = new AbortController();
-  // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
+  // `mayWait` lets the agent start even if a port is taken. That is not allowed before the bootstrap: nobody depends on
+  // this agent yet, and its operator should see the error at once.
   const retryOptions = {
     mayWait: config.server !== undefined && first.state.durable.founded,
     ending: ending.signal,
@@ -134,7 +135,7 @@ export async function serve(deps: {
       readable: (question) => shell?.readable(question) ?? null,
     },
   });
-  // An open server needs its lease renewed or must be fenced, and neither can wait for a guardian.
+  // A server that may be writable needs its lease renewed or must be fenced. Neither can wait for a guardian to start.
   const isUrgent = first.state.phase.kind === "open" || first.state.phase.kind === "fencing";
   const guardian = await connectGuardian(config, log, { isUrgent, onLook: () => shell?.checkDeadlines() });
   // Waits for the connector, so that the first poll does not report it as offline.
@@ -162,7 +163,10 @@ export async function serve(deps: {
     end = resolve;
   });
   let endsConnector = false;
-  /** The connector survives a restart of the agent, but not a stop, after which its clients should try another host. */
+  /**
+   * Ends the agent, and with `isFinal` also the connector. The connector survives a restart of the agent. After a final
+   * stop its clients should try another host.
+   */
   const stop = (isFinal: boolean): void => {
     endsConnector = isFinal;
     end(0);
@@ -254,7 +258,8 @@ export async function serve(deps: {
   guardian?.stop();
   client.close();
   names.close();
-  // The lease keeps running until the next start, so an open connection must not delay the exit beyond this timeout.
+  // Closing gets at most `CLOSE_TIMEOUT_MS`. The lease keeps running down until the next agent has started, so an open
+  // connection must not delay the exit.
   const closing = Promise.all([peers.channel?.close(), engine?.close(), jobs.close(), file.flush()]);
   await Promise.all([
     Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]),
@@ -265,8 +270,8 @@ export async function serve(deps: {
 }
 
 /**
- * A copy cancels a running backup, because a server allows only one at a time and commits may be waiting for the
- * replica that needs the copy.
+ * Creates the source for copies of this server to other hosts. A copy cancels a running backup, because a server allows
+ * only one backup at a time. The copy has priority, because commits may be waiting for the replica that needs it.
  */
 async function openCopySource(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
   const server = managedServer(config);
@@ -274,7 +279,10 @@ async function openCopySource(config: AgentConfig, jobs: JobRunner, log: Logger)
   return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
 }
 
-/** A guardian should run before a server is opened. Without one the agent logs that, and keeps trying. */
+/**
+ * Connects to the guardian, which should run before the server is made writable. Unless `isUrgent`, this waits briefly
+ * for it. Without a guardian the agent logs that, continues, and keeps trying.
+ */
 async function connectGuardian(
   config: AgentConfig,
   log: Logger,
@@ -300,7 +308,7 @@ async function readTailIfAllowed(engine: Engine, state: MemberState, wanted: Tai
   return engine.readTail({ timeline: until.timeline, from, bytes, offset });
 }
 
-/** The channel is null until the agent can listen for peers. */
+/** Opens the channel to the other agents. The returned `channel` is null until its port could be opened. */
 async function openPeerChannel(
   config: AgentConfig,
   { mayWait, ending, log }: PortRetryOptions,

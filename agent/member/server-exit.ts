@@ -55,8 +55,8 @@ export class ServerExitWatch {
   }
 
   /**
-   * `isGone` means that the server exited before the fence, so a signal or shutdown request cannot have come from the
-   * fence.
+   * Searches the server's log and the kernel's log for the cause of the exit. `isGone` means that the server exited
+   * before the fence, so a signal or shutdown request cannot have come from the fence.
    */
   async #investigate(epoch: number, isGone: boolean): Promise<void> {
     const pids = this.#pids;

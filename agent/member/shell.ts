@@ -40,11 +40,11 @@ export interface HostPorts {
   streamTag?: Poll["streamTag"];
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
-  /** The orders of the server's service unit; null on a host without a server. */
+  /** The `systemctl stop` or `start` that is pending for the server; null on a host without a server. */
   service?: Pick<ServiceLink, "order" | "handlePollOutcome"> | null;
   hook?: RoleHook | undefined;
   managers?: ManagerWatch | undefined;
-  /** If true, the agent takes no orders, and logs in to no other server. */
+  /** If true, the agent obeys no commands, and logs in to no other server. */
   watchesOnly?: boolean;
   /** `isAlone` means that the coordinator has not replied for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean, onLate: OnLate) => Promise<PollOutcome>;
@@ -168,7 +168,8 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);
-    // Orders are applied before the routes, so that no client gets in whom an operator has locked out.
+    // The operator's settings for the connector (such as `offline`) are applied before the routes, so that no client
+    // gets in whom an operator has locked out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS, reply.watched === true);
     ports.peers?.learn(reply);
     routes.handleRoutes(reply.routes, poll.clocks);
@@ -272,9 +273,9 @@ function createRoutes(host: RouteHost, shell: AgentShell): Routes {
 }
 
 /**
- * Removes the orders from a reply, for an agent that only watches. Its engine can do nothing to the server, but a member that has
- * taken an order counts as bootstrapped, and would fence its server when it is taken over.
- * Spec: FOUND-13
+ * Removes the commands, the lease and all other instructions from a reply, for an agent that only watches. Its engine
+ * could not act on them anyway. But a member that has accepted one counts as bootstrapped, and would fence its server
+ * once Interrex takes control of it. Spec: FOUND-13
  */
 function withoutOrders(reply: Reply): Reply {
   const { config: _config, logNeeds: _logNeeds, diverged: _diverged, reach: _reach, ...rest } = reply;

@@ -18,8 +18,8 @@ export function listConnectorPids(stateDirectory: string): number[] {
 }
 
 /**
- * Returns null if the process has exited, and then removes its socket. A connection does not prove that the process
- * works, because the kernel also accepts it for one that hangs.
+ * Connects to a connector process. Returns null if the process has exited, and then removes its socket. A connection
+ * does not prove that the process works, because the kernel also accepts it for one that hangs.
  */
 export async function dialConnector(stateDirectory: string, pid: number): Promise<Socket | null> {
   const name = connectorSocketName(pid);

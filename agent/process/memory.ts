@@ -15,9 +15,9 @@ const FLAGS = [
   "--expose-gc",
 ];
 /**
- * By default Maglev would optimise the polling code just when polls become frequent, which costs 10 ms of CPU time
- * during a failover. With a ten times higher threshold it optimises only really hot code, such as a log reader. Node 20
- * has no Maglev.
+ * Raises the threshold of Maglev, V8's mid-tier compiler, tenfold. By default it would optimise the polling code just
+ * when polls become frequent, which costs 10 ms of CPU time during a failover. Now it optimises only really hot code,
+ * such as a log reader. Node 20 has no Maglev.
  */
 const OPTIMISE_LATE = Number.parseInt(process.versions.node, 10) >= 22 ? ["--invocation-count-for-maglev=4000"] : [];
 /** No code of the agent is hot enough to be worth TurboFan. */

@@ -42,7 +42,10 @@ export class MessageSocket<In extends Message, Out extends Message> {
   }
 }
 
-/** Returns null instead of throwing, because the error of `JSON.parse` quotes the line, which may hold a secret. */
+/**
+ * Parses a message, or returns null if it is invalid. The error of `JSON.parse` is not passed on, because it quotes the
+ * line, which may hold a secret.
+ */
 function parse(line: string): Message | null {
   try {
     const message = JSON.parse(line) as Partial<Message> | null;

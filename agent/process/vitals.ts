@@ -13,8 +13,8 @@ export function readVitals(): Vitals {
 }
 
 /**
- * Returns 0 on failure. Node reads the value from /proc, and a connector with too many clients has no file descriptor
- * left for that.
+ * The resident memory, or 0 if it cannot be read. Node reads it from /proc, and a connector with too many clients has
+ * no file descriptor left for that.
  */
 function residentBytes(): number {
   try {

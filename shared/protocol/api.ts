@@ -82,7 +82,10 @@ export const zCreate = z.strictObject({
   routers: z.array(zName).max(100).default([]),
   durability: zDurability.default("async"),
   sync: zSync.optional(),
-  /** The members were bootstrapped before, and the coordinator's storage is lost. All members must report first. */
+  /**
+   * Set to recreate a dataservice whose members were bootstrapped before, after the coordinator's storage was lost. All
+   * members must report first.
+   */
   restored: z.boolean().default(false),
   /** The same as `settings.autoRejoin`. */
   autoRejoin: z.boolean().default(false),
@@ -129,8 +132,8 @@ const zCopy = z.strictObject({
 export const zOperation = z.strictObject({
   op: z.int(),
   /**
-   * The command that started the operation. `kind` is coarser, because it keeps to the values of the first release. An
-   * older coordinator omits this.
+   * The command that started the operation. `kind` is coarser, because it is limited to the values of the first
+   * release. An older coordinator omits `command`.
    */
   command: z.string().optional(),
   /** Only while the data directory of a member is being copied. */
@@ -238,8 +241,8 @@ export const zStatus = z.strictObject({
     /** This coordinator's own address. Present only with `standby`. */
     url: z.string().optional(),
     /**
-     * Present only if this coordinator decides and has a standby. `online` means that the standby has a current copy.
-     * `unknownTo` lists the hosts that lack its address.
+     * Present only if this coordinator is the active one and has a standby. `online` means that the standby has a
+     * current copy of its state. `unknownTo` lists the hosts that lack the standby's address.
      */
     standby: z
       .strictObject({ url: z.string(), state: z.enum(["online", "missing"]), unknownTo: z.array(zName) })
@@ -258,7 +261,10 @@ export const zStatus = z.strictObject({
     .strictObject({ member: zName, epoch: z.int(), ttlMs: z.number(), leftMs: z.number().nullable() })
     .nullable()
     .optional(),
-  /** The replicas that must acknowledge a commit. `settled` means that a failover needs to consult no others. */
+  /**
+   * The replicas that must acknowledge a commit. `settled` means that this set is in force and no older one is left, so
+   * a failover needs to consult only these replicas.
+   */
   durability: z.strictObject({
     /**
      * The guaranteed durability (`mode`), and the one that it is being changed to (`goal`). They are equal unless a
@@ -293,14 +299,14 @@ export const zStatus = z.strictObject({
       state: zState,
       reason: zStateReason,
       /**
-       * The exact code of the reason. `reason` is coarser, because it keeps to the values of the first release. An
-       * older coordinator omits this.
+       * The exact code of the reason. `reason` is coarser, because it is limited to the values of the first release. An
+       * older coordinator omits `cause`.
        */
       cause: z.string().optional(),
       status: z.enum(["ok", "diminished", "warn", "critical", "shunned"]),
       /**
-       * Set if the coordinator does not decide and gets no polls from this member. `state` is then only the stored
-       * value.
+       * Set if this coordinator is not the active one, and gets no polls from this member. `state` is then only the
+       * stored value.
        */
       isUnknown: z.literal(true).optional(),
       /** Since when the member is in this state, by the coordinator's wall clock. */
@@ -390,7 +396,10 @@ export const zStatus = z.strictObject({
       writable: z.array(zName),
       /** The other manager on each member's host. */
       managers: z.array(zOtherManager.omit({ remedy: true }).extend({ member: zName })),
-      /** How often the primary was lost or moved, with a server accepting writes again afterwards. */
+      /**
+       * How often the primary was lost or moved while the dataservice was watched. A loss counts once a server accepts
+       * writes again.
+       */
       losses: z.int(),
       /** The problems for which `adopt` would be refused now. Force overrides `manager-unseen`. */
       lacks: z.array(zProblemLine),

@@ -2,7 +2,10 @@
 import * as z from "zod";
 import { zAddress, zName } from "./wire.ts";
 
-/** A request with this header is refused by a standby, which would otherwise answer from its copy. */
+/**
+ * A request with this header must be answered by the active coordinator. A standby refuses it, instead of answering
+ * from its copy.
+ */
 export const DECIDING_HEADER = "interrex-deciding";
 /** The limit for a copy's JSON. The Durable Object holds all rows of a copy in memory at once. */
 export const MAX_COPY_BYTES = 32 * 1_048_576;

@@ -71,7 +71,10 @@ export const zHostView = z.object({
   /** The coordinator's wall clock. */
   wallMs: z.number(),
   durability: z.enum(["async", "sync"]),
-  /** The key of the peer channel, as each reply to a poll has it. Absent from an earlier coordinator. */
+  /**
+   * The key with which the agents authenticate each other, the same as in each reply to a poll. Absent from an older
+   * coordinator.
+   */
   peerKey: z.string().optional(),
   /**
    * The primary, or before the bootstrap the member that is to be the first one. Absent while there is none. In

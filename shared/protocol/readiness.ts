@@ -13,7 +13,7 @@ const zFinding = zProblemLine.extend({
 
 export const zReadiness = z.strictObject({
   dataservice: zName,
-  /** Whether nothing would stop or hurt a failover: `findings` is empty. */
+  /** True if nothing would stop or hurt a failover. `findings`, the list of such problems, is then empty. */
   ready: z.boolean(),
   /**
    * The dataservice is only watched. `findings` then includes what blocks `adopt`, and the other fields describe the
@@ -24,7 +24,10 @@ export const zReadiness = z.strictObject({
   standby: z.string().optional(),
   /** Only once a host names a backup tool. */
   backups: zBackupSummary.optional(),
-  /** Absent before version 0.5. It is never a finding. */
+  /**
+   * How long a disturbance the timing settings tolerate. It never affects `ready` or `findings`. Absent before version
+   * 0.5.
+   */
   tolerance: zTolerance.optional(),
   /**
    * The member that would be promoted automatically if the primary failed now. Null if there is none, and `code` then

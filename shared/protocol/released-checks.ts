@@ -11,8 +11,9 @@ import {
 } from "../domain/host-check.ts";
 
 /**
- * The checks that can duplicate a known problem. Each row has the pattern of the name (which captures the member
- * concerned), the code, `sameAs`, and what is added to `sameAs` for a warning.
+ * The checks whose result can duplicate a problem that is reported elsewhere. Each row has the pattern of the name
+ * (which captures the member concerned), the code, the codes of the problems that it duplicates (`sameAs`), and further
+ * such codes that apply only to a warning.
  */
 const CHECK_NAMES: [RegExp, string, string[]?, string[]?][] = [
   [/^server(?: answers)?$/, "server-answers", NO_RESPONSE_CODES],

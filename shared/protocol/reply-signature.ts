@@ -15,8 +15,8 @@ export function buildSignedReplyText(poll: string, reply: string): string {
 }
 
 /**
- * The text that is signed for the `fenceOrder` of an error response. Its prefix keeps the signature of a reply from
- * passing for it. Spec: ID-3
+ * The text that is signed for the `fenceOrder` of an error response. Its prefix differs from a reply's, so a reply's
+ * signature cannot be reused as an order to fence. Spec: ID-3
  */
 export function buildSignedFenceOrderText(poll: string): string {
   return JSON.stringify(["interrex-fence-1", poll]);

@@ -8,7 +8,7 @@ export interface OperationText {
   sessions: string[];
 }
 
-/** An older coordinator sends no `waitsFor`, so only the step can be shown. */
+/** Says what the operation waits for. An older coordinator sends no `waitsFor`, so only the step is shown then. */
 export function describeOperation(operation: NonNullable<Status["operation"]>): OperationText {
   const { op, kind, step, waitsFor, copy, transactions } = operation;
   const doing = waitsFor === undefined ? `is at the step '${step}'` : `waits for ${waitsFor}`;

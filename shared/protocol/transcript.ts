@@ -189,7 +189,8 @@ const LINES: Renderers = {
     return [`EVALUATING SLAVE: ${member}(${progress}, datasource-group-id=0)`];
   },
   "candidate-passed-over": ({ member, why }, { isLocked, deposed, cause }) => {
-    // Nothing needs explaining in a switch, whose target is fixed, or for the failed primary in an operator's failover.
+    // No line is printed in a switch, whose target is fixed, or for the failed primary in an operator's failover. The
+    // reason is obvious there.
     const isKnown = cause === "switch" || (isLocked && member === deposed);
     return isKnown ? [] : [`PASSED OVER: ${member}(${formatCode(why)})`];
   },
@@ -447,12 +448,13 @@ const ROLES: Record<Role, string> = { primary: "master", replica: "slave" };
 export function renderTranscript(events: readonly { kind: string }[], context: TranscriptContext): string[] {
   const all = events.filter(isTranscriptEvent);
   const isPrimaryInDoubt = all.some((event) => event.kind === "switch-undone" && event.serving === null);
-  // While the operation runs, the lines from the rollback on are held back. They say whether the primary still serves,
-  // which is known only once the switch has been undone. Spec: SWITCH-9
+  // While the operation runs, the lines from a switch's rollback onwards are not shown yet. They say whether the
+  // primary still serves, which is known only once the switch has been undone. Spec: SWITCH-9
   const undoing = all.findIndex((event) => event.kind === "switch-rolled-back" && event.step !== "stopping");
   let state: RenderState = { ...context, isLocked: false, deposed: null, cause: null, isPrimaryInDoubt };
   return (context.isRunning && undoing >= 0 ? all.slice(0, undoing) : all).flatMap((event, index, shown) => {
-    // `failover-completed` prints the opening itself, after the shunning, because operators' scripts expect that order.
+    // Skip `primary-opened` if `failover-completed` follows. That event prints the same line after its SHUNNING line,
+    // because operators' scripts expect that order.
     const isDuplicate = event.kind === "primary-opened" && shown[index + 1]?.kind === "failover-completed";
     const lines = isDuplicate ? [] : renderEvent(event, state);
     state = advanceState(state, event);
@@ -478,8 +480,8 @@ function isTranscriptEvent(event: { kind: string }): event is TranscriptEvent {
 }
 
 /**
- * Scripts wait for these exact texts. A failed member is shown with the dataservice's name, and a shunned or recovered
- * one without it.
+ * Formats the line for a member's new state. Scripts wait for these exact texts. A failed member is shown with the
+ * dataservice's name, and a shunned or recovered one without it.
  */
 function formatDatasourceSet(member: MemberName, to: State, { dataservice, operation }: RenderState): string {
   const isRecovery = operation === "recover" || operation === "datasource-recover";

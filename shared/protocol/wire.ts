@@ -296,7 +296,10 @@ const zBackupReport = z.strictObject({
   hasTimer: z.boolean().optional(),
 });
 
-/** The number of a coordinator that has taken over from another, and its signature. */
+/**
+ * The number of a coordinator that has taken over from another, with a signature. Each takeover raises the number, and
+ * members obey the highest.
+ */
 export const zInstallation = z.strictObject({ number: zCount, mac: z.string().max(128) });
 
 /** Settings of an agent, which a host that replaces it can take over. Spec: TOKEN-3 */
@@ -338,7 +341,7 @@ export const zPoll = z.strictObject({
   clocks: zClocks,
   epochSeen: zCount,
   opSeen: zCount,
-  /** The highest epoch in which this member has begun to open its server. */
+  /** The highest epoch in which this member has begun to make its server writable. */
   attempted: zCount,
   /** The highest epoch that this member has released: it will never write in it again. */
   released: zCount,
@@ -397,7 +400,10 @@ export const zPoll = z.strictObject({
       /** How old the newest applied change is; 0 when all that was received is applied. */
       latencyMs: z.number().nullable(),
       receiver: zReceiver,
-      /** The newest nonce when this observation began; missing from agents of an earlier version. */
+      /**
+       * The nonce of the newest reply when this observation of the server began, which shows how recent it is. Missing
+       * from agents of an earlier version.
+       */
       lookedAfter: z.string().max(100).nullable().default(null),
       /** Where the shutdown checkpoint begins, if the server was shut down cleanly. */
       shutdownLsn: zLsn.nullable(),
@@ -425,15 +431,15 @@ export const zPoll = z.strictObject({
   waived: z.array(zName).max(100).optional(),
   localReigns: zLocalReigns.optional(),
   /**
-   * The highest installation that has replied to this host, and the electorate as the host knows it; protocol version
-   * 3.
+   * The highest number of any coordinator that has replied to this host, and the electable members as the host knows
+   * them; protocol version 3.
    */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
-  /** For how long no coordinator that decides has replied; protocol version 3. */
+  /** For how long the active coordinator has not replied; protocol version 3. */
   unansweredMs: zCount.optional(),
   /** How long ago the agent last saw its server write or receive log; protocol version 6. */
   logGrewMsAgo: zCount.optional(),
-  /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
+  /** The `id` of the list of coordinator addresses that this host has stored; protocol version 3. */
   coordinatorsId: zCount.optional(),
   secrets: zSecretsReport.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
@@ -461,7 +467,10 @@ export const zPoll = z.strictObject({
   streamTag: z.string().regex(STREAM_TAG).optional(),
   /** The server's configuration, by which members are compared; protocol version 4. */
   profile: zProfileReport.optional(),
-  /** The version of the managed configuration on this host, and the outcome of the last order; protocol version 4. */
+  /**
+   * The version of the managed configuration on this host, and the outcome of the last request to try or apply one;
+   * protocol version 4.
+   */
   config: zConfigReport.optional(),
   /** Whether the host is ready to be managed, and who manages it now; protocol version 4. */
   watch: zWatchReport.optional(),
@@ -479,7 +488,7 @@ const zCommandHead = { id: zId, op: zCount, epoch: zCount, deadlineMs: zCount };
 export const zCommand = z.discriminatedUnion("kind", [
   /** Bootstrap this member as the primary while its server is already serving. No session is interrupted. */
   z.strictObject({ kind: z.literal("adopt"), ...zCommandHead }),
-  /** Open the server in `epoch`; always sent together with its lease. */
+  /** Make the server the writable primary of `epoch`; always sent together with its lease. */
   z.strictObject({
     kind: z.literal("promote"),
     ...zCommandHead,
@@ -561,7 +570,7 @@ export const zLease = z.strictObject({
 });
 
 /**
- * Where a connector sends traffic. The proof is valid for `validMs`, counted from sending the poll. Once it has
+ * Where a connector sends traffic. The route is valid for `validMs`, counted from sending the poll. Once it has
  * expired, the connector forwards nothing.
  */
 export const zRoute = z.discriminatedUnion("service", [
@@ -602,7 +611,9 @@ export const zReply = z.strictObject({
   /** Tells the holder that its reign in this epoch is over. No error response has that authority. */
   leaseEnded: z.strictObject({ epoch: zCount, mac: z.string().max(128) }).nullable(),
   commands: z.array(zCommand).max(16),
-  /** The sync set for this member's server, used at once or when it becomes the primary. */
+  /**
+   * Which replicas must acknowledge this server's commits. It applies at once, or when the member becomes the primary.
+   */
   sync: zSyncSet.nullable(),
   /** From which position each other member still needs the log; protocol version 2. */
   logNeeds: z
@@ -650,28 +661,31 @@ export const zReply = z.strictObject({
   /** The dataservice is only watched; protocol version 4. */
   watched: z.literal(true).optional(),
   /**
-   * The long promises that this primary is to return, and the id of this host's own once it was returned. Both exist
-   * since protocol version 5.
+   * `returnPromises` lists the long promises that this primary must stop relying on. `promiseReturned` is the id of
+   * this host's own long promise, once the primary has done so. Both exist since protocol version 5.
    */
   returnPromises: zLongPromiseIds.optional(),
   promiseReturned: zMark.optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
   /**
-   * `call` lists the hosts to nudge if the poll brought news. `peers` are the other agents' addresses, and `peerKey` is
-   * the key that all agents share.
+   * `call` lists the hosts that the agent should ask to poll, if its own poll brought news. `peers` are the other
+   * agents' addresses, and `peerKey` is the key that all agents share.
    */
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),
   peerKey: z.string().max(128),
   /** The secrets that the host is to hold; protocol version 4. */
   secrets: zSecretsOrder.optional(),
-  /** Absent from a coordinator that never took over; protocol version 3. */
+  /**
+   * This coordinator's number, which grows with each takeover, and whether it already makes decisions. Absent from a
+   * coordinator that never took over; protocol version 3.
+   */
   installation: zInstallation.extend({ decides: z.boolean() }).optional(),
   coordinators: zCoordinators.optional(),
 });
 
-/** A primary's request for a promise from a member of its electorate, over the peer channel. */
+/** A primary's request for a promise from a member that could be elected, over the peer channel. */
 export const zPromiseRequest = z.strictObject({
   holder: zName,
   epoch: z.int().min(1),

@@ -21,7 +21,7 @@ import { BackupLink } from "./link.ts";
  */
 const DUE_FOR_MS = 6 * 3_600_000;
 const CHECK_DEADLINE_EVERY_MS = 1_000;
-/** The tasks that may run alongside a backup or a verification. Any other task cancels them. */
+/** The engine tasks that may run alongside a backup or a verification. Any other task cancels those jobs. */
 const COMPATIBLE_TASKS: ReadonlySet<ConflictingTask> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
 
 interface BackupHostDeps {
@@ -51,7 +51,7 @@ export class BackupHost {
     return new BackupHost({ server, abilities, stateDirectory, log }, new BackupLink({ server, host }, log));
   }
 
-  /** Spec: BACKUP-1, BACKUP-2 */
+  /** The definitions of the backup and verification jobs, for the job runner. Spec: BACKUP-1, BACKUP-2 */
   get works(): Record<ListedJobKind, JobDefinition> {
     return {
       backup: {
@@ -59,7 +59,8 @@ export class BackupHost {
         yieldsTo: (rival) => !COMPATIBLE_TASKS.has(rival),
         endSessions: async () => void (await this.link.call({ name: "end-sessions" })),
       },
-      // A verification does not touch the member's server, and only competes with it for the host's resources.
+      // A verification keeps running while the server is copied to another host. It does not touch the member's server,
+      // and only competes with it for the host's resources.
       verify: { ...this.#work("verify"), yieldsTo: (rival) => rival !== "copy" && !COMPATIBLE_TASKS.has(rival) },
     };
   }
@@ -74,7 +75,10 @@ export class BackupHost {
     return { ...abilities, due: readDueRequest(stateDirectory), archive: aged, hasTimer };
   }
 
-  /** Spec: BACKUP-3 */
+  /**
+   * Has the backup process restore a backup. The restore is aborted if it reports no progress within the task's
+   * deadline. Spec: BACKUP-3
+   */
   readonly restore: Restore = async ({ tablespaces, ...place }, task) => {
     const timeout = new AbortController();
     const restoring = this.link.call(
@@ -91,7 +95,7 @@ export class BackupHost {
     const { label = "" } = await pollWhilePending(restoring, CHECK_DEADLINE_EVERY_MS, () => {
       if (task.deadline.isExpired) timeout.abort(new Error("the restore has stopped: check the backups' storage"));
     }).catch((error: Error) => {
-      // The error's code is dropped, so that the engine assigns the code that means that the data directory is
+      // Rethrow without the error's code. The engine then assigns its own code, which means that the data directory is
       // unchanged.
       throw new Error(error.message);
     });
@@ -113,7 +117,8 @@ export class BackupHost {
     const { engine, data_directory: dataDirectory } = this.#deps.server;
     return {
       run: async ({ signal, onProgress, warn }) => {
-        // Only the agent writes the server's settings.
+        // Move the member's own settings out of `postgresql.auto.conf` before the backup. This is not left to the
+        // backup process, because only the agent writes the server's settings.
         if (job === "backup" && engine === "postgres") separateSettings(dataDirectory, 0);
         return this.link.call(
           { name: "run", job },

@@ -20,7 +20,9 @@ import { Child, HUNG_MS, ProcessHealth, spawnChild } from "../child.ts";
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../backup/main.ts" : "backup.cjs", import.meta.url));
 const TICK_MS = 1_000;
-/** If the process has not killed a cancelled call's programs within this time, it is killed together with them. */
+/**
+ * How long the backup process has to kill the programs of a cancelled call. After that it is killed together with them.
+ */
 const CANCEL_TIMEOUT_MS = 2_000;
 
 export interface CallOptions {
@@ -51,14 +53,20 @@ export class BackupLink {
     this.#timer = setInterval(() => this.#tick(), TICK_MS);
   }
 
-  /** Sends a change of the member's role or data at once. A new position waits for the next tick. */
+  /**
+   * Takes the member's new state. A change of its role or data directory is sent to the backup process at once. A new
+   * log position waits for the next tick.
+   */
   observe(state: MemberState): void {
     const hasChanged = this.#state === null || computeRoleKey(state) !== computeRoleKey(this.#state);
     this.#state = state;
     if (hasChanged) this.#sendMember();
   }
 
-  /** Settles only when the call's programs have ended. After an abort it rejects with the signal's reason. */
+  /**
+   * Sends a request to the backup process, and returns its result. Settles only when the request's programs have ended.
+   * After an abort it rejects with the signal's reason.
+   */
   async call(request: BackupProcessRequest, { signal, onProgress }: CallOptions = {}): Promise<JobFindings> {
     signal?.throwIfAborted();
     const [child, id] = [this.#ensureChild(), ++this.#lastId];
@@ -94,7 +102,8 @@ export class BackupLink {
   #tick(): void {
     if (!this.#child && !this.#restartDelay.isExpired) return;
     const child = this.#ensureChild();
-    // A backup tool may hold a lock on the server, and a hung process no longer enforces the lock timeout.
+    // During a call, a silent process is killed after the lock timeout at the latest. Its backup tool may hold a lock
+    // on the server, and a hung process no longer enforces that timeout.
     const lockMs = this.#calls.size > 0 ? this.#start.server.backup_lock_timeout_ms : Infinity;
     if (child.isSilent && child.silentMs >= Math.min(HUNG_MS, lockMs)) child.kill("does not answer");
     this.#sendMember();

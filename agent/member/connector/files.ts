@@ -10,7 +10,10 @@ interface FileKeys {
   server_ca_file?: string | undefined;
 }
 
-/** Returns a getter, which returns the same object as long as nothing has changed. */
+/**
+ * Returns a function that gives the files' current content. That function returns the same object as long as nothing
+ * has changed.
+ */
 export function connectorFiles(
   keys: FileKeys,
   log: { warn: (fields: object, message: string) => void },

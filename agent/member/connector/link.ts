@@ -1,6 +1,7 @@
 /**
- * The agent's side of its connector. It adopts the running connector processes, starts one if none has the current
- * build, and sends every route to all of them. Spec: PROC-3, PROC-4
+ * The agent's side of its connector. It connects to ("adopts") the connector processes that an earlier agent left
+ * running. It starts a new process if none has the current build id, a hash of program and configuration. Every route
+ * is sent to all processes. Spec: PROC-3, PROC-4
  */
 import type { Logger } from "pino";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
@@ -101,8 +102,8 @@ export class ConnectorLink {
     const seq = ++this.#seq;
     const opens = routes.some((route) => route.service === "read-write" && route.target !== null && !route.hold);
     for (const connector of this.#processes) {
-      // Replies to polls from before the spawn are skipped, because a new process cannot tell that they were
-      // superseded.
+      // A process gets no routes from a poll that was sent before it was spawned. They may be outdated, and a new
+      // process could not tell.
       if (sentBootMs < (connector.spawnedBootMs ?? 0)) continue;
       if (opens) connector.openedSeq = seq;
       connector.child.send({ kind: "routes", seq, routes, sentBootMs });
@@ -134,8 +135,8 @@ export class ConnectorLink {
   }
 
   /**
-   * An adopted process that is missing a port does not count and is replaced, because only a new process can open the
-   * port as root.
+   * Whether the process has this agent's build, and need not be replaced. A process from an earlier agent is also
+   * replaced if it failed to open a port, because only a new process can open the port as root.
    */
   #isCurrent({ status, spawnedBootMs, isOutdated }: ConnectorProcess): boolean {
     if (status?.build !== this.#options.build || status.isDraining || isOutdated) return false;
@@ -230,7 +231,8 @@ export class ConnectorLink {
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
-    // Counters restart at 0 with each agent, because it cannot know those of processes that exited before it started.
+    // Subtract what this process counted under earlier agents. The totals restart at 0 with each agent, which cannot
+    // know the counters of processes that exited before it started.
     if (!before && from.spawnedBootMs === null) this.#exited = sumTotals([this.#exited, computeCorrection(status, -1)]);
     if (complaint !== before?.listenError && this.#isCurrent(from)) {
       this.health.isMissingPort = complaint !== null;
@@ -246,8 +248,8 @@ export class ConnectorLink {
     this.#processes = this.#processes.filter((connector) => connector !== gone);
     if (gone.status) this.#exited = sumTotals([this.#exited, computeCorrection(gone.status, 1)]);
     if (this.#isClosed || gone.isDrained) return;
-    // An adopted process that never sent a status was already exiting. Its exit has been counted, or it happened
-    // because there was no agent.
+    // An exit is not counted if the process is from an earlier agent and never sent a status. It was already exiting:
+    // either that has been counted, or it exited because there was no agent.
     if (gone.status || gone.spawnedBootMs !== null) {
       const lost = { pid: gone.child.pid, sessionsCut: gone.status?.report.active ?? 0 };
       this.#options.log.error(lost, "a connector has exited unexpectedly");

@@ -11,7 +11,10 @@ import { connectorFiles } from "./files.ts";
 import { ConnectorLink, type ConnectorLinkOptions } from "./link.ts";
 import { computeBuildId } from "./spawn.ts";
 
-/** Well below the lifetime of the proof under which an older connector keeps serving meanwhile. */
+/**
+ * How long to wait for a new connector to listen. An older connector keeps serving meanwhile, but only until its route
+ * expires, so this is well below a route's lifetime.
+ */
 const START_TIMEOUT_MS = 3_000;
 
 interface OpenConnectorOptions
@@ -22,7 +25,10 @@ interface OpenConnectorOptions
   lookup: LookupFunction;
 }
 
-/** Unless `mayWait` is set, this waits until the connector listens, and throws a ConfigError if a port is taken. */
+/**
+ * Starts the connector, and the renewal of its certificate. Unless `mayWait` is set, this waits until the connector
+ * listens, and throws a ConfigError if a port is taken.
+ */
 export async function openConnector(
   config: AgentConfig,
   { requester, lookup, ...options }: OpenConnectorOptions,
@@ -35,14 +41,15 @@ export async function openConnector(
     ...options,
     dataservice,
     stateDirectory,
-    // The token is part of the build because a connector remembers the highest epoch. A recreated dataservice has new
-    // tokens, and its epochs restart at 1.
+    // A new token changes the build id, so that the connector is replaced. That is needed when a dataservice is
+    // recreated: it has new tokens and its epochs restart at 1, but the old connector remembers a higher epoch.
     build: computeBuildId({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
     files: connectorFiles(keys, log, () => certificate?.identity.pem),
     onSpawn: (pid) => moveToScope(pid, "connector", log),
   });
   const error = mayWait ? null : (await connector.untilStarted(START_TIMEOUT_MS))?.listenError;
-  // The agent keeps running despite the error if an older process still has sessions, because they need its routes.
+  // The agent keeps running despite the error if an older connector process still has sessions. Those sessions need
+  // routes from the agent.
   if (!error || connector.report().active > 0) return { connector, certificate };
   await connector.stop(START_TIMEOUT_MS);
   throw new ConfigError([error]);

@@ -23,7 +23,7 @@ export interface ProcessView {
   /** Null until the process has sent its first status. */
   status: ConnectorStatus | null;
   isSilent: boolean;
-  /** The `seq` of the last routes message sent to the process that admits writers. */
+  /** The `seq` of the last routes message to this process that let writers connect. */
   openedSeq: number;
 }
 
@@ -49,8 +49,8 @@ export function sumTotals(all: readonly ConnectorTotals[]): ConnectorTotals {
 }
 
 /**
- * Returns a correction to the totals: `sign` 1 adds an exited process's counters, and -1 subtracts an adopted one's. An
- * adopted process's open sessions still count as created.
+ * Returns a correction to the host's totals. `sign` 1 adds the counters of a process that has exited. -1 subtracts
+ * those of a process taken over from an earlier agent, except that its open sessions still count as created.
  */
 export function computeCorrection({ report, moveTotals: moves }: ConnectorTotals, sign: 1 | -1): ConnectorTotals {
   const change = ({ created, active }: { created: number; active: number }): number =>
@@ -68,7 +68,10 @@ export function computeCorrection({ report, moveTotals: moves }: ConnectorTotals
   };
 }
 
-/** `processes` are ordered oldest first. `exited` has the totals of the processes that are gone. */
+/**
+ * Builds the host's single connector report. `processes` are ordered oldest first. `exited` has the totals of the
+ * processes that are gone.
+ */
 export function hostReport(processes: readonly ProcessView[], exited: ConnectorTotals): ConnectorReport {
   const statuses = processes.flatMap(({ status }) => status ?? []);
   // While the ports are being handed over, the old process reports for the new one.
@@ -82,7 +85,8 @@ export function hostReport(processes: readonly ProcessView[], exited: ConnectorT
   const reports = statuses.map(({ report }) => report);
   const isServing = !serving?.isSilent && (own?.state !== "offline" || serving?.status?.ports !== null);
   const report = { ...offline, ...counts, ...(own && isServing && servingPart(own, processes, reports)) };
-  // An invalid report is replaced, because the coordinator would reject the whole poll, which also renews the lease.
+  // An invalid report is replaced by an empty one. Otherwise the coordinator would reject the whole poll, and the lease
+  // would not be renewed.
   return zConnectorReport.safeParse(report).success ? report : { ...offline, ...NO_TOTALS.report };
 }
 

@@ -22,8 +22,8 @@ export function computeBuildId(configuration: object): string {
 }
 
 /**
- * `predecessor` is the pid of the process that has the ports. The returned `systemdSockets` are descriptor numbers in
- * the new process.
+ * Starts a connector process. `predecessor` is the pid of the running connector, which hands its listening ports to the
+ * new one. The returned `systemdSockets` are descriptor numbers in the new process.
  */
 export async function spawnConnector(
   { stateDirectory, host, predecessor }: { stateDirectory: string; host: string; predecessor: number | undefined },
@@ -33,7 +33,8 @@ export async function spawnConnector(
   const count = process.env["LISTEN_PID"] === String(process.pid) ? Number(process.env["LISTEN_FDS"]) : 0;
   const descriptorsFrom = (first: number) => Array.from({ length: count }, (_, index) => first + index);
   const channel = predecessor === undefined ? null : await dialConnector(stateDirectory, predecessor);
-  // Nothing is awaited from here on, so this process never reads the response, which is meant for the new connector.
+  // Do not await anything from here on. The agent would otherwise read the predecessor's response from `channel`, and
+  // that response is meant for the new connector.
   try {
     channel?.write(`${JSON.stringify({ kind: "pass-ports", host } satisfies ConnectorGreeting)}\n`);
     if (channel) env["NODE_CHANNEL_FD"] = String(PREDECESSOR_DESCRIPTOR);

@@ -1,7 +1,9 @@
 /**
  * The coordinators that this agent knows: the configured one, and those named in signed replies. They are stored on
- * disk, because the configured one may be gone at the next start. The file does not decide whom to obey: members follow
- * the highest installation number (ONE-2).
+ * disk, because the configured one may be gone at the next start.
+ *
+ * The file does not decide whom to obey. A coordinator that takes over gets a higher "installation number", and members
+ * obey the highest (ONE-2).
  */
 import { join } from "node:path";
 import * as z from "zod";
@@ -33,7 +35,10 @@ export class Addresses {
   readonly #onProblem: (message: string) => void;
   #known: KnownCoordinators;
   #stored: KnownCoordinators;
-  /** An address named in a refusal. Refusals are unsigned, so it is stored only after it has replied. */
+  /**
+   * An address to which a coordinator has referred this agent in an error response. Those responses are unsigned, so
+   * the address is stored only after a reply has come from it.
+   */
   #referred: CoordinatorAddress | null = null;
   #all: readonly CoordinatorAddress[] | null = null;
 
@@ -51,7 +56,7 @@ export class Addresses {
     return { url: this.#configuredUrl, ca: this.#config.ca ?? null };
   }
 
-  /** Drops the cached list after a rotation has changed the configuration. */
+  /** Drops the cached address list, after a rotation of secrets has changed the token or the CA. */
   renew(): void {
     this.#all = null;
   }

@@ -84,9 +84,10 @@ export class CoordinatorClient {
   }
 
   /**
-   * Sends one poll directly, and the same poll through each detour. Only one reply is used. Never rejects, and resolves
-   * within the timeout, or twice the timeout if a connection must be opened first. With `onLate`, the direct request
-   * stays open after that. Spec: POLL-3, ALONE-5
+   * Sends one poll directly, and the same poll through each detour (a tunnel through another agent). Only one reply is
+   * used. Never rejects, and resolves within the timeout, or twice the timeout if a connection must be opened first.
+   * With `onLate`, the direct request stays open after the timeout, and a late reply goes to `onLate`.
+   * Spec: POLL-3, ALONE-5
    */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const pollRequest = { poll, text: JSON.stringify(poll) };
@@ -105,8 +106,8 @@ export class CoordinatorClient {
   }
 
   /**
-   * Resolves at the timeout but keeps the request open. The next poll must not wait for a connection that may be dead,
-   * and a slow coordinator's reply must not be lost.
+   * Polls directly. At the timeout it resolves, so that the next poll does not wait for a connection that may be dead.
+   * But the request stays open, so that a slow coordinator's reply still reaches `onLate`.
    */
   #pollAllowingLate(pollRequest: PollRequest, onLate: OnLate): Promise<PollOutcome> {
     const timeoutMs = this.#timeoutOn(null);
@@ -196,16 +197,17 @@ interface PathOutcome {
 }
 
 /**
- * Chooses among the outcomes of a poll that was sent on several paths. The paths may lead to different coordinators,
- * and a nearby one must not hide one with a higher installation number. So even a reply that lost the race raises the
- * number that the next poll waits for. Spec: ALONE-5, ONE-2
+ * Chooses among the outcomes of a poll that was sent on several paths. The paths may lead to different coordinators.
+ * The one that took over last has the highest installation number, and must win even if another replies faster. So the
+ * highest number of any reply is remembered, even of one that came too late, and the next poll waits for a reply with
+ * that number. Spec: ALONE-5, ONE-2
  */
 export class ReplyChooser {
   #highest = 0;
 
   /**
-   * Returns the first reply from the highest installation that still replies. If none replies, returns the first path's
-   * outcome.
+   * Returns the first reply whose installation number is at least the highest seen. If none comes, returns the reply
+   * with the highest number, or without any reply the first path's outcome.
    */
   async choose(paths: readonly Promise<PollOutcome>[]): Promise<PathOutcome> {
     const arrivals = paths.map(async (path, index) => ({ outcome: await path, index }));
@@ -225,7 +227,10 @@ export class ReplyChooser {
   }
 }
 
-/** Returns the number of the installation that replied, or -1 if there was no reply. */
+/**
+ * Returns the installation number of the coordinator that replied, which grows with each takeover. Returns -1 if there
+ * was no reply.
+ */
 function getRank({ outcome }: PathOutcome): number {
   return outcome.kind === "reply" ? (outcome.reply.installation?.number ?? 0) : -1;
 }
@@ -262,7 +267,7 @@ function parseReply(
   return reply;
 }
 
-/** Spec: NET-1 */
+/** Whether `signature` is the HMAC of `signed` under this agent's token. Spec: NET-1 */
 function isSignedWith(token: string, signed: string, signature: string | undefined): boolean {
   const expected = createHmac("sha256", token).update(signed).digest();
   const given = Buffer.from(signature ?? "", "base64url");

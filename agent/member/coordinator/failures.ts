@@ -204,7 +204,7 @@ export function createOutcomeLogger(log: Pick<Logger, "info" | "warn" | "error">
 
 export type PollOutcome =
   | { kind: "reply"; reply: Reply; isLate?: true }
-  /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
+  /** The coordinator answered with an error response. It is logged, and does not affect the lease. */
   | {
       kind: "problem";
       status: number;

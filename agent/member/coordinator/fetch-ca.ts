@@ -1,8 +1,8 @@
 /**
  * How a joining host comes to trust the coordinator's CA: by the fingerprint in its join line.
  *
- * The certificate is taken from the TLS handshake. That needs no route, works behind any proxy that sends the root, and
- * sends nothing to a server that is not yet trusted.
+ * The CA's certificate is taken from the TLS handshake. That needs no HTTP endpoint, works behind any proxy that
+ * includes the root certificate in its chain, and sends nothing to a server that is not yet trusted.
  */
 import { getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
 import { createHttpTarget, type HttpTargetOptions } from "#shared/net/http-target.ts";

@@ -45,7 +45,8 @@ export async function findFirewall(
     log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
   const isEnabled = why === null && server.kernel_door !== "off";
   if (isEnabled) firewall.keepReady();
-  // Agents of the first release wrote no record, so their stored lease is the only sign of installed rules.
+  // Agents of the first release wrote no `FirewallRecord` file. For them, the stored lease is the only sign that rules
+  // were installed.
   const hadFirewall = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
   if (openRecord(config, server).mayBeInstalled ?? hadFirewall) {
     if (!canWork) log.error({ table: getTableName(config, server) }, LEFT_BEHIND);
@@ -54,7 +55,8 @@ export async function findFirewall(
       asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested: null, installed: null },
     };
   }
-  // If nft works, the agent tells the kernel to remove any rules, even though no record mentions them.
+  // `requested: null` makes the agent set the rules anew. So if nft works, any leftover rules are removed, even though
+  // no record mentions them.
   const requested = canWork ? null : NO_LEASE_FIREWALL.requested;
   return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested } };
 }
@@ -88,8 +90,8 @@ function getTableName(config: AgentConfig, { port }: ServerConfig): string {
 }
 
 /**
- * `why` is the reason not to rely on a firewall, or null. `canWork` is whether rules can be installed at all.
- * Spec: KERNEL-5
+ * Checks whether a lease firewall would be reliable for this server. `why` is the reason why not, or null. `canWork` is
+ * whether rules can be installed at all. Spec: KERNEL-5
  */
 async function inspectFirewall(
   config: AgentConfig,
@@ -129,7 +131,7 @@ function whyRefused({ code, detail }: { code: string; detail: string }): Problem
   }
 }
 
-/** The firewall does not filter Unix sockets. */
+/** Returns a problem if other accounts can reach the server's Unix socket, which the firewall does not filter. */
 function whySocketOpen(server: ServerConfig): ProblemWithRemedy | null {
   if (server.engine === "postgres" && socketAdmitsOnly(getServerPaths(server), server.user)) return null;
   return listSocketDirectories(server).reduce<ProblemWithRemedy | null>(
@@ -178,8 +180,8 @@ function whyOtherSocket(server: ServerConfig): ProblemWithRemedy | null {
 }
 
 /**
- * The rules close the port on every address of the host, which would also hit other listeners. Setting `require`
- * accepts that.
+ * Returns a problem if another program listens on the same port at another address. The rules close the port on every
+ * address of the host, so that program would be cut off too. `kernel_door = "require"` accepts that.
  */
 function whyShared(
   { connector }: AgentConfig,
@@ -196,7 +198,7 @@ function whyShared(
   };
 }
 
-/** Rules have no effect on a server in another network namespace. */
+/** Returns a problem if the server runs in another network namespace, where the rules have no effect. */
 function whyOtherNamespace({ data_directory: directory }: ServerConfig): ProblemWithRemedy | null {
   const pid = tryFindServerProcess(directory);
   if (pid === null) return null;

@@ -1,10 +1,10 @@
 /**
- * Controls the lease firewall of one server for its agent. The table outlives the agent. The kernel closes the port by
- * itself when the lease ends, whatever has happened to the agent, its guardian and the server.
+ * Controls the lease firewall of one server for its agent. Its nftables table outlives the agent. The kernel closes the
+ * port by itself when the lease ends, whatever has happened to the agent, its guardian and the server.
  *
- * If an administrator flushes the table, the next extension restores it. Until then only the agent and the guardian
- * enforce the lease, while the coordinator allows no time for a fence. A host where that happens regularly should have
- * `kernel_door = "off"`.
+ * If an administrator flushes the table, the next lease extension restores it. Until then only the agent and the
+ * guardian enforce the lease. That is a risk, because the coordinator relies on the firewall, and allows them no time
+ * to stop the server. A host where the table is flushed regularly should have `kernel_door = "off"`.
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
@@ -33,14 +33,20 @@ const DEADLINE_MS = 1_000;
 /** The pause after a failure, so that retries do not take CPU time from the server. */
 const RETRY_MS = 100;
 /**
- * How long the port stays closed for a dead server's unsent bytes. After this time the kernel has given up sending
- * them.
+ * The longest time that the port stays closed because a dead server's sockets still have unsent bytes. After this time
+ * the kernel has given up sending them.
  */
 const ORPHANS_MS = 180_000;
-/** Within this time the kernel retransmits what the closed port held back, which ends the orphaned socket. */
+/**
+ * How long to wait for a dead server's sockets to disappear before the port is reopened. Within this time the kernel
+ * retransmits their unsent bytes, and the closed port responds with a reset, which ends the socket.
+ */
 const RETRANSMISSION_MS = 2_000;
 const ORPHANS_POLL_MS = 20;
-/** The removal is delayed because it is not urgent, and the successor that is being promoted needs the CPU. */
+/**
+ * The delay before the rules are removed. Their removal is not urgent, and the successor that is being promoted needs
+ * the CPU.
+ */
 const REMOVE_AFTER_MS = 300;
 
 /** What the agent's loop needs of the firewall. */
@@ -50,12 +56,12 @@ export interface FirewallPort {
 }
 
 export class LeaseFirewall implements FirewallPort {
-  /** Includes the other ports for which the rules were last installed. */
+  /** The table and its ports. `otherPorts` are those for which the rules were last installed. */
   #target: FirewallTarget;
   readonly #otherPorts: OtherPorts | null;
   readonly #now: () => Clocks;
   readonly #record: FirewallRecord | null;
-  /** The name under which this process claims the table. */
+  /** The name under which this process registers as the firewall's owner. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
   readonly #extensions = new NftSession();
   #hasClaimed = false;
@@ -118,14 +124,14 @@ export class LeaseFirewall implements FirewallPort {
     const outcome = await this.#attempt(rule, isSuperseded);
     if (outcome.ok) this.#installed = rule;
     else if (outcome !== OVERTAKEN) {
-      // A failed transaction may still have been applied, so the installed rule is now unknown.
+      // A failed nftables update may still have been applied, so the installed rule is now unknown.
       this.#installed = null;
       await pause(RETRY_MS);
     }
     return outcome;
   }
 
-  /** Never throws, because the requests queued behind this one must still run. */
+  /** Tries once to apply the rule. Never throws, because the requests queued behind this one must still run. */
   async #attempt(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
     try {
       return await (this.#hasClaimed ? this.#enforce(rule, isSuperseded) : this.#claimAndEnforce(rule, isSuperseded));
@@ -134,7 +140,10 @@ export class LeaseFirewall implements FirewallPort {
     }
   }
 
-  /** Claims the table first: from then on the kernel refuses late transactions of a dead agent. */
+  /**
+   * Registers this agent as the firewall's owner, and then applies the rule. From then on the kernel refuses delayed
+   * nftables updates of an earlier agent.
+   */
   async #claimAndEnforce(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
     const claimed = await this.#claim();
     return claimed.ok ? this.#enforce(rule, isSuperseded) : claimed;
@@ -160,8 +169,8 @@ export class LeaseFirewall implements FirewallPort {
   }
 
   /**
-   * Whether `rule` reopens a closed port for another reign, during which the previous reign's unsent bytes must not
-   * leave. Spec: KERNEL-2
+   * Whether `rule` reopens a closed port for another reign. Bytes that the server could not send in the previous reign
+   * must not leave then. Spec: KERNEL-2
    */
   #reopens(rule: FirewallRule): boolean {
     const installed = this.#installed;
@@ -194,8 +203,9 @@ export class LeaseFirewall implements FirewallPort {
   }
 
   /**
-   * Installs the rules. `nft flush ruleset` also removes the claim, and restoring a saved ruleset brings an old table
-   * back. So after a refusal this claims again, and replaces whatever is there.
+   * Installs the rules. If the kernel refuses them, this registers the agent as the owner again, and replaces whatever
+   * table is there. That is needed after `nft flush ruleset`, which also removes the record of the owner, and after
+   * restoring a saved ruleset, which brings an old table back.
    */
   async #install(currentWindow: () => OpenWindow | null): Promise<EngineOutcome> {
     const otherPorts = this.#otherPorts?.current() ?? [];
@@ -217,7 +227,7 @@ export class LeaseFirewall implements FirewallPort {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });
-    // Among the failures, only a timed-out transaction may still have been applied.
+    // An nftables update that timed out may still have been applied. After any other failure it was not.
     if (outcome.ok || outcome.code === "nft-late") this.#target = target;
     if (!isRecorded && !outcome.ok && outcome.code !== "nft-late") this.#record?.clear();
     return outcome;
@@ -266,7 +276,7 @@ export async function listFirewalls(): Promise<string[]> {
   );
 }
 
-/** Removes a firewall whose server is gone for good, and the claim on it. */
+/** Removes a firewall whose server is gone for good, and the table that records its owner. */
 export function removeFirewall(table: string): Promise<EngineOutcome> {
   return nft(eraseScript({ table, port: 0 }), { deadlineMs: DEADLINE_MS });
 }

@@ -10,7 +10,10 @@ const ACCEPTS = "00010000";
 
 /** A server opens its ports one after the other, so a new server's ports are read again after this time. */
 const SETTLE_MS = 2_000;
-/** Only a plugin that is installed at run time opens another port. Reading the kernel's tables takes some 10 ms. */
+/**
+ * How long the ports of a running server are cached. They rarely change: only a plugin that is installed at run time
+ * opens another. Reading the kernel's socket tables takes some 10 ms.
+ */
 const REREAD_MS = 600_000;
 /** How often the agent checks that the server is still the same process. */
 const WATCH_MS = 10_000;
@@ -25,7 +28,10 @@ export function tcpListeners(): { port: number; inode: string }[] {
   });
 }
 
-/** Only the main processes listen. Reading the descriptors of a thousand backends would block the agent for seconds. */
+/**
+ * The server's top-level processes, which are the only ones that listen. Backends are left out, because reading the
+ * descriptors of a thousand of them would block the agent for seconds.
+ */
 function mainProcesses(dataDirectory: string): number[] {
   const pids = new Set(serverProcesses(dataDirectory));
   return [...pids].filter((pid) => !pids.has(readParentPid(pid) ?? 0));
@@ -117,7 +123,7 @@ export function countOrphansInTable(text: string, port: number): number {
   }).length;
 }
 
-/** Spec: KERNEL-3 */
+/** Reads one of the kernel's socket tables in /proc. Spec: KERNEL-3 */
 function readTable(file: string): string {
   // A kernel without IPv6 has no tcp6 table. Any other read error must throw, because the table may list unsent bytes.
   return readIfExists(file, "ascii") ?? "";

@@ -1,7 +1,7 @@
 /**
  * A long-running `nft -i` process for lease extensions. Starting a process for each extension would cost as much CPU
- * time as everything else that an idle agent does. In interactive mode, `nft` runs each line as one transaction, and
- * prints nothing on success.
+ * time as everything else that an idle agent does. In interactive mode, `nft` applies each line atomically, and prints
+ * nothing on success.
  */
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { refusedOutcome, ENVIRONMENT, timeoutOutcome, nft, unref } from "./nft.ts";
@@ -9,8 +9,8 @@ import { startProcess, type ChildProcess } from "../../os/programs.ts";
 import { setAwakeTimeout } from "../../os/awake-clock.ts";
 
 /**
- * `nft` keeps every line in its history, so the process is replaced after this many scripts. A failed process is not
- * replaced any sooner.
+ * `nft` keeps every line in its history, so the process is replaced after this many scripts. If it fails earlier, a new
+ * one is still started only at that point.
  */
 const MAX_SCRIPTS = 150;
 /** Sent after each script. It changes nothing, and its one line of output shows that the script is done. */
@@ -20,15 +20,15 @@ const MARKER_OUTPUT = /^meta expression.*\n/m;
 export class NftSession {
   #child: ChildProcess | null = null;
   /**
-   * Whether the process responded to the last marker and printed nothing else. Some builds have no interactive mode, or
-   * echo their input.
+   * Whether the process responded to the last `MARKER_COMMAND` and printed nothing else. Some builds of `nft` have no
+   * interactive mode, or echo their input.
    */
   #isReady = false;
   #scripts = 0;
 
   /**
-   * Like `nft`, for scripts that have one command per line and no output. Calls must not overlap. While no process is
-   * ready, each script gets a process of its own.
+   * Runs a script like the function `nft`, but in the long-running process. The script must have one command per line,
+   * and no output. Calls must not overlap. While that process is not ready, each script gets a process of its own.
    */
   async run(script: string, deadlineMs: number): Promise<EngineOutcome> {
     const child = this.#isReady ? this.#child : null;

@@ -1,4 +1,4 @@
-/** Sends transactions to the kernel through the `nft` program. Each transaction is atomic. */
+/** Sends rule changes to the kernel through the `nft` program. Each script is applied atomically. */
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";

@@ -1,9 +1,9 @@
 /**
- * Records that the kernel may hold a server's rules, for an agent that cannot query the kernel because `nft` was
- * removed or the host is out of resources.
+ * A file which records that a server's firewall rules may be installed. An agent needs it when it cannot query the
+ * kernel, because `nft` was removed or the host is out of resources.
  *
- * The rules last only as long as the boot and the network namespace, so the record names both. It needs no fsync,
- * because a crash that loses the file also ends the boot.
+ * The rules last only as long as the boot and the network namespace, so the file names both. It needs no fsync, because
+ * a crash that loses the file also loses the rules.
  */
 import { readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -31,8 +31,8 @@ export class FirewallRecord {
     try {
       writeAtomically(this.#path, { temporary: `${this.#path}.new`, content: this.#content() });
     } catch {
-      // A full disk must not leave the server without its firewall. While the lease lasts, the stored lease carries the
-      // same information.
+      // The error is ignored, because a full disk must not leave the server without its firewall. While the lease
+      // lasts, the stored lease also shows that rules are installed.
     }
   }
 

@@ -5,21 +5,22 @@
  *
  * Two limits close the port, whichever comes first.
  *
- * First, the set's element has a timeout, which the kernel counts on its monotonic clock from the transaction. It is
- * exact to a hundredth of a second, whatever happens to the agent, the guardian and the wall clock.
+ * First, the open ports are elements of an nftables set, with a timeout. The kernel counts it on its monotonic clock,
+ * from when the script is applied. It is exact to a hundredth of a second, whatever happens to the agent, the guardian
+ * and the wall clock.
  *
- * Second, a rule names the lease's end as a wall clock time. So a transaction opens nothing if its process prepared it
- * under a lease and then hung past the lease's end. This rule also closes the port of a machine that was suspended,
- * whose monotonic clock did not advance. nftables accepts only whole seconds here, so the time is rounded down. During
- * that last second the lease may still be valid and be extended, so packets are only dropped, and TCP retransmits them.
+ * Second, a rule names the lease's end as a wall clock time. So a script opens nothing if it was built under a lease,
+ * but applied after the lease's end because its process hung. This rule also closes the port of a machine that was
+ * suspended, whose monotonic clock did not advance. nftables accepts only whole seconds here, so the time is rounded
+ * down. Rounding up would let a late script keep the port open for longer than the safety margin. During that last
+ * second the lease may still be valid and be extended, so packets are only dropped, and TCP retransmits them.
  *
- * The rules cover both directions, and loopback. A frozen server that resumes executes a COMMIT that is waiting in its
- * socket, and only rules for outgoing packets can hold back the acknowledgement. A closed port resets both ends of a
- * session: the client's, which would otherwise wait forever, and the server's, whose kernel would retransmit the
- * acknowledgement once the rules are gone. Resets always pass, because they can only end a session.
+ * The rules cover both directions, and loopback. A paused server that resumes executes a COMMIT that is waiting in its
+ * socket, and only rules for outgoing packets can hold back the acknowledgement.
  *
- * The end is not rounded up, because a late transaction could then keep the port open for longer than the safety
- * margin. Clients are not reset with `ss -K`, which needs a running process, another program and a kernel option.
+ * A closed port resets both ends of a session. Otherwise the client would wait forever, and the server's kernel would
+ * retransmit the acknowledgement once the rules are gone. Resets always pass, because they can only end a session.
+ * Clients are not reset with `ss -K`, which needs a running process, another program and a kernel option.
  */
 
 /** The firewall of one server. */
@@ -35,7 +36,7 @@ export interface FirewallTarget {
 
 /** How long the firewall lets traffic pass. */
 export type OpenWindow =
-  /** Open for `forMs` from the transaction, but never after `untilWallMs`. */
+  /** Open for `forMs` from when the script is applied, but never after `untilWallMs`. */
   { kind: "timed"; forMs: number; untilWallMs: number } | { kind: "endless" };
 
 /** The prefix of every lease firewall table's name. */
@@ -46,12 +47,18 @@ export function firewallTable(server: { dataservice: string; host: string; port:
   return `${TABLE_PREFIX}${server.dataservice}_${server.host}_${server.port}`;
 }
 
-/** The name of the claim table. Its only chain is named after the agent whose transactions the kernel accepts. */
+/**
+ * The name of the nftables table that records which agent owns the firewall. Its only chain is named after that agent.
+ * Install scripts refer to this chain, so those of any other agent fail.
+ */
 export function claimTable(table: string): string {
   return `${table}_agent`;
 }
 
-/** Claims the firewall for `agent`: from then on the kernel refuses an earlier agent's late transactions. */
+/**
+ * Builds the script that makes `agent` the firewall's owner. From then on the kernel refuses an earlier agent's delayed
+ * install scripts.
+ */
 export function claimScript({ table }: FirewallTarget, agent: string): string {
   const claim = claimTable(table);
   return [
@@ -65,9 +72,10 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
 
 /**
  * Builds the script that installs the firewall, replacing any table of the same name. The kernel refuses it unless
- * `agent` holds the claim. With `isNew` the script deletes nothing, and is refused if the table exists. That is faster,
- * because after a deletion `nft` waits 20 ms for the kernel even if there was nothing to delete.
- * Spec: KERNEL-1, KERNEL-2
+ * `agent` is the firewall's owner (see `claimScript`).
+ *
+ * With `isNew` the script deletes nothing, and is refused if the table exists. That is faster: after a `delete`
+ * command, `nft` waits 20 ms for the kernel, even if there was nothing to delete. Spec: KERNEL-1, KERNEL-2
  */
 export function installScript(
   { table, port, otherPorts = [], canRewrite = true }: FirewallTarget,
@@ -96,8 +104,9 @@ export function installScript(
 }
 
 /**
- * Builds the script that extends an existing firewall. The kernel refuses the whole script if the element has expired
- * or the table is gone, so an agent that does not know that the port has closed cannot reopen it.
+ * Builds the script that keeps an existing firewall open for longer. The kernel refuses the whole script if the port's
+ * timeout has expired or the table is gone. So an agent that has missed the closing of the port cannot reopen it by
+ * accident.
  */
 export function refreshScript(
   { table, port, otherPorts = [] }: FirewallTarget,
@@ -114,12 +123,12 @@ export function refreshScript(
   ].join("\n");
 }
 
-/** Removes the firewall, if there is one. The claim stays. */
+/** Builds the script that removes the firewall, if there is one. The table that records its owner stays. */
 export function removeScript({ table }: FirewallTarget): string {
   return `add table inet ${table}\ndelete table inet ${table}\n`;
 }
 
-/** Removes the firewall and the claim on it. */
+/** Builds the script that removes the firewall, and the table that records its owner. */
 export function eraseScript({ table, port }: FirewallTarget): string {
   return removeScript({ table, port }) + removeScript({ table: claimTable(table), port });
 }
@@ -147,10 +156,10 @@ function rules(table: string, openWindow: OpenWindow): string[] {
 const MAKE_RESET = "@th,104,8 set 0x14";
 
 /**
- * `reject` resets only a packet's sender, and a client that is waiting for a response sends nothing. So the server's
- * first packet to each client is rewritten into a reset, whose data TCP discards. Its retransmission is then rejected,
- * which resets the server's end. New connections are dropped instead of rejected, because the port may open again.
- * Spec: KERNEL-2
+ * Builds the chains for a closed port, which reset both ends of each session. `reject` resets only a packet's sender,
+ * and a client that is waiting for a response sends nothing. So the server's first packet to each client is rewritten
+ * into a reset, whose data TCP discards. When the server retransmits that packet, it is rejected, which resets the
+ * server's end. New connections are dropped instead of rejected, because the port may open again. Spec: KERNEL-2
  */
 function closedChains(canRewrite: boolean): string[] {
   const families = canRewrite ? Object.entries({ ip: "ipv4_addr", ip6: "ipv6_addr" }) : [];

@@ -27,8 +27,8 @@ export interface CheckJobInput {
 }
 
 /**
- * The check holds no lock and yields to no task, because it may be needed to explain why a task is stuck.
- * Spec: VALIDATE-1
+ * Defines the job that checks this host. It holds no lock, and no engine task cancels it, because it may be needed to
+ * explain why a task is stuck. Spec: VALIDATE-1
  */
 export function checkWork(input: CheckJobInput): JobDefinition {
   return {

@@ -21,7 +21,10 @@ import { Refusal } from "../../engine/refusal.ts";
 import { pause } from "../../os/wait.ts";
 import { writeDurably } from "../../os/files.ts";
 
-/** How long a switch waits for a job's sessions to end. It would otherwise mistake them for long transactions. */
+/**
+ * How long a switch waits for a job's database sessions to end. Without this wait, the switch would mistake them for
+ * long transactions.
+ */
 const RELEASE_TIMEOUT_MS = 1_000;
 
 /** Work that may conflict with a job: an engine task, or `copy`, which sends a copy of this server to another host. */
@@ -45,7 +48,10 @@ export interface JobDefinition {
   endSessions?: () => Promise<void>;
   /** Deletes whatever a failed job left behind, including a job that died with its agent. */
   discard?: () => Promise<void>;
-  /** Set if repeating the job is harmless. Its run is then not stored, and is reported only while it is ordered. */
+  /**
+   * Set if repeating the job is harmless. Its run is then not stored on disk, and is reported only while the
+   * coordinator's replies ask for the job.
+   */
   isRepeatable?: true;
 }
 
@@ -68,15 +74,18 @@ export class JobRunner {
     return runs.length === 0 ? undefined : Object.fromEntries(runs);
   }
 
-  /** Applies the orders of the newest reply. Each job runs once, and only while it is ordered. */
+  /**
+   * Starts and cancels jobs according to the coordinator's newest reply. Each job runs once, and is cancelled when a
+   * reply no longer lists it.
+   */
   applyOrders(orders: JobOrders = {}): void {
     for (const slot of this.#slots) slot.applyOrder(orders[slot.kind]);
   }
 
   /**
-   * Kills the programs of conflicting jobs, and then runs `work` while their sessions are being terminated. Only
-   * `prepare` waits for the sessions. Any other task must reach the engine at once, or a later fence could overtake it.
-   * Spec: BACKUP-2
+   * Cancels the jobs that conflict with `task`, and runs `work`. Their programs are killed first, but their database
+   * sessions may still be ending when `work` starts. Only `prepare`, the first task of a switch, waits for those
+   * sessions. Any other task must reach the engine at once, or a later fence could overtake it. Spec: BACKUP-2
    */
   async giveWayTo<T>(task: ConflictingTask, work: () => Promise<T>): Promise<T> {
     const slots = this.#slots.filter((slot) => slot.work.yieldsTo(task));
@@ -109,7 +118,7 @@ class JobSlot {
   run: JobRun | undefined;
   /** The number of conflicting tasks in progress. No job starts while there is one. */
   conflicts = 0;
-  /** Set while the job may have sessions on the server. */
+  /** Resolves when the job has no more sessions on the server. Null unless it may have some. */
   released: Promise<unknown> | null = null;
   /** Set until the job has ended and is cleaned up. */
   #ending: AbortController | null = null;
@@ -130,7 +139,7 @@ class JobSlot {
   applyOrder(id: string | undefined): void {
     if (id === this.run?.id) return;
     this.end("cancelled", "the coordinator has withdrawn the order");
-    // Skipping the order is safe, because a later reply repeats it.
+    // The job cannot start yet. Ignoring it now is safe, because a later reply asks for it again.
     if (this.#ending !== null || this.conflicts > 0) return;
     if (this.work.isRepeatable) this.run = undefined;
     if (id === undefined) return;
@@ -160,7 +169,7 @@ class JobSlot {
       (findings): Partial<JobRun> => ({ detail: "", ...findings, state: "done" }),
       async (error: Error): Promise<Partial<JobRun>> => {
         const wasKilled = error instanceof Refusal;
-        // An error is only logged, because a server that is down has no sessions.
+        // A failure to end the sessions is only logged, because a server that is down has no sessions.
         if (wasKilled) await endSessions?.().catch((why: unknown) => log.debug(String(why)));
         return { state: "failed", code: wasKilled ? error.code : "tool-failed", detail: error.message };
       },

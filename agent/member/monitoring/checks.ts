@@ -99,7 +99,10 @@ function both(first: HealthCheckResult, second: HealthCheckResult | null): Healt
   return first.isOk ? (second ?? first) : first;
 }
 
-/** Returns null if the tags match and no replication state is required. */
+/**
+ * Checks the tags and the replication state that the request asks for. Returns null if the tags match and no
+ * replication state is required.
+ */
 function checkConditions(
   { state, coordinator }: HostView,
   { missingTags, replicationState }: ReplicaConditions,

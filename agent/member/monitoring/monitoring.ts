@@ -29,8 +29,8 @@ export type ShellView = Pick<AgentShell, "state" | "isStopped">;
 
 const LISTEN_RETRY_MS = 10_000;
 /**
- * Patroni's query parameters. Its `mode` chooses between received and applied lag. This always uses the applied lag,
- * which is never the smaller one.
+ * Patroni's query parameters. In Patroni, `mode` chooses between received and applied lag. Here it is ignored: the
+ * applied lag is always used, which is never the smaller one.
  */
 const PARAMETERS = ["lag", "replication_state", "mode"];
 const TAG = "tag_";
@@ -54,7 +54,8 @@ export class Monitoring {
   recordPoll(outcome: PollOutcome): void {
     this.#polledBootMs = bootNowMs();
     this.#polls[outcome.kind] += 1;
-    // `unauthorized` does not count, because a coordinator with a wrong secret returns that to every host.
+    // `unauthorized` does not mark this host as barred, because a coordinator with a wrong secret returns that error to
+    // every host.
     if (outcome.kind === "problem" && ["host-barred", "host-replaced"].includes(outcome.code)) this.#isBarred = true;
     if (outcome.kind !== "reply") return;
     this.#isBarred = false;

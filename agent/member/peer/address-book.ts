@@ -2,9 +2,9 @@
  * Stores the addresses of this agent's peers on disk. Without this file, an agent that restarts during a coordinator
  * outage knows no peers, and a primary without its peers' promises stops when its lease ends.
  *
- * Safety does not depend on this file. The members that a primary must ask are its electorate, which is in its state
- * file, and a peer's response counts only with a MAC over the request. So a stale address costs only one failed
- * request. A damaged or missing file is ignored, and rewritten after the next reply.
+ * Safety does not depend on this file. The list of members whose promises a primary needs is in its state file, and a
+ * peer's response counts only with a MAC over the request. So a stale address costs only one failed request. A damaged
+ * or missing file is ignored, and rewritten after the next reply.
  */
 import { join } from "node:path";
 import * as z from "zod";
@@ -25,7 +25,7 @@ const zBook = z.strictObject({
   port: zPort.nullable(),
   /** The peers named in the newest reply come first. */
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MAX_PEERS),
-  /** The member that the newest route for writers named. */
+  /** The primary, according to the newest read-write route. */
   writers: zName.nullable(),
 });
 

@@ -34,12 +34,14 @@ import { pause, repeat } from "../../os/wait.ts";
 /** The minimum interval between polls that are triggered by nudges. */
 const NUDGE_INTERVAL_MS = 20;
 /**
- * A promise is requested again before this expires. A slow response is still valid, counted from when its own request
- * was sent.
+ * The timeout of a request for a promise. The next request may be sent before it has passed. A slow response is still
+ * valid, and counts from when its own request was sent.
  */
 const PROMISE_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
-/** After this fraction of the timeout, a peer that has not sent the tail yet is checked for liveness. */
+/**
+ * While a piece of log is being fetched, the peer is checked for liveness at intervals of this fraction of the timeout.
+ */
 const HELLO_SHARE = 0.1;
 /** The number of peers through which one poll is tunnelled in parallel. */
 const MAX_TUNNELS = 3;
@@ -55,7 +57,10 @@ export interface PeerChannelOptions {
   /** A peer hints that something has happened. */
   onNudge: () => void;
   onFailure: (peer: string, error: Error) => void;
-  /** Handlers for the other peer requests. Without them, this agent gives no promises, routes or tails. */
+  /**
+   * Handlers for the other peer requests. Without them, this agent serves no promises, no routes and no log of a dead
+   * primary.
+   */
   handlers?: Partial<Omit<PeerHandlers, "onNudge">>;
   /** Makes copies of this host's server. If it is null or absent, this agent serves no copies. */
   copySource?: CopySource | null;
@@ -79,7 +84,7 @@ interface PeerDirectory {
   /** The last known address of each peer, the newest first. */
   known: readonly Peer[];
   key: string | null;
-  /** The member that the newest route for writers names. */
+  /** The primary, according to the newest read-write route. */
   writers: string | null;
 }
 
@@ -162,7 +167,7 @@ export class PeerChannel {
     return new PeerChannel(options, { endpoint, nudged, close, directory });
   }
 
-  /** Takes the peers and the writers' route from a reply, and stores them for the next start. */
+  /** Takes the peers, their shared key and the primary's name from a reply, and stores them for the next start. */
   learn({ peers, peerKey, routes = [] }: Pick<Reply, "peers" | "peerKey"> & Partial<Pick<Reply, "routes">>): void {
     const directory = this.#directory;
     directory.peers = peers;
@@ -183,7 +188,7 @@ export class PeerChannel {
     for (const peer of wanted.flatMap(({ host }) => this.#findTarget(host) ?? [])) this.#links.keepOpen(peer);
   }
 
-  /** The member that the newest route for writers named, in this process or an earlier one. */
+  /** The primary, according to the newest read-write route that this process or an earlier one received. */
   get writers(): string | null {
     return this.#directory.writers;
   }
@@ -214,14 +219,20 @@ export class PeerChannel {
     }
   }
 
-  /** An agent older than protocol version 5 rejects `asker`, so it is asked again for an ordinary promise. */
+  /**
+   * Requests one promise. An agent older than protocol version 5 rejects the field `asker`, so the request is then
+   * repeated without it.
+   */
   async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
     const response = await this.#request(to, { ...PROMISE, body: JSON.stringify(request) }, PROMISE_TIMEOUT_MS);
     const { asker, ...ordinary } = request;
     return response.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : response;
   }
 
-  /** Asks the agent of `member` for the route to its own reign. Returns null if it proves none. */
+  /**
+   * Asks the agent of `member` for a read-write route to its own server. Returns null unless it confirms that it is the
+   * primary and holds a lease.
+   */
   askRoute(member: string): Promise<Route | null> {
     return this.#queryMember(member, { ...ROUTE, body: "" }, parseRouteResponse);
   }
@@ -232,8 +243,9 @@ export class PeerChannel {
   }
 
   /**
-   * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. A peer
-   * that responds to other requests meanwhile is still reading, and gets `TAIL_TIMEOUT_FACTOR` as long. Spec: PEER-2, CHOOSE-10
+   * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. If the
+   * peer responds to liveness checks meanwhile, it is still reading the log, and gets `TAIL_TIMEOUT_FACTOR` times as
+   * long. Spec: PEER-2, CHOOSE-10
    */
   async fetchTail({ host: to, endpoint }: Peer, wanted: TailRequest, withinMs: number): Promise<Buffer> {
     const { key } = this.#directory;
@@ -311,7 +323,10 @@ export class PeerChannel {
     return peer && key !== null ? { from: this.#self, to, endpoint: peer.endpoint, key } : null;
   }
 
-  /** A loopback address leads to a peer only when all agents share one host. */
+  /**
+   * Leaves out peers with a loopback address, unless this agent has one too. Such an address leads to a peer only when
+   * all agents share one host.
+   */
   #reachable(peers: readonly Peer[]): Peer[] {
     const isLocal = isLoopback(this.endpoint.host);
     return peers.filter(({ endpoint }) => isLocal || !isLoopback(endpoint.host));

@@ -44,7 +44,10 @@ export async function serveConfiguration(
   }
 }
 
-/** Returns null if the peer's agent is too old to support this. Rejects with a message for the operator. */
+/**
+ * Fetches the configuration of the peer's server. Returns null if the peer's agent is too old to support this. Rejects
+ * with a message for the operator.
+ */
 export async function fetchConfiguration(
   peer: PeerTarget,
   { user, password }: { user: string; password: string },

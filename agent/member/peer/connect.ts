@@ -32,7 +32,10 @@ export async function connectTo(peer: PeerTarget, options: PeerConnectOptions): 
   }
 }
 
-/** Only an agent too old to know `HELLO` signs a 404 for it. The request contains nothing confidential. */
+/**
+ * Whether the peer's agent is too old for TLS. Only such an agent responds to `HELLO` with a signed 404. The request
+ * contains nothing confidential, so it may be sent without TLS.
+ */
 export async function isTooOld(peer: PeerTarget, agent: Agent, signal?: AbortSignal): Promise<boolean> {
   const requestOptions = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };
   const { status } = await requestPeer(peer, { ...HELLO, body: randomUUID() }, requestOptions);

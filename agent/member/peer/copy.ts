@@ -31,12 +31,15 @@ const PRECHECK_TIMEOUT_MS = 30_000;
 const HEARTBEAT_MS = 2_000;
 const KEEPALIVE_MS = 10_000;
 /**
- * How long the requester may go without reading. A backup blocks the server's commits near its end, and other
- * requesters are waiting.
+ * How long the requester may go without reading before the copy is aborted. The backup that makes the copy blocks the
+ * server's commits near its end, and other requesters are waiting.
  */
 const STALL_TIMEOUT_MS = 20_000;
 
-/** The proof is bound to this TLS connection, so a man in the middle cannot replay it on another one. */
+/**
+ * Computes the value by which one end proves that it knows the password. It is bound to this TLS connection, so a man
+ * in the middle cannot replay it on another one.
+ */
 export function computePasswordProof(role: "asker" | "source", password: string, socket: TLSSocket): string {
   const binding = socket.exportKeyingMaterial(32, "EXPERIMENTAL interrex copy", Buffer.from(role));
   return createHmac("sha256", password).update(binding).digest("base64url");
@@ -82,8 +85,8 @@ export class CopyServer {
   }
 
   /**
-   * Handles an authenticated `COPY_PRECHECK`. Never rejects, because a failure to query the server is no reason to
-   * refuse.
+   * Handles an authenticated `COPY_PRECHECK`. Never rejects. If the server cannot be queried, no obstacle is reported,
+   * because that is no reason to refuse a copy.
    */
   async servePrecheck(response: ServerResponse): Promise<void> {
     const isPrivate = response.socket instanceof TLSSocket;
@@ -127,7 +130,10 @@ async function send(
   return source.write(from, response, signal).finally(() => clearInterval(watch));
 }
 
-/** Rejects with a message for the operator unless the copy has arrived completely. */
+/**
+ * Fetches a copy of the peer's server into `wanted.into`. Rejects with a message for the operator unless the copy has
+ * arrived completely. If `into` is null, it only asks whether a copy would be complete.
+ */
 export async function fetchCopy(peer: PeerTarget, wanted: CopyRequest, lookup?: LookupFunction): Promise<void> {
   if (wanted.into === null) return precheckCopy(peer, wanted, lookup);
   const { password, into, signal, onWait, onBytes, onWarning } = wanted;

@@ -125,8 +125,8 @@ class PeerLink extends Agent {
     this.#pauseMs = Math.min(2 * this.#pauseMs, REFRESH_MS);
     const isOld = await isTooOld(this.#peer, this).catch(() => null);
     if (isOld !== null) this.#pauseMs = FIRST_PAUSE_MS;
-    // Plain connections are closed unless the peer is still too old for TLS. An upgrade normally ends them, but an
-    // attacker on the path could keep them open.
+    // Connections without TLS are closed, unless the peer is still too old for TLS. Upgrading the peer normally ends
+    // them, but an attacker on the path could keep them open.
     if (isOld !== true) for (const socket of this.#open) if (!(socket instanceof TLSSocket)) socket.destroy();
   }
 

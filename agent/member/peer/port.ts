@@ -8,12 +8,18 @@ export interface PeerPort {
   readonly endpoint: Endpoint;
   /** Takes the peers' addresses from a reply. */
   learn: (reply: Reply) => void;
-  /** The member that the newest route for writers named, in this process or an earlier one; null when none did. */
+  /**
+   * The primary, according to the newest read-write route that this process or an earlier one received. Null if no
+   * route named one.
+   */
   readonly writers?: string | null;
   /** Sends a nudge to these hosts, without waiting for it to be sent. */
   nudge: (hosts: readonly string[]) => void;
   askPromises: AskPromises;
-  /** Asks another member's agent for the route to its own reign. */
+  /**
+   * Asks another member's agent for a read-write route to its own server. It gives one only if that server is the
+   * primary.
+   */
   askRoute: (member: string) => Promise<Route | null>;
   /** Asks another member's agent for the address at which its server may be read. */
   askReader: (member: string, question: ReaderRequest) => Promise<Upstream | null>;

@@ -82,7 +82,10 @@ export async function handlePromise({ from, body }: PeerRequest, { onPromise }: 
 
 export const READER = { method: "POST", path: "/reader" } as const;
 
-/** Spec: READ-2 */
+/**
+ * Responds with the address at which readers reach this host's server, or with 404 if it may not serve them.
+ * Spec: READ-2
+ */
 export function handleReader(
   { body }: Pick<PeerRequest, "body">,
   { readable }: Pick<PeerHandlers, "readable">,
@@ -100,7 +103,10 @@ export function parseReaderResponse(body: string): Upstream | null {
 
 export const ROUTE = { method: "POST", path: "/route" } as const;
 
-/** Spec: DOOR-6 */
+/**
+ * Responds with the read-write route to this host's server, or with 404 if there is none for the requester.
+ * Spec: DOOR-6
+ */
 export function handleRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick<PeerHandlers, "route">): PeerResponse {
   const known = route(from);
   return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
@@ -111,7 +117,10 @@ export function parseRouteResponse(body: string): Route | null {
   return readJson(body, zRoute);
 }
 
-/** Spec: PEER-2 */
+/**
+ * Responds with a piece of the log of this host's stopped primary, or with 409 if the log may not be handed out.
+ * Spec: PEER-2
+ */
 export async function handleTail(
   { body }: Pick<PeerRequest, "body">,
   { giveTail }: Pick<PeerHandlers, "giveTail">,

@@ -74,8 +74,8 @@ export async function listenToPeers(
 }
 
 /**
- * Node's server stops tracking a connection that became a tunnel, but still waits for it to end, so all sockets are
- * destroyed here. Spec: PEER-3
+ * Closes the server, and destroys all its sockets. Node's HTTP server would not close a connection that became a
+ * tunnel, but would still wait for it to end. Spec: PEER-3
  */
 function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   return new Promise((resolve) => {
@@ -84,7 +84,10 @@ function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   });
 }
 
-/** Inside TLS nobody without the key can replay a request, so there the hosts' clocks need not agree. Spec: PEER-1 */
+/**
+ * Whether the request is addressed to this host, and recent. Its age is checked only without TLS. Inside TLS nobody
+ * without the key can replay a request, so the hosts' clocks need not agree. Spec: PEER-1
+ */
 function isCurrent(
   claim: SignatureClaim,
   { socket }: IncomingMessage,
@@ -93,7 +96,10 @@ function isCurrent(
   return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
 }
 
-/** Spec: PEER-1 */
+/**
+ * Checks the signature header's recipient and time, reads the body up to its size limit, and passes the request on.
+ * Spec: PEER-1
+ */
 function receive(request: IncomingMessage, response: ServerResponse, options: PeerServerOptions): void {
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
   if (!claim || !isCurrent(claim, request, options)) return refuse(request, response, 401);
@@ -153,7 +159,7 @@ async function handleRequest(
     .end(text);
 }
 
-/** The rest of the request is not read. Spec: PEER-3 */
+/** Responds with `status`, and closes the connection without reading the rest of the request. Spec: PEER-3 */
 function refuse(request: IncomingMessage, response: ServerResponse, status: number): void {
   response.writeHead(status, { connection: "close" }).end(() => request.destroy());
 }

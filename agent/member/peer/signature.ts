@@ -38,7 +38,9 @@ export function readClaim(header: string | string[] | undefined): SignatureClaim
   return { from, to, atWallMs: Number(at), mac };
 }
 
-/** Whether the claim is for this host and recent. This is cheap, and checked before the body is read. */
+/**
+ * Whether the signature header names this host and a recent time. This is cheap, and checked before the body is read.
+ */
 export function isTimely({ to, atWallMs }: SignatureClaim, self: string, nowWallMs: number): boolean {
   return to === self && Math.abs(nowWallMs - atWallMs) <= TOLERANCE_MS;
 }

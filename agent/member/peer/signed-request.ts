@@ -92,8 +92,8 @@ export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error:
 }
 
 /**
- * Rejects when the connection closes. A connection can end without an error event, and a caller that waits for this
- * request sends no other.
+ * Calls `reject` when the connection closes. A connection can end without an error event. The caller would then wait
+ * forever, and send no other request.
  */
 export function rejectOnClose(outgoing: ClientRequest, reject: (error: Error) => void): void {
   // Deferred, so that a response that has just arrived completely resolves first.

@@ -1,7 +1,7 @@
 /**
- * Transfers the tail of a dead primary's log from its agent to the successor's, as raw segment bytes in pieces. The log
- * is only read, and only from a dead server whose epoch is released. The response is signed, because it is written into
- * the successor's log.
+ * Transfers the end of a dead primary's log, which no replica has received (the "tail"), from its agent to the
+ * successor's. It is sent as raw segment bytes, in pieces. The log is only read, and only once its server is certain to
+ * write no more. The response is signed, because it is written into the successor's log.
  */
 import * as z from "zod";
 import type { LogPoint } from "#shared/domain/messages.ts";

@@ -1,11 +1,14 @@
 /**
  * Encrypts the peer channel with TLS 1.3 and a pre-shared key derived from the peer key, so there are no certificates
  * to issue or renew. Each connection also does an ephemeral key exchange, so a peer key that is stolen later cannot
- * decrypt recorded traffic. Spec: PEER-4
+ * decrypt recorded traffic.
  *
- * Every agent has the peer key even while the coordinator is down, when a certificate could expire. For the same reason
- * a peer itself proves that it is too old for TLS, and the coordinator is not asked. Whoever has the peer key and can
- * intercept traffic can read it, and can test guesses of the replication password against a request for a copy.
+ * The channel must work while the coordinator is down. A certificate could expire during such an outage, but every
+ * agent keeps the peer key. For the same reason, the coordinator is not asked whether a peer is too old for TLS: the
+ * peer proves that itself.
+ *
+ * Whoever has the peer key and can intercept traffic can read it, and can test guesses of the replication password
+ * against a request for a copy. Spec: PEER-4
  */
 import { createHmac } from "node:crypto";
 import type { Socket } from "node:net";
@@ -34,7 +37,10 @@ function computePskIdentity(peerKey: string): string {
   return `interrex ${createHmac("sha256", peerKey).update("interrex-peer-identity-1").digest("hex").slice(0, 16)}`;
 }
 
-/** Rejects, and closes the connection, unless the other end has proved that it holds the key for `to`. */
+/**
+ * Starts TLS on the socket. Rejects, and closes the connection, unless the other end proves that it holds the key for
+ * `to`.
+ */
 export function secure(socket: Socket, { to, key }: { to: string; key: string }): Promise<TLSSocket> {
   // No CA is trusted, so that a certificate can never substitute for the key.
   clientContext ??= createSecureContext({ ...PROTOCOL, ca: [] });

@@ -1,7 +1,7 @@
 /**
- * Rotates the replication password. A server knows only one password, so the members know both, and each keeps the one
- * that the primary accepts in its file. That also works after a failover to a replica that had not received the change.
- * Spec: TOKEN-7
+ * Rotates the replication password. A server accepts only one password at a time. So the agents know both the old and
+ * the new one, and each writes the one that the primary accepts to its password file. That also works after a failover
+ * to a replica that had not received the change. Spec: TOKEN-7
  */
 import type { Logger } from "pino";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -16,8 +16,8 @@ const CHECK_INTERVAL_MS = 500;
  */
 const MAX_PAUSE_MS = 30_000;
 /**
- * Replication streams are terminated one at a time, so that synchronous commits always have a replica. The waits are
- * limited because a non-member's stream will not reconnect.
+ * How long to wait for a terminated replication stream to reconnect. Streams are terminated one at a time, so that
+ * synchronous commits always have a replica. The waits are limited because a non-member's stream will not reconnect.
  */
 const RECONNECT_WAIT_MS = { each: 5_000, all: 20_000, look: 100 };
 
@@ -25,7 +25,10 @@ interface PasswordChangeOptions {
   login: ReplicationLogin;
   /** The primary's endpoint according to the last reply. */
   primary: () => Endpoint | null;
-  /** The initial value, used until the server has been checked. */
+  /**
+   * Whether the server replicates with an account that the operator manages. This initial value is used until the
+   * server has been checked.
+   */
   hasOwnLogin: boolean;
   onNews: () => void;
   log: Pick<Logger, "info">;
@@ -73,7 +76,7 @@ export class PasswordChange {
     let server = await login.inspect(wanted);
     this.hasOwnLogin = !isInUse || server?.hasPassword === null;
     if (server?.hasPassword === null) return this.#finish();
-    // An operator's own account may have the same name.
+    // Check that Interrex created this account, because an operator's own account may have the same name.
     const isOurs =
       isInUse || server?.hasPassword || (former !== undefined && (await login.inspect(former))?.hasPassword);
     if (!isOurs) return this.#finish();
@@ -105,7 +108,10 @@ export class PasswordChange {
     return this.#finish();
   }
 
-  /** Checking continues while the rotation lasts, because a failover can still undo the change. */
+  /**
+   * Reports that nothing is pending, and stops the checks if the rotation is over. While it lasts they continue,
+   * because a failover can still undo the change.
+   */
   #finish(): null {
     if (this.#order.former === undefined) this.stop();
     return null;

@@ -1,4 +1,7 @@
-/** The agent's part in a rotation: it stores what a reply orders, uses it from then on, and reports that. Spec: TOKEN-7 */
+/**
+ * The agent's part in a rotation of secrets: it stores the new secrets from a reply, uses them from then on, and
+ * reports that. Spec: TOKEN-7
+ */
 import type { Logger } from "pino";
 import type { Endpoint, Poll, Reply } from "#shared/domain/messages.ts";
 import { MAX_SECRETS_WAIT_CHARS, type SecretsOrder, type SecretsReport } from "#shared/domain/secrets.ts";
@@ -35,12 +38,13 @@ export class Secrets {
     options.ending.addEventListener("abort", () => this.#password?.stop());
   }
 
-  /** Adds the rotation's status to a poll. Nothing is added until a reply has carried an order. */
+  /** Adds the rotation's status to a poll. Nothing is added until a reply has carried a `secrets` field. */
   addReport(poll: Poll): Poll {
     if (this.#revision === null) return poll;
     const waits = this.#writeError ?? this.#connector.waits ?? this.#password?.waits ?? null;
     const secrets: SecretsReport = {
-      // The revision is not confirmed while the order is unfinished, so that the coordinator sends it again.
+      // The revision is confirmed only once the secrets are stored and the certificate is renewed. Until then the
+      // coordinator sends it again.
       revision: this.#writeError === null && this.#connector.waits === null ? this.#revision : "unfinished",
       ...(waits !== null && { waits: waits.slice(0, MAX_SECRETS_WAIT_CHARS) }),
       ...(this.#password?.hasOwnLogin && { hasOwnLogin: true }),
@@ -48,7 +52,7 @@ export class Secrets {
     return { ...poll, secrets };
   }
 
-  /** Never throws. */
+  /** Stores and applies the secrets in a reply. Never throws. */
   handleReply({ secrets: order }: Reply): void {
     if (!order) return;
     this.#primary = order.password?.primary ?? null;
@@ -59,8 +63,8 @@ export class Secrets {
     this.#revision = order.revision;
     this.#password?.stop();
     const primary = () => this.#primary;
-    // The value is carried over, because the poll that confirms the last stage is sent before the server is checked
-    // again.
+    // `hasOwnLogin` is carried over from the previous stage of the rotation, because the poll that confirms the last
+    // stage is sent before the server is checked again.
     const hasOwnLogin = this.#password?.hasOwnLogin ?? false;
     this.#password =
       login && order.password ? new PasswordChange(order.password, { login, primary, hasOwnLogin, onNews, log }) : null;
@@ -68,7 +72,10 @@ export class Secrets {
     setImmediate(onNews);
   }
 
-  /** A new secret is used only once it is on disk, because the coordinator then revokes the old one. */
+  /**
+   * Writes the new secrets to disk, and only then uses them. The coordinator revokes the old secret after that, so a
+   * restart must not lose the new one.
+   */
   #store({ token, trust, peerKeys }: SecretsOrder): void {
     const { config, onCredentials, log } = this.#options;
     const rotated = {

@@ -33,7 +33,10 @@ export function listenToOperator(stateDirectory: string, shell: AgentShell, log:
   }
 }
 
-/** Rejects if the configuration cannot be read, or the agent does not respond. */
+/**
+ * Sends `rex agent continue` to the running agent, and returns its response. Rejects if the configuration cannot be
+ * read, or the agent does not respond.
+ */
 export async function continueMain(configPath: string, without: string[]): Promise<ContinueResult> {
   const { server, state_directory: stateDirectory } = readConfig(configPath);
   if (!server || server.watch_only) return { ok: false, code: "not-the-primary", members: [] };

@@ -21,7 +21,8 @@ const LIST_JOBS_TIMEOUT_MS = 2_000;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
 
 /**
- * Returns a callback to call with each state of the server. It does nothing unless the agent runs in its usual unit.
+ * Returns a callback to call with each state of the server. After each change, it moves the server and the guardian out
+ * of the agent's systemd unit. It does nothing unless the agent runs in `AGENT_UNIT`.
  */
 export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: Logger): (state: string) => void {
   if (readSystemdUnit(process.pid) !== AGENT_UNIT) return () => {};
@@ -43,7 +44,10 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
   };
 }
 
-/** Only root can do this. A router's connector stays in the agent's unit, whose restart leaves it running. */
+/**
+ * Moves a process out of the agent's unit into a systemd scope. Only root can do this. On a connector-only host the
+ * connector stays in the agent's unit, and survives that unit's restart.
+ */
 export function moveToScope(pid: number, scope: string, log: Logger): void {
   if (process.getuid?.() !== 0) return;
   move([pid], { unit: undefined, scope }).catch((error: unknown) =>
@@ -64,7 +68,10 @@ export async function unitJob(): Promise<"stop" | "restart" | null> {
   return (["stop", "restart"] as const).find((job) => fields.includes(job)) ?? null;
 }
 
-/** Starts a failed unit, which would otherwise neither reload nor stop the server that the agent has started since. */
+/**
+ * Starts the server's systemd unit if it is in the state `failed`. In that state the unit would neither reload nor stop
+ * the server that the agent has started since.
+ */
 async function revive(unit: string): Promise<void> {
   const systemctl = (...args: string[]) =>
     runForOutput({ file: "systemctl", args: [...args, unit] }, { timeoutMs: CALL_TIMEOUT_MS });

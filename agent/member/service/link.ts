@@ -1,6 +1,6 @@
 /**
- * The agent's side of `systemctl stop` and `start` for the server. It passes the order to the coordinator, and
- * acknowledges it to the unit.
+ * The agent's side of `systemctl stop` and `start` for the server. It passes that request (the "order") to the
+ * coordinator, and tells the waiting unit when the server may stop, or has started.
  */
 import { mkdirSync, watch, type FSWatcher } from "node:fs";
 import type { Logger } from "pino";
@@ -38,7 +38,8 @@ export class ServiceLink {
   }
 
   /**
-   * `isStarting` means that a server start is in progress, whose process the unit might not find yet. Spec: SERVICE-1
+   * Tells the unit when its stop may proceed, or its start is done. `isStarting` means that the agent is starting the
+   * server. A stop then waits, because the unit might not find the new process yet. Spec: SERVICE-1
    */
   handlePollOutcome({ hostOrder: order, server }: Poll, outcome: PollOutcome, isStarting: boolean): void {
     this.#unanswered = order === undefined || outcome.kind === "reply" ? 0 : this.#unanswered + 1;

@@ -1,7 +1,7 @@
 /**
- * How the server's service unit and the agent communicate: two small files in the state directory. The unit writes its
- * order, and the agent copies it into the `answer` file once the server may stop, or has started. An order is valid
- * only until the next boot.
+ * How the server's service unit and the agent communicate: two small files in the state directory. The unit writes
+ * `stop` or `start` into the `order` file. The agent copies that into the `answer` file once the server may stop, or
+ * has started. An order is valid only until the next boot.
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -35,7 +35,10 @@ export class OrderFiles {
     return readOrEmpty(this.#answer) === this.#format(order);
   }
 
-  /** Throws the system error if a write fails, as `answer` does. */
+  /**
+   * Writes the order, and deletes the answer to the previous one. Throws the system error if a write fails, as `answer`
+   * does.
+   */
   give(order: HostOrder): void {
     if (this.order === order) return;
     mkdirSync(this.directory, { recursive: true, mode: 0o700 });

@@ -16,8 +16,8 @@ const ANNOUNCE_INTERVAL_MS = 1_000;
 const CHECK_INTERVAL_MS = 50;
 
 /**
- * Called in the running agent, which keeps polling meanwhile. Returns null once the lease is long enough or no long
- * lease is needed, and otherwise the reason for the failure.
+ * Gets a lease that outlasts a restart. Called in the running agent, which keeps polling meanwhile. Returns null once
+ * the lease is long enough or no long lease is needed, and otherwise the reason for the failure.
  */
 export async function prolongLease(config: AgentConfig, shell: AgentShell): Promise<string | null> {
   const isEnough = (): boolean => {

@@ -1,7 +1,7 @@
 /**
  * The agent's durable state, in two files. `state.json` is replaced atomically, with fsync. `lease.json` holds what may
- * be lost in a kernel crash (the current lease, and a version that changed nothing else), so that extending the lease
- * needs no fsync and can never damage the other file.
+ * safely be lost in a kernel crash: the current lease, and the coordinator's state version if nothing else changed with
+ * it. So extending the lease needs no fsync, and can never damage `state.json`.
  */
 import { randomBytes } from "node:crypto";
 import { constants, existsSync, fsyncSync, rmSync } from "node:fs";
@@ -25,12 +25,15 @@ import {
 } from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
-/** Each reserve file frees enough space for one replacement, until the old file's blocks are released. */
+/**
+ * Deleting one reserve file frees enough space to replace a state file once. The space is needed until the old file's
+ * blocks are released.
+ */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
 /**
- * 1: the first release. 2: adds what the server wrote outside a reign. 3: adds the coordinator's installation. 4: adds long
- * promises, and what `rex agent continue` has ordered.
+ * 1: the first release. 2: adds `wroteOutsideReign`. 3: adds `installation`, the number of the coordinator that took
+ * over last. 4: adds long promises, and the state of `rex agent continue`.
  */
 const FORMAT = 4;
 const zState = z.strictObject({
@@ -47,7 +50,10 @@ const zState = z.strictObject({
   attempted: zCount,
   /** Not recorded before format 2. */
   wroteOutsideReign: z.boolean().default(false),
-  /** Missing in an older file: then the log may hold writes of the last epoch attempted. */
+  /**
+   * The last epoch in which this server may have written to its own log. If an older file lacks it, `attempted` is
+   * assumed.
+   */
   ownEpoch: zCount.optional(),
   isDamaged: z.boolean().default(false),
   released: zCount,
@@ -92,7 +98,10 @@ const zLease = z.strictObject({
       hasLeaseDoor: z.boolean().default(false),
     })
     .nullable(),
-  /** The data directory that `furthest` belongs to. The position is ignored for any other. */
+  /**
+   * The id of the data directory's content when `furthest` was recorded. The position is ignored if that id has
+   * changed, as after a rebuild.
+   */
   incarnation: z.string().default(""),
   furthest: zPosition.nullable().default(null),
 });
@@ -236,8 +245,8 @@ export class StateFile {
   }
 
   /**
-   * Without reserves, an agent that restarts on a full disk could not count its start, which would take a healthy
-   * primary out of service.
+   * Recreates missing reserve files. An agent must store its start count before it polls. Without reserves, a restart
+   * on a full disk would fail, and take a healthy primary out of service.
    */
   #keepReserves(): void {
     try {
@@ -262,7 +271,10 @@ function toWriteError(path: string, error: unknown): StateFileError {
   return new StateFileError(`state file ${path} cannot be written (${code ?? String(error)}): ${remedy}`);
 }
 
-/** The position stored without fsync is the newer one, unless it belongs to an earlier data directory. */
+/**
+ * Returns the further of the log positions in the two files. The one in `lease.json` is ignored if it belongs to an
+ * earlier data directory.
+ */
 function pickFurthest(
   state: Pick<MemberDurable, "incarnation" | "furthest">,
   leaseFile: z.infer<typeof zLease> | null,

@@ -70,7 +70,10 @@ export class ManagerWatch {
     this.#server = server;
   }
 
-  /** Returns the report for the poll. An ordinary bootstrap does not wait for it. */
+  /**
+   * Returns the poll's report on other managers, and on what this host lacks for `rex adopt`. Undefined once the member
+   * is bootstrapped, or if the dataservice is not watched. An ordinary bootstrap does not wait for this report.
+   */
   report({ durable, live }: MemberState): HostWatch | undefined {
     const { watch_only: watchesOnly } = this.#server;
     if (durable.founded || (!watchesOnly && live.isWatched === false)) return undefined;

@@ -1,9 +1,9 @@
 /**
  * Which replicas the connector's read-only port may use, and until when.
  *
- * Proofs for the same primary all remain true, but two lists of replicas contradict each other: a member that is only
- * on the older list may have been promoted since, or may lag too far behind. So only the newest list counts, for its
- * own validity period, and sessions on a member that it omits are cut at once.
+ * Only the newest list of replicas counts, for its own validity period, and sessions on a member that it omits are cut
+ * at once. A member that is only on an older list may have been promoted since, or may lag too far behind. This differs
+ * from read-write routes, where an older route to the same primary stays valid until it expires.
  */
 import type { Route, Upstream } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
@@ -66,10 +66,10 @@ export interface FallbackState {
 
 /**
  * The rules of the read-only port when it may fall back to the primary. Readers go to the replicas of the newest list.
- * If none of those can serve a reader, it goes to the primary, under the proof for writers.
+ * If none of those can serve a reader, it goes to the primary, while the read-write route is valid.
  *
- * A session keeps the kind of proof with which it began. On the primary it is held, paused and cut like a writer's
- * session, even if that server later appears on a list of replicas. On a replica it is cut when the replica is
+ * A session stays under the kind of route with which it began. On the primary it is held, paused and cut like a
+ * writer's session, even if that server later appears on a list of replicas. On a replica it is cut when the replica is
  * promoted. Without `read_only_fallback` these rules receive no read-write route, so they know no primary. Spec: READ-3
  */
 export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {

@@ -1,9 +1,10 @@
 /**
  * Which primary the connector's read-write port may use, and until when.
  *
- * A proof guarantees that an epoch lasts until some instant on this host's clock. Proofs of one reign may arrive in any
- * order, from the coordinator or from the primary's agent. Each is true by itself, so the one that expires last counts.
- * Whether and where new connections are accepted is decided by the newest route.
+ * Each route to a primary is a "proof": a guarantee that its epoch lasts until some instant on this host's clock.
+ * Proofs of one reign may arrive in any order, from the coordinator or from the primary's agent. Each is true by
+ * itself, so the one that expires last counts. Whether and where new connections are accepted is decided by the newest
+ * route.
  */
 import type { Epoch } from "../../domain/reign.ts";
 import { type Destination, type ReadWriteRoute, type RouteChange, type RouteRules, sameTarget } from "./route-rules.ts";
@@ -16,17 +17,20 @@ export interface RouteProof extends Destination {
 export interface RouteState {
   /** The highest epoch of any route received. */
   epoch: Epoch;
-  /** When the request was sent whose response set `accepting` and the target, in ms on the connector's clock. */
+  /**
+   * When the request for the newest route was sent, in ms on the connector's clock. That route has set `accepting` and
+   * the target.
+   */
   sentMs: number;
-  /** The proof of `epoch`; null while its primary is unknown. */
+  /** The primary of `epoch`, and until when it is guaranteed to be the primary. Null while it is unknown. */
   proof: RouteProof | null;
   /**
    * Whether new connections may go to the proof's target. False if the newest route has no target, or has `hold` set.
    */
   accepting: boolean;
   /**
-   * The latest instant at which the target's agent is known to have reported its server open. Absent if the routes have
-   * no `heardMsAgo`.
+   * The latest instant at which the target's agent is known to have reported its server as the writable primary. Absent
+   * if the routes have no `heardMsAgo`.
    */
   heardMs?: number;
   /** When a client last found no server running at the target. */
@@ -74,7 +78,7 @@ function acceptRouteWithReportTime(
 
 /**
  * Whether the target was found down after its agent's last report. Every server starts read-only, so the next server to
- * answer there is not a primary, even though the proof is still valid. Spec: DOOR-7
+ * answer there is not a primary, even though the route has not expired. Spec: DOOR-7
  */
 function wasDownSinceReport({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
   return heardMs <= downMs;
@@ -100,7 +104,7 @@ export function isSuperseded(state: RouteState, destination: Destination): boole
   return state.proof !== null && !sameTarget(state.proof.target, destination.target);
 }
 
-/** The proof under which a new connection may be opened at `nowMs`; null if the client has to wait. */
+/** The primary to which a new connection may be opened at `nowMs`; null if the client has to wait. */
 export function findDialableProof(state: RouteState, nowMs: number): RouteProof | null {
   if (wasDownSinceReport(state)) return null;
   return state.accepting && state.proof && nowMs < state.proof.validUntilMs ? state.proof : null;
@@ -118,8 +122,8 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
   covers: isCoveredByProof,
   isSuperseded,
-  // A writer may move only to a primary that has all its commits. Otherwise the move would hide a lost commit.
-  // Spec: KEEP-4
+  // A writer's session may move only to a primary that has all of its commits. Otherwise the client would not notice
+  // that a commit was lost. Spec: KEEP-4
   mayMove: (from, to) => to.epoch === from.epoch || to.inherits === from.epoch,
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),
 };

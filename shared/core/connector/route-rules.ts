@@ -12,17 +12,17 @@ export interface Destination {
   epoch: Epoch;
   target: Upstream;
   /**
-   * Set if a reader is sent to the primary. This destination is tried after every replica, and needs the proof for
-   * writers.
+   * Set if a reader is sent to the primary. This destination is tried after every replica, and needs a valid read-write
+   * route.
    */
   isFallback?: boolean;
-  /** An earlier epoch all of whose commits this primary has, because it took over in a switch. */
+  /** Set if this primary took over in a switch: the earlier epoch from which it has every commit. */
   inherits?: Epoch | undefined;
 }
 
 /**
  * `changed`: waiting connections should try again, because the usable servers may differ. `renewed`: at most the
- * proof's expiry has moved.
+ * route's expiry has moved.
  */
 export type RouteChange = "ignored" | "renewed" | "changed";
 
@@ -47,13 +47,13 @@ export interface RouteRules<State, AnyRoute extends Route> {
    * allowed.
    */
   mayMove?: (from: Destination, to: Destination) => boolean;
-  /** When each proof expires; empty while the routes name no server. */
+  /** When each of the current routes expires; empty while they name no server. */
   proofEndsMs: (state: State) => number[];
 }
 
 /**
- * For how long after `nowMs` data may certainly be forwarded on `destination`, which is until the first proof expires.
- * Spec: DOOR-2
+ * For how long after `nowMs` data may certainly be forwarded on `destination`, which is until the first of the current
+ * routes expires. Spec: DOOR-2
  */
 export function coveredForMs<State>(
   rules: Pick<RouteRules<State, Route>, "covers" | "proofEndsMs">,

@@ -31,7 +31,7 @@ export function handleCommand(ctx: StepContext, command: Command, lease: HeldLea
   if (ctx.live.results.some((previous) => previous.id === command.id)) return;
   if (ctx.phase.kind === "closed" && ctx.phase.queued?.command.id === command.id) return;
   // A delayed command must not undo what came later: an old `follow` would end a newer freeze, and an old `promote`
-  // would open a second primary.
+  // would create a second primary.
   if (command.op < ctx.durable.opSeen) return refuse(ctx, command, "operation-superseded");
   if (command.epoch < ctx.durable.epochSeen) return refuse(ctx, command, "epoch-superseded");
   // Both numbers are stored, so that older commands are still refused after a restart of the agent.
@@ -44,15 +44,19 @@ export function handleCommand(ctx: StepContext, command: Command, lease: HeldLea
 const FAILOVER_COMMANDS: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
 
 /**
- * Whether `command` cancels the running task. `fetch-tail`, and `follow` on MariaDB and MySQL, wait until a backlog is
- * applied, which would otherwise hold up a failover. Spec: CHOOSE-10
+ * Whether `command` cancels the running task. `cancel` always does, any command cancels `fetch-tail`, and a failover's
+ * commands cancel `follow`. Both tasks can wait for a backlog of log to be applied (`follow` only on MariaDB and
+ * MySQL), which would hold up a failover. Spec: CHOOSE-10
  */
 function cancelsRunningTask(command: Command, running: RunningTask): boolean {
   if (command.kind === "cancel" || running.kind === "fetch-tail") return true;
   return running.kind === "follow" && FAILOVER_COMMANDS.has(command.kind);
 }
 
-/** Carries out a command. If the member is closed and a task is running, the command is queued until that task ends. */
+/**
+ * Carries out a command. If the member is closed (not the primary) and a task is running, the command is queued until
+ * that task ends.
+ */
 export function executeCommand(ctx: StepContext, command: Command, lease: HeldLease | null): void {
   const { phase } = ctx;
   if (phase.kind === "closed" && phase.running !== null) {
@@ -107,7 +111,8 @@ function adopt(ctx: StepContext, command: CommandOf<"adopt">, lease: HeldLease |
   // Only the bootstrap adopts. Afterwards a server that is writable without a lease must be fenced, not accepted.
   if (ctx.phase.kind !== "observing") return refuseOpening(ctx, command, "wrong-phase");
   const { report } = ctx.live.view;
-  // Adopting does not start or promote the server, so the member would report a primary that accepts no writes.
+  // Adopting neither starts nor promotes the server, so it must be writable already. Otherwise the member would report
+  // a primary that accepts no writes.
   if (report.state !== "running" || !report.writable) return refuseOpening(ctx, command, "server-down");
   openWithLease(ctx, command, lease);
 }
@@ -122,18 +127,19 @@ function promote(ctx: StepContext, command: CommandOf<"promote">, lease: HeldLea
   // During the bootstrap no client is waiting for a primary, so one slow probe should not cost this member its role.
   // The command gets no result, and the coordinator repeats it.
   if (ctx.phase.kind === "observing" && report.state === "unresponsive") return;
-  // After a restart the server may have less log than it was elected with. Spec: OPEN-11
+  // A server that is not running is refused, not started. After a restart it may have less log than it was elected
+  // with. Spec: OPEN-11
   if (report.state !== "running") return refuseOpening(ctx, command, "server-down");
   // Somebody else has made this server writable, so it may hold writes that belong to no reign.
   if (!report.inRecovery) return refuseOpening(ctx, command, "server-writable");
-  // The old primary may still be writing on this member's promise, so opening would create a second writer. The
-  // coordinator may not know of that promise, which is why the member checks it. Spec: ALONE-4
+  // The old primary may still be writing, because this member has promised not to take over. A promotion would create a
+  // second writer. The member checks this itself, because the coordinator may not know of the promise. Spec: ALONE-4
   if (isBoundByPromise(ctx, command)) return refuseOpening(ctx, command, "promised");
   openWithLease(ctx, command, lease);
 }
 
 /**
- * The checks that `adopt` and `promote` share, followed by the opening.
+ * Runs the checks that `adopt` and `promote` share, and then begins to make the server the writable primary.
  * Spec: OPEN-1, OPEN-2, OPEN-3, FOUND-3, ALONE-2, KERNEL-3
  */
 function openWithLease(
@@ -142,8 +148,8 @@ function openWithLease(
   lease: HeldLease | null,
 ): void {
   const { epoch } = command;
-  // Each epoch is opened at most once. The coordinator may have started the next epoch on this member's release, so a
-  // late or repeated command would create a second writer.
+  // The server is made writable at most once per epoch. If this member has declared the epoch over (released it), the
+  // coordinator may have started the next one. A late or repeated command would then create a second writer.
   if (epoch <= ctx.durable.attempted || epoch <= ctx.durable.released) {
     return refuseOpening(ctx, command, "already-attempted");
   }
@@ -162,8 +168,8 @@ function openWithLease(
 type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number });
 
 /**
- * Starts opening the server in the epoch of `lease`. `attempted` is on disk before the task runs, so an agent that dies
- * in between knows at its next start that the server may be writable. Spec: OPEN-2
+ * Starts making the server the writable primary of the epoch of `lease`. `attempted` is on disk before the task runs,
+ * so an agent that dies in between knows at its next start that the server may be writable. Spec: OPEN-2
  */
 export function beginOpening(
   ctx: StepContext,
@@ -195,8 +201,9 @@ export function beginOpening(
 }
 
 /**
- * Refuses to open, and releases the epoch: this member will never open in it, not even for a late copy of the command.
- * So the coordinator can elect another member without waiting for the lease to expire. Spec: OPEN-3
+ * Refuses an `adopt` or `promote`, and releases its epoch: this member guarantees never to write in it, not even for a
+ * late copy of the command. So the coordinator can elect another member without waiting for the lease to expire.
+ * Spec: OPEN-3
  */
 function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf<"promote">, code: RefusalCode): void {
   const { phase } = ctx;
@@ -210,8 +217,8 @@ function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf
       return;
     case "opening":
     case "open":
-      // A later epoch proves that this member's reign is over. A release covers all earlier epochs too, so the server
-      // must be fenced first.
+      // A command for a later epoch proves that this member's reign is over. Releasing that epoch also declares all
+      // earlier ones over, including the running one, so the server must be fenced first.
       if (epoch > phase.epoch) fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
       return;
     case "fencing":
@@ -270,8 +277,8 @@ function restart(ctx: StepContext, command: CommandOf<"restart">): void {
 }
 
 /**
- * Blocks client sessions for a switch. They count as blocked from the start of the task until the command's deadline,
- * so the block also ends if the coordinator disappears.
+ * Blocks client sessions for a switch. The block lasts from the start of the task until the command's deadline at most,
+ * so it also ends if the coordinator disappears.
  */
 function shut(ctx: StepContext, command: CommandOf<"shut">): void {
   const { drainMs, heir: successor, deadlineMs } = command;
@@ -299,8 +306,8 @@ function runTaskWhileOpen(ctx: StepContext, command: Command, task: Parameters<t
 }
 
 /**
- * Checks whether the old primary's server still accepts writes. Only a closed member does that for an election: in
- * other phases it is no candidate, and the task would replace the running one. Spec: UPSTREAM-1
+ * Checks, for an election, whether the old primary's server still accepts writes. Only a member in the phase `closed`
+ * does that. In other phases it is no candidate, and this task would replace the running one. Spec: UPSTREAM-1
  */
 function probeUpstream(ctx: StepContext, command: CommandOf<"ask-upstream">): void {
   if (ctx.phase.kind !== "closed")
@@ -351,8 +358,8 @@ function handleFenceCommand(ctx: StepContext, command: CommandOf<"fence">): void
     case "observing":
       return fenceBeforeBootstrap(ctx, command);
     case "closed":
-      // The server is read-only or down, so the epoch can be released at once. Storing the release makes the member
-      // refuse a `promote` of that epoch that is still on its way.
+      // The server is read-only or down, so the epoch can be released (declared over) at once. Storing that makes the
+      // member refuse a `promote` of that epoch that is still on its way.
       if (command.epoch > ctx.durable.released) {
         setDurable(ctx, { released: command.epoch, releaseCause: "commanded" });
       }
@@ -366,8 +373,8 @@ function handleFenceCommand(ctx: StepContext, command: CommandOf<"fence">): void
         restart: false,
         command,
         patienceMs: computeGracefulStopMs(ctx, command),
-        // Only an open server may be demoted instead of stopped. In `opening` the running promotion could make it
-        // writable again afterwards. Spec: PROOF-8
+        // Only in the phase `open` may the server be made read-only instead of being stopped. In `opening` the running
+        // promotion could make it writable again afterwards. Spec: PROOF-8
         mayDemote: command.mayDemote === true && phase.kind === "open",
       });
     case "fencing":
@@ -376,9 +383,9 @@ function handleFenceCommand(ctx: StepContext, command: CommandOf<"fence">): void
 }
 
 /**
- * Fences a member that is not bootstrapped, and releases all epochs up to the command's. This is the first primary
- * before it has opened, or a primary whose agent has lost its state. Without another member, nothing else could end its
- * reign. Spec: ID-3
+ * Fences a member that is not bootstrapped, and releases all epochs up to the command's. Such a member is the first
+ * primary before its promotion, or a primary whose agent has lost its state. In a dataservice without other members,
+ * nothing else could end its reign. Spec: ID-3
  */
 function fenceBeforeBootstrap(ctx: StepContext, command: CommandOf<"fence">): void {
   const { state } = ctx.live.view.report;
@@ -390,8 +397,8 @@ function fenceBeforeBootstrap(ctx: StepContext, command: CommandOf<"fence">): vo
 }
 
 /**
- * How long a clean shutdown may take before the fence escalates and `fenceMs` starts to count. It is capped by the rest
- * of the lease, because otherwise the lease could expire while the agent still waits. Spec: SWITCH-5
+ * How long a clean shutdown may take before the fence turns to force, and `fenceMs` starts to count. It is capped by
+ * the rest of the lease, because otherwise the lease could expire while the agent still waits. Spec: SWITCH-5
  */
 function computeGracefulStopMs(ctx: StepContext, { patienceMs }: CommandOf<"fence">): number {
   const { lease } = ctx.durable;
@@ -417,8 +424,9 @@ function joinFence(
 }
 
 /**
- * Returns whether the member is closed, and refuses the command otherwise: commands for a replica must not touch a
- * server that may be the primary. A member that only observes is bootstrapped by its first such command. Spec: FOUND-4
+ * Returns whether the member is closed (its server is read-only or down), and refuses the command otherwise. Commands
+ * for a replica must not touch a server that may be the primary. A member that is not bootstrapped yet becomes so by
+ * its first such command. Spec: FOUND-4
  */
 function ensureClosed(ctx: StepContext, command: Command): boolean {
   if (ctx.phase.kind === "closed") return true;
@@ -427,8 +435,8 @@ function ensureClosed(ctx: StepContext, command: Command): boolean {
     return false;
   }
   const { report } = ctx.live.view;
-  // A writable server that Interrex does not manage yet may be serving clients. Once bootstrapped, the agent would
-  // fence it.
+  // Refuse to bootstrap a member whose server is writable. It may be serving clients, and once bootstrapped, the agent
+  // would fence it.
   if (report.state === "running" && !report.inRecovery) {
     refuse(ctx, command, "server-writable");
     return false;

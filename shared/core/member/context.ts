@@ -39,16 +39,16 @@ export function setDurable(ctx: StepContext, patch: Partial<MemberDurable>): voi
 }
 
 /**
- * The most stable id that tells this state directory from copies of it: the machine's id, or else the location under
- * this boot. Null if neither is known.
+ * The most stable id that distinguishes this state directory from copies of it. That is `machine`, which survives
+ * reboots, or else `place`, which is valid only for this boot. Null if neither is known.
  */
 export function getHostIdentity({ machine, place }: MemberLive): string | null {
   return machine ?? place;
 }
 
 /**
- * Whether this state may have been copied from another host: the coordinator last answered it somewhere else.
- * Spec: ID-13, ID-16
+ * Whether this state may have been copied from another host. That is so if the location stored at the coordinator's
+ * last reply (`durable.place`) matches neither of this host's ids. Spec: ID-13, ID-16
  */
 export function mayBeCopy({ durable, live }: Pick<StepContext, "durable" | "live">): boolean {
   return (
@@ -72,7 +72,8 @@ export function hasNoUsableData(state: Pick<StepContext, "durable" | "phase" | "
 }
 
 /**
- * Requests an immediate poll, at most one per step. With `concernsOthers`, other hosts may be nudged after the reply.
+ * Requests an immediate poll, at most one per step. With `concernsOthers`, other hosts may be asked to poll too, after
+ * the reply.
  */
 export function pollNow(ctx: StepContext, concernsOthers = true): void {
   const pending = ctx.effects.find((effect) => effect.kind === "poll");
@@ -81,18 +82,22 @@ export function pollNow(ctx: StepContext, concernsOthers = true): void {
 }
 
 /**
- * Whether to wait for the old server's processes to exit instead of fencing. In MAINTENANCE the operator has probably
- * stopped the server and may be restarting it, so a new read-only server is left alone.
+ * Whether to wait for the old server's processes to exit instead of killing the server. That applies in MAINTENANCE,
+ * when the server was found dead or read-only. The operator has probably stopped it and may be restarting it, so a new
+ * read-only server is left alone.
  *
- * This does not apply if a promotion began and was never seen to finish, because a server that is read-only now may
- * then become writable a moment later. Spec: POLICY-5
+ * It does not apply if a promotion began and was never seen to finish, because a server that is read-only now may then
+ * become writable a moment later. Spec: POLICY-5
  */
 function shouldWaitInsteadOfFence({ durable }: StepContext, cause: ReleaseCause): boolean {
   const isOpened = durable.opened >= durable.attempted;
   return durable.policy === "maintenance" && isOpened && (cause === "server-died" || cause === "found-in-recovery");
 }
 
-/** Builds the task after whose success the server certainly cannot write as a primary. */
+/**
+ * Builds the fence task. Once it succeeds, the server certainly cannot write as a primary. With `isGentle` it only
+ * waits for the old processes to exit.
+ */
 export function buildFenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number, mayDemote = false): TaskSpec {
   const deadlineMs = ctx.live.fenceMs;
   return isGentle
@@ -101,8 +106,9 @@ export function buildFenceTask(ctx: StepContext, isGentle: boolean, patienceMs: 
 }
 
 /**
- * Builds the task that starts the server read-only. A server that wrote outside any reign starts without replication:
- * it would follow a timeline by its number alone, although its own log has diverged. Spec: FENCE-7
+ * Builds the task that starts the server read-only. A server that was writable without a lease starts without
+ * replication. Its log has diverged, but it would still follow the primary, because it compares timelines only by
+ * number. Spec: FENCE-7
  */
 export function buildStartTask({ durable }: StepContext, deadlineMs: number): TaskSpec {
   return { kind: "start", isAlone: durable.wroteOutsideReign, deadlineMs };
@@ -147,7 +153,9 @@ export function recordResult(ctx: StepContext, result: CommandResult): void {
   ctx.live = { ...ctx.live, results: [...others, { ...result, value, detail }].slice(-RESULTS_KEPT) };
 }
 
-/** Cuts out the middle, because the beginning says what was run and the end says how it failed. */
+/**
+ * Shortens a task's output by cutting out the middle. The beginning says what was run, and the end says how it failed.
+ */
 function shorten(text: string, maxLength: number): string {
   if (text.length <= maxLength) return text;
   const head = Math.floor(maxLength / 4);
@@ -163,8 +171,8 @@ export function reportResult(ctx: StepContext, result: CommandResult): void {
 }
 
 /**
- * Starts fencing the server. The phase `fencing` lasts until the server certainly cannot write, and only then is the
- * epoch `releases` released. Spec: LEASE-10
+ * Starts fencing the server. The phase `fencing` lasts until the server certainly cannot write. Only then does the
+ * member report the epoch `options.releases` as released, which allows a successor. Spec: LEASE-10
  */
 export function fence(
   ctx: StepContext,
@@ -173,7 +181,7 @@ export function fence(
     cause: ReleaseCause;
     restart: boolean;
     command: RunningTask["command"];
-    /** How long a clean shutdown may take before the fence escalates. The default is 0. */
+    /** How long a clean shutdown may take before the fence turns to force. The default is 0. */
     patienceMs?: number;
     mayDemote?: boolean;
   },

@@ -2,10 +2,11 @@
  * `rex agent continue`: writing without the coordinator and without some members.
  *
  * If the coordinator and a member are both unreachable, a primary cannot know that this member is not being promoted.
- * An operator can know it, and waives that member's promise. All other members must still give theirs.
+ * An operator can know it, and excuses that member from promising (a "waiver"). All other members must still give their
+ * promises.
  *
- * A primary that has already stopped has released its epoch. It starts the next epoch by itself, and reports that to
- * the coordinator later. Spec: ALONE-9
+ * A primary that has already stopped writing can never write in its epoch again. It starts the next epoch by itself (a
+ * "local epoch"), and reports that to the coordinator later. Spec: ALONE-9
  */
 import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
 import type { ContinueRefusal } from "../../domain/continuing.ts";
@@ -26,8 +27,8 @@ import { usesNewestSyncSet } from "./sync.ts";
 /** How long the agent collects responses before it decides. A member that knows of a successor needs time to say so. */
 const RESPONSE_TIMEOUT_MS = 2_500;
 /**
- * A local epoch skips timeline numbers, because the coordinator may have assigned the next ones to members that this
- * one cannot reach. Spec: OPEN-9
+ * An epoch that starts without the coordinator skips timeline numbers. The coordinator may have assigned the next ones
+ * to members that this one cannot reach. Spec: OPEN-9
  */
 const TIMELINE_STEP = 5;
 /** The refusals which show that another member has been, or is being, promoted. */
@@ -37,14 +38,17 @@ const SUCCESSOR_REFUSALS: ReadonlySet<string> = new Set<PromiseRefusal>([
   "frozen-for-a-successor",
 ]);
 
-/** Accepts the operator's order, and requests promises from the other members. `advanceContinuing` decides later. */
+/**
+ * Starts a `rex agent continue`, and requests promises from the other members. `advanceContinuing` decides later
+ * whether it succeeds.
+ */
 export function beginContinuing(ctx: StepContext, without: MemberName[]): void {
   const { durable, phase, clocks } = ctx;
   const blocker = findBlocker(ctx);
   if (blocker !== null) return refuse(ctx, blocker);
   if (without.some((name) => !listOtherElectors(ctx).includes(name)))
     return refuse(ctx, "unknown-member", listOtherElectors(ctx));
-  // A released epoch is never opened again, so a closed member needs promises for a new one.
+  // A primary that has stopped writing can never write in the same epoch again, so it needs promises for the next one.
   const epoch = phase.kind === "open" ? phase.epoch : durable.attempted + 1;
   ctx.live = { ...ctx.live, continuing: { without, epoch, since: clocks, promised: [] } };
   requestPromises(ctx, { epoch, bindsMs: phase.kind === "open" ? durable.promiseBindsMs : computeLocalBindsMs(ctx) });
@@ -59,16 +63,17 @@ function findBlocker(ctx: StepContext): ContinueRefusal | null {
   const { attempted, epochSeen, ownEpoch, upstream, frozenOp, promise, releaseCause } = durable;
   const wasLastPrimary =
     attempted > 0 && epochSeen === attempted && ownEpoch === attempted && (promise?.epoch ?? 0) < attempted;
-  // Only the last primary may reopen itself. A later epoch, a command to follow or a freeze shows that there may be a
-  // successor, and a copy of this host would write beside the original.
+  // Only the last primary may make itself writable again. A later epoch, a command to follow or a freeze shows that
+  // there may be a successor. And a copy of this host would write beside the original.
   if (!wasLastPrimary || upstream !== null || frozenOp !== null || mayBeCopy(ctx) || isKnownToBeReplaced(ctx))
     return "not-the-primary";
   // The fence, and the read-only start after it, must finish before a promotion can begin.
   if (phase.kind !== "closed" || phase.running !== null) return "server-not-ready";
-  // The coordinator orders a fence in order to replace the primary, so a successor may be open. A diverged or damaged
-  // data directory must not become the primary's either.
+  // If the coordinator commanded the fence, it meant to replace the primary, so a successor may be writing. A diverged
+  // or damaged data directory must not become the primary's either.
   if (releaseCause === "commanded" || durable.wroteOutsideReign || hasNoUsableData(ctx)) return "not-the-primary";
-  // Every poll lists these epochs, and the coordinator would refuse a poll with more.
+  // Every poll lists the epochs that were started without the coordinator, and a poll with more of them would be
+  // refused.
   if ((durable.localReigns?.length ?? 0) >= MAX_LOCAL_REIGNS) return "too-many-epochs";
   // A server that does not use its sync set yet would acknowledge commits without waiting for a replica. Spec: SYNC-3
   const isSyncSetInUse = durable.syncSet.version === 0 || usesNewestSyncSet(ctx);
@@ -80,30 +85,31 @@ function findBlocker(ctx: StepContext): ContinueRefusal | null {
 }
 
 /**
- * Whether the coordinator's voucher shows a later epoch, or lists this member as excluded. A shunned old primary gets
- * no command of its successor's epoch, so `epochSeen` would not reveal that.
+ * Whether the coordinator's last signed summary of its state (the voucher) shows a later epoch, or lists this member as
+ * failed or shunned. `epochSeen` would not reveal that, because a shunned old primary gets no command of its
+ * successor's epoch.
  */
 function isKnownToBeReplaced({ durable: { mac, attempted, host } }: StepContext): boolean {
   const voucher = parseStoredVoucher(mac);
   return voucher !== null && (voucher.epoch > attempted || voucher.aside.some(({ member }) => member === host));
 }
 
-/** The time until the order is decided; null if there is no order, or its promotion is running. */
+/** The time until a pending `rex agent continue` is decided. Null if there is none, or its promotion is running. */
 export function msUntilContinueDecision({ live, phase }: MemberState, clocks: Clocks): number | null {
   if (!live.continuing || phase.kind === "opening") return null;
   return Math.max(0, RESPONSE_TIMEOUT_MS - largestElapsedMs(live.continuing.since, clocks));
 }
 
 /**
- * Decides the order once the other members have had time to respond. If the server had to be promoted, the operator
- * gets the response when that has ended.
+ * Decides a pending `rex agent continue`, once the other members have had time to respond. If the server has to be
+ * promoted, the operator gets the response when the promotion has ended.
  */
 export function advanceContinuing(ctx: StepContext): void {
   const { continuing } = ctx.live;
   if (!continuing || msUntilContinueDecision(ctx, ctx.clocks) !== 0) return;
   const { epoch, since } = continuing;
   const isOpen = ctx.phase.kind === "open";
-  // This order has already started a promotion, so only its outcome is left to report.
+  // This `rex agent continue` has already started a promotion, so only its outcome is left to report.
   if (ctx.live.reopenedAt !== null && ctx.live.reopenedAt.monoMs > since.monoMs)
     return isOpen ? reportContinued(ctx, epoch, true) : refuse(ctx, "promotion-failed");
   // The checks are repeated, because the lease may have expired during the wait. The promises were then requested for
@@ -111,7 +117,8 @@ export function advanceContinuing(ctx: StepContext): void {
   const blocker = !isOpen && epoch === ctx.durable.attempted ? "server-not-ready" : findBlocker(ctx);
   if (blocker !== null) return refuse(ctx, blocker);
   const missing = listOtherElectors(ctx).filter((name) => !continuing.promised.includes(name));
-  // A member that has neither promised nor been waived could be promoted, and would be a second writer.
+  // A member that has not promised, and that the operator has not excused, could be promoted and become a second
+  // writer.
   if (!missing.every((name) => continuing.without.includes(name))) return refuse(ctx, "promise-missing", missing);
   if (!isOpen && !openLocalEpoch(ctx, continuing)) return refuse(ctx, "server-not-ready");
   setDurable(ctx, { waived: missing.length > 0 ? missing : undefined });
@@ -120,8 +127,8 @@ export function advanceContinuing(ctx: StepContext): void {
 }
 
 /**
- * Starts a new epoch without the coordinator, with the members' promises as its lease. Returns whether the opening has
- * begun.
+ * Starts a new epoch without the coordinator, with a lease that rests on the members' promises. Returns whether the
+ * promotion has begun.
  */
 function openLocalEpoch(ctx: StepContext, { epoch, since }: ContinueOrder): boolean {
   const { bootId, leaseFirewall, view } = ctx.live;
@@ -139,27 +146,33 @@ function openLocalEpoch(ctx: StepContext, { epoch, since }: ContinueOrder): bool
   return true;
 }
 
-/** How long promises for a local epoch must bind: as long as a coordinator would wait for its lease to expire. */
+/**
+ * How long promises must last for an epoch that starts without the coordinator: as long as a coordinator would wait for
+ * that epoch's lease to expire.
+ */
 function computeLocalBindsMs({ live: { fenceMs } }: StepContext): number {
   return expiryWaitMs({ ttlMs: DEFAULT_SETTINGS.ttlMs, fenceMs }, DEFAULT_SETTINGS);
 }
 
-/** Counts a promise towards the pending order. A waived member that promises is reachable again, so its waiver ends. */
+/**
+ * Counts a promise towards a pending `rex agent continue`. If its giver was excused from promising, it is reachable
+ * again, so its promise is required again.
+ */
 export function recordPromiseForContinue(
   ctx: StepContext,
   { by, epoch, sent }: Extract<MemberEvent, { kind: "promised" }>,
 ): void {
   const { continuing } = ctx.live;
-  // A response to a request from before the order does not count. That promise could end before a lease that counts
-  // from `since`.
+  // A response does not count if its request was sent before `rex agent continue` began (`since`). The new lease counts
+  // from `since`, and that promise could end before it.
   if (continuing?.epoch === epoch && sent.monoMs >= continuing.since.monoMs)
     ctx.live = { ...ctx.live, continuing: { ...continuing, promised: [...continuing.promised, by] } };
   if (epoch === ctx.durable.attempted) endWaiver(ctx, [by]);
 }
 
 /**
- * A member that knows of a successor proves the operator wrong. The order is refused and the member's waiver ends,
- * because otherwise two servers would write.
+ * Handles a refused promise. If the refusal shows that there is a successor, the operator was wrong, and two servers
+ * would write. So a pending `rex agent continue` fails, and the refusing member is no longer excused from promising.
  */
 export function recordRefusalForContinue(
   ctx: StepContext,
@@ -171,17 +184,17 @@ export function recordRefusalForContinue(
 }
 
 /**
- * Handles a reply from a coordinator that decides. It refuses a pending order, and ends local epochs and waivers once
- * the coordinator knows of them.
+ * Handles a reply from the active coordinator. A pending `rex agent continue` is refused. Once the coordinator knows of
+ * the epochs started without it, they are dropped from the state, and excused members must promise again.
  */
 export function endContinuing(ctx: StepContext, sent: Clocks, { lease }: Reply): void {
   const { continuing, reopenedAt } = ctx.live;
   if (continuing && ctx.phase.kind !== "opening") refuse(ctx, "coordinator-answers");
-  // The poll was sent before the local epoch began, so the coordinator has not heard of that epoch yet.
+  // The poll was sent before this member started its own epoch, so the coordinator has not heard of that epoch yet.
   if (reopenedAt !== null && sent.monoMs <= reopenedAt.monoMs) return;
   if (ctx.durable.localReigns) setDurable(ctx, { localReigns: undefined });
-  // A lease comes with an electorate that already takes the waivers into account, and a closed member needs no
-  // promises.
+  // Nobody needs to be excused any longer. A lease comes with a list of required promisers that already takes the
+  // excused members into account, and a member that is not the primary needs no promises.
   if (lease || ctx.phase.kind === "closed") endWaiver(ctx, ctx.durable.waived ?? []);
 }
 

@@ -91,8 +91,8 @@ export function checkReplica(
   if (failure) return failure;
   const { datasource, answeredMsAgo } = coordinator;
   if (datasource && datasource.state !== "online") return fail(datasource.state, `${host} is ${datasource.state}`);
-  // While the coordinator replies, a replica without a stream keeps serving readers, because there may be no primary at
-  // the moment. Without both, nothing limits how stale its data becomes.
+  // While the coordinator replies, a replica that is not streaming keeps serving readers, because there may be no
+  // primary at the moment. With neither replies nor a stream, nothing limits how stale its data becomes.
   const isCoordinatorReplying = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
   if (!isCoordinatorReplying && !isStreaming(state)) {
     return fail("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
@@ -106,8 +106,8 @@ export function checkReplica(
 }
 
 /**
- * Passes if this replica is synchronous (`isWanted`) or asynchronous (otherwise), according to the coordinator's last
- * reply.
+ * Passes if the replica is synchronous and `isWanted` is true, or asynchronous and `isWanted` is false. The
+ * coordinator's last reply says which it is.
  */
 export function checkAcknowledging(
   { durable: { host } }: MemberState,
@@ -193,8 +193,8 @@ function checkLag(state: MemberState, datasource: OwnDatasource | null, maxLag: 
 }
 
 /**
- * A server that is only watched has no lease, so nothing guarantees that it is the only primary, and it gets no
- * clients. Spec: TRIAL-1
+ * The failed check for a member that is not bootstrapped. That includes a server that Interrex only watches: it has no
+ * lease, so nothing guarantees that it is the only primary. Spec: TRIAL-1
  */
 function failNotBootstrapped({
   durable: { dataservice, host },
@@ -217,8 +217,8 @@ function fail(code: HealthCheckResult["code"], detail: string): HealthCheckResul
   return { isOk: false, code, detail };
 }
 
-// Connectors ask a replica whether it may serve readers only while the coordinator does not reply, and only under a
-// proof from the primary's own agent. So the replicas of a replaced primary are not asked. Spec: READ-2
+// Connectors ask a replica whether it may serve readers only while the coordinator does not reply, and only after the
+// primary's own agent has confirmed its lease. So the replicas of a replaced primary are not asked. Spec: READ-2
 
 /**
  * The address at which readers reach this member's server, or null if it may not serve them under the given primary.

@@ -11,8 +11,9 @@ import { isDataInDoubt, setDurable, type StepContext } from "./context.ts";
 export function recordHighestPosition(ctx: StepContext): void {
   const { durable, live } = ctx;
   const { position, applied, report } = live.view;
-  // Recording these would cause false alarms. Nothing relies on the log before the bootstrap or during a rebuild. The
-  // end of a dead server's log may be only in the page cache, and be lost with the host.
+  // Positions that could later cause a false alarm are skipped. Before the bootstrap and during a rebuild, nothing
+  // relies on the log. And the end of a stopped server's log may be only in the page cache, and be lost if the host
+  // crashes.
   if (!durable.founded || isDataInDoubt(ctx) || position === null || report.state === "stopped") return;
   const synced = syncedPosition(position, applied);
   if (synced === null) return;

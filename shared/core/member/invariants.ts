@@ -16,9 +16,10 @@ const memberInvariants: Record<string, (before: MemberState, after: MemberState)
   "the highest epoch seen only grows": ({ durable: a }, { durable: b }) => b.epochSeen >= a.epochSeen,
   // Otherwise a delayed command could undo a later operation. Spec: ID-6
   "the highest operation seen only grows": ({ durable: a }, { durable: b }) => b.opSeen >= a.opSeen,
-  // An older version would bring back an outdated policy, and lose the voucher that reveals a restored coordinator.
+  // An older version would bring back an outdated policy. It would also replace the coordinator's newest signed summary
+  // of its state, which reveals a coordinator that was restored from a backup.
   "the version only grows": ({ durable: a }, { durable: b }) => b.version >= a.version,
-  // Otherwise an epoch could be opened twice, or after its successor has begun. Spec: OPEN-2
+  // Otherwise the server could become writable twice in one epoch, or after the next epoch has begun. Spec: OPEN-2
   "attempted and released only grow": ({ durable: a }, { durable: b }) =>
     b.attempted >= a.attempted && b.released >= a.released,
   // A member that is not bootstrapped only observes, and would no longer fence a server that is writable without a
@@ -26,7 +27,8 @@ const memberInvariants: Record<string, (before: MemberState, after: MemberState)
   "founded once, founded for ever": ({ durable: a }, { durable: b }) => b.founded || !a.founded,
   // Before the bootstrap the server belongs to its operator, and the agent must not touch it.
   "an unfounded member only observes": (_, { durable, phase }) => durable.founded || phase.kind === "observing",
-  // A closed member releases epochs without a fence, which is safe only if no opening is outstanding.
+  // A closed member declares epochs over (releases them) without a fence. That is safe only if no earlier promotion can
+  // still have left its server writable.
   "a closed member has released all it attempted": (_, { durable, phase }) =>
     phase.kind !== "closed" || durable.released >= durable.attempted,
   // The guardian and a restarted agent infer from these two numbers that the server may be writable.
@@ -43,14 +45,15 @@ const memberInvariants: Record<string, (before: MemberState, after: MemberState)
   // A partly rebuilt data directory must never become the primary's. Spec: CHOOSE-1
   "whoever opens has its whole data directory": (_, { durable, phase }) =>
     phase.kind !== "opening" || !durable.isDamaged,
-  // The coordinator uses `ownEpoch` to decide whether this member's log has diverged.
+  // `ownEpoch` is the last epoch in which this server may have written to its own log. The coordinator uses it to
+  // decide whether that log has diverged.
   "the log of its own epoch is never of one it did not attempt": (_, { durable }) =>
     durable.ownEpoch <= durable.attempted,
   // Positions of different clusters must never be compared. Spec: ID-4
   "the identity of a server never changes": ({ durable: a }, { durable: b }) =>
     a.systemId === null || a.systemId === b.systemId,
-  // The coordinator promotes a successor on a release, so it must never come from a phase in which the server may be
-  // writing unfenced.
+  // The coordinator promotes a successor when it sees `released` grow. So that must never happen in a phase in which
+  // the server may still be writing.
   "released is said only out of a finished fence or a refusal": (before, after) =>
     after.durable.released === before.durable.released ||
     before.phase.kind === "fencing" ||

@@ -3,15 +3,16 @@
  * exactly as long as the lease runs, and closes the port by itself, whatever becomes of the agent.
  *
  * After every step the rule that the phase needs is compared with the one requested last. If they differ, the step
- * requests the new rule. The firewall is installed before the server opens, is extended with each lease, stays as it is
- * during a fence, and is removed when the server is dead or read-only.
+ * requests the new rule. The firewall is installed before the server becomes writable, is extended with each lease,
+ * stays as it is during a fence, and is removed when the server is dead or read-only.
  *
- * The primary reports a firewall in its polls only while it is known to close no later than the lease. The coordinator
- * then waits for the end of that lease without the fence bound. So the firewall is removed only when the server is
- * closed. If the kernel refuses an extension, the agent retries until the firewall closes the port. Then the server is
- * fenced, and opened again without a firewall.
+ * The primary reports a firewall in its polls only while that is known to close the port no later than the lease ends.
+ * The coordinator then waits only for the end of the lease, and adds no time for a fence. That is why the firewall
+ * stays until the server cannot write. If the kernel refuses an extension, the agent retries until the firewall closes
+ * the port. Then the server is fenced, and its next promotion goes without a firewall.
  *
- * Rules that could not be removed keep the port closed. So no server is opened while unknown rules may be installed.
+ * Rules that could not be removed keep the port closed. So no server is made writable while unknown rules may be
+ * installed.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Clocks } from "../../domain/clocks.ts";
@@ -22,9 +23,9 @@ import type { FirewallRule, HeldLease, FirewallState, MemberEvent, MemberState }
 import { fence, type StepContext } from "./context.ts";
 
 /**
- * Whether this member may open its server under `lease`. A lease that was granted with a firewall needs one, because
- * the coordinator will not wait for a fence. Any other lease is refused if the configuration requires a firewall, or if
- * old rules may keep clients out. Spec: KERNEL-1
+ * Whether this member may make its server writable under `lease`. If the lease was granted with a firewall, the member
+ * must be able to install one, because the coordinator will not wait for a fence. A lease without a firewall is refused
+ * if the configuration requires one, or if old rules may keep clients out. Spec: KERNEL-1
  */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   const { isEnabled, isRequired } = live.leaseFirewall;
@@ -38,21 +39,22 @@ function mayHaveStaleRules({ requested, requestId, installed }: FirewallState): 
 }
 
 /**
- * Whether an opening under `lease` must wait for nftables, either to install its firewall or to remove an earlier one.
+ * Whether making the server writable under `lease` must wait for nftables, either to install a firewall or to remove an
+ * earlier one.
  */
 export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
   return lease.hasLeaseDoor || live.leaseFirewall.installed?.kind !== "none";
 }
 
 /**
- * At startup, assumes that the previous agent's firewall is still installed, and closes the port when the stored lease
- * expires. So a slow `nft` does not cost a healthy primary. `opened` is the last epoch that the previous agent saw
- * open. Spec: KERNEL-3
+ * At startup, assumes that the previous agent's firewall is still installed, and will close the port when the stored
+ * lease expires. So a healthy primary is not fenced just because `nft` is slow. `opened` is the last epoch in which the
+ * previous agent saw the server become writable. Spec: KERNEL-3
  */
 export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["durable"], "opened">): void {
   const { phase, durable, live } = ctx;
   const { lease } = durable;
-  // Only an opening that was seen to succeed proves that its firewall was installed.
+  // Only a promotion that was seen to succeed proves that its firewall was installed.
   if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.installed !== null) return;
   setFirewall(ctx, { installed: buildLeaseRule(durable, lease), isPresumed: true });
 }
@@ -64,17 +66,19 @@ export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["
 export function declaresFirewall({ phase, durable, live }: MemberState): boolean {
   const { isEnabled, installed, isPresumed } = live.leaseFirewall;
   if (!isEnabled) return false;
-  // An opening under such a lease waits for the firewall, and fails without it.
+  // A member that is not the primary yet can safely report a firewall. Its promotion will wait for the firewall, and
+  // fail without it.
   if (phase.kind !== "open") return true;
   // The previous agent's rules may have been deleted, so they count only once the kernel has confirmed this agent's.
   if (isPresumed) return false;
-  // After MAINTENANCE a rule without a deadline would not close the port when the lease expires.
+  // A rule without a deadline counts only in MAINTENANCE. Under another policy it would not close the port when the
+  // lease expires.
   return installed?.kind === "lease" || (installed?.kind === "endless" && durable.policy === "maintenance");
 }
 
 /**
  * Whether the policy is MAINTENANCE, but the kernel may still close the port when the lease expires. `set policy` waits
- * for this to end, because otherwise stopping the agent would cut off the clients. Spec: COMMAND-2
+ * until this is false, because otherwise stopping the agent would cut off the clients. Spec: COMMAND-2
  */
 export function isFirewallChangePending({ phase, durable, live }: MemberState): boolean {
   const { installed, isPresumed } = live.leaseFirewall;
@@ -107,7 +111,8 @@ export function updateFirewall(ctx: StepContext): void {
   if (rule === null || (leaseFirewall.requested !== null && isSameRule(leaseFirewall.requested, rule))) return;
   const id = leaseFirewall.requestId + 1;
   setFirewall(ctx, { requested: rule, requestId: id });
-  // This effect goes first, because an opening waits for the newest request that was made before it.
+  // This effect must come before a promotion in the same step, which waits only for the firewall requests made before
+  // it.
   ctx.effects.unshift({ kind: "firewall", id, rule });
 }
 
@@ -141,9 +146,11 @@ function recordFailure(
     return setFirewall(ctx, failed);
   }
   const isReliedOn = durable.lease?.hasLeaseDoor === true;
-  // A kernel that refuses the rules may also have lost those of the previous agent.
+  // The previous agent's rules were only assumed to be installed. If the kernel refuses new rules, it may have lost
+  // those too.
   const isInDoubt = isPresumed && isReliedOn && code === "nft-refused";
-  // The installed firewall still closes the port in time, so the server can stay open. Until then a retry may succeed.
+  // The installed firewall still closes the port in time, so the server can stay writable. A retry may succeed before
+  // the port closes.
   if (!isInDoubt && (installed?.kind === "lease" || installed?.kind === "endless"))
     return setFirewall(ctx, { requested: null });
   giveUpFirewall(ctx);
@@ -153,7 +160,7 @@ function recordFailure(
   if (isReliedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 
-/** Makes the next opening go without a firewall, unless the configuration requires one. */
+/** Makes the next promotion go without a firewall, unless the configuration requires one. */
 export function giveUpFirewall(ctx: StepContext): void {
   setFirewall(ctx, { isEnabled: ctx.live.leaseFirewall.isEnabled && ctx.live.leaseFirewall.isRequired });
 }
@@ -161,8 +168,8 @@ export function giveUpFirewall(ctx: StepContext): void {
 /** The rule that the present phase needs; null leaves the firewall as it is. */
 function chooseRule({ phase, durable, live }: StepContext): FirewallRule | null {
   switch (phase.kind) {
-    // An agent that has lost its state does not know the server's lease. The coordinator may rely on its firewall, so
-    // that is removed only if the server cannot write.
+    // An agent that has lost its state does not know the server's lease. The coordinator may still rely on an installed
+    // firewall, so the rules are removed only if the server cannot write.
     case "observing":
       return acceptsNoWrites(live.view.report) ? { kind: "none" } : null;
     case "closed":
@@ -194,8 +201,8 @@ function acceptsNoWrites(report: ServerReport): boolean {
 }
 
 /**
- * nftables counts whole seconds, and may close the port a second early. A very short lease leaves no room for that.
- * Spec: KERNEL-1
+ * Disables the firewall if the lease is very short. nftables counts whole seconds and may close the port a second
+ * early, and such a lease leaves no room for that. Spec: KERNEL-1
  */
 function disableForShortLease(ctx: StepContext): void {
   const { lease } = ctx.durable;

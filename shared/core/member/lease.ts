@@ -31,9 +31,9 @@ export function holdsLease(
 }
 
 /**
- * For a change that needs no fsync: whether it affects only the lease's expiry, the coordinator's version and
- * `furthest`. Such a change may be written in the background. If the agent dies first, the next one finds an earlier
- * expiry, which is safe. Spec: ID-5
+ * Whether a change only extends the lease, and so may be written in the background. It may also touch the coordinator's
+ * version and `furthest`. If the agent dies before the write, the next one finds an earlier expiry, which is safe. Call
+ * this only for a change that needs no fsync. Spec: ID-5
  */
 export function isLeaseExtension(before: MemberDurable, after: MemberDurable): boolean {
   const { opened, incarnation, lease } = after;

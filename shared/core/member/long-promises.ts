@@ -1,12 +1,13 @@
 /**
- * Long promises. No member can be promoted while none reaches the coordinator, so a member that cannot reach it
- * promises for longer than requested. The primary then keeps writing while that member is paused or reboots.
+ * Long promises. A member that cannot reach the coordinator promises for longer than requested. That costs little,
+ * because no member can be promoted while none reaches the coordinator. The primary then keeps writing while that
+ * member is paused or reboots.
  *
  * The lease that the guardian, the firewall and the connectors see stays as short as ever. The long promise only
  * substitutes for the giver's missing responses when the primary extends that lease.
  *
- * The primary holds long promises only in memory. The coordinator asks it to return them, and tells each giver when
- * that is done. Spec: ALONE-8
+ * The primary holds long promises only in memory. When the coordinator is back, it asks the primary to "return" them,
+ * that is, to stop relying on them. It then tells each giver that this is done. Spec: ALONE-8
  */
 import { type Clocks, clocksAfter, smallestElapsedMs } from "../../domain/clocks.ts";
 import type { Reply } from "../../domain/messages.ts";
@@ -14,8 +15,8 @@ import { pollNow, setDurable, type StepContext } from "./context.ts";
 import type { MemberState } from "./state.ts";
 
 /**
- * A promise is extended by this multiple of the outage so far. It starts small, because it delays the failover if the
- * primary's host is lost meanwhile.
+ * A promise is extended by this multiple of the coordinator's outage so far. So the extension is small at first,
+ * because a long promise delays the failover if the primary's host is lost meanwhile.
  */
 const OUTAGE_MULTIPLIER = 10;
 export const MAX_EXTRA_MS = 180_000;
@@ -35,24 +36,27 @@ export function extraPromiseMs({ live, clocks }: StepContext): number {
 }
 
 /**
- * Until when a promise requested at `sent` substitutes for later responses. Null if it is to be treated as an ordinary
- * promise.
+ * Until when the primary may rely on a long promise, requested at `sent`, without hearing from its giver again. Null if
+ * it is to be treated as an ordinary promise.
  */
 export function computeLongPromiseEnd({ live }: StepContext, sent: Clocks, extraMs: number): Clocks | null {
-  // A reply that arrived after the request may have asked for this very promise back. Its giver would then be free
-  // while the primary still relied on it.
+  // If a coordinator's reply has arrived since the request, it may have told the primary to give up this very promise.
+  // Its giver would then be free while the primary still relied on it.
   if (extraMs === 0 || (live.nonceClocks !== null && sent.monoMs <= live.nonceClocks.monoMs)) return null;
   return clocksAfter(sent, Math.floor(extraMs * COUNTED_SHARE));
 }
 
-/** An id that changes with every promise given, so that the return of an earlier promise does not end a later one. */
+/**
+ * An id that changes with every promise given. When the primary gives up an earlier promise, the id keeps that from
+ * ending a later one.
+ */
 export function getPromiseId({ durable, live }: Pick<MemberState, "durable" | "live">): string {
   return `${durable.startCount}.${live.promisesGiven}`;
 }
 
 /**
- * Handles long promises in a reply. The primary drops those that it is asked to return. A giver whose promise was
- * returned shortens it to an ordinary one.
+ * Handles long promises in a reply. The primary stops relying on those that the reply lists (it "returns" them). A
+ * giver whose promise was returned shortens it to an ordinary one.
  */
 export function returnLongPromises(ctx: StepContext, { returnPromises = [], promiseReturned }: Reply): void {
   const hasNewReturns = returnPromises.length > ctx.live.returnedPromises.length;
@@ -60,7 +64,8 @@ export function returnLongPromises(ctx: StepContext, { returnPromises = [], prom
   forgetLongPromises(ctx, (name) => returnPromises.some(({ by }) => by === name));
   if (hasNewReturns) pollNow(ctx, false);
   const { promise } = ctx.durable;
-  // The primary may rely on any promise that was given after the one that it has returned.
+  // Only shorten the promise if the returned one is the newest that this member has given. The primary may still rely
+  // on a later one.
   if (!promise?.long || promiseReturned !== getPromiseId(ctx)) return;
   // The promise does not end at once, because the primary may have used it to extend its lease until a moment ago.
   const { long, ...ordinary } = promise;

@@ -156,7 +156,7 @@ function buildCommonFields(
 
 /**
  * Drops the results of the host check, which can be many times larger than the rest of the poll. On a poor link they
- * must not cost the lease.
+ * could keep the poll from getting through, and the lease would expire.
  */
 function withoutCheck(jobs: JobRuns): JobRuns {
   const { check: _, ...others } = jobs;
@@ -172,7 +172,8 @@ function listGivenPromises(state: Pick<MemberState, "durable" | "live">, clocks:
 }
 
 /**
- * The problems that the engine has found. If a missing promise is why the server is closed, that problem comes first.
+ * The problems that the engine has found. If the server stopped writing because a promise was missing, that problem is
+ * added first.
  */
 function buildHealth(state: MemberState): ServerHealth {
   const { health } = state.live.view;

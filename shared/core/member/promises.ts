@@ -2,7 +2,8 @@
  * Promises let a primary extend its lease without the coordinator.
  *
  * A promise says: "While it runs, I will not be promoted merely because your lease has timed out." If every member that
- * could be elected has promised, no second writer can appear, so the primary may extend its lease by itself.
+ * could be elected (the "electorate") has promised, no second writer can appear, so the primary may extend its lease by
+ * itself.
  *
  * The primary counts one lease from sending its request, by its fastest clock. The giver counts from receiving the
  * request, by its slowest clock, for the whole time that a coordinator would wait for such a lease to expire. So the
@@ -26,11 +27,11 @@ import { getHostIdentity, mayBeCopy, setDurable, type StepContext } from "./cont
  */
 const OVERDUE_SHARE = 0.1;
 /**
- * A lease that is meant to outlast disturbances has little time left after one. So replies are overdue sooner, and
- * missing promises are requested more often.
+ * Adjustments for a lease that is configured to outlast network disturbances. After one, such a lease has little time
+ * left. So replies count as overdue sooner, and missing promises are requested more often.
  */
 const TOLERANT = { soonerMs: 700, askAgainMs: 250 };
-/** The fraction that applies until this process has had its first reply. */
+/** Used instead of `OVERDUE_SHARE` until this process has had its first reply. */
 const FIRST_OVERDUE_SHARE = 0.02;
 
 /**
@@ -65,10 +66,10 @@ function overdueAfterMs({ ttlMs }: HeldLease): number {
 export function msUntilPromiseRequest(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
   const { lease, policy, promiseBindsMs } = durable;
-  // Promises only extend the running lease of an open primary. They never open a server. Spec: ALONE-2
+  // Promises only extend the running lease of a writable primary. They never make a server writable. Spec: ALONE-2
   if (phase.kind !== "open" || lease?.epoch !== phase.epoch || live.lastAnsweredAt === null) return null;
-  // In MAINTENANCE the lease does not expire. And until a lease has brought the electorate and the length of promises,
-  // the primary does not know whom to ask, or for how long.
+  // No promises are needed in MAINTENANCE, where the lease does not expire. And none can be requested until a lease has
+  // said whom to ask (the electorate), and how long promises must last.
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
   const untilDue = leaseRemainingMs(lease, live.bootId, clocks) - renewalThresholdMs(lease.ttlMs);
@@ -78,8 +79,8 @@ export function msUntilPromiseRequest(state: MemberState, clocks: Clocks): numbe
 }
 
 /**
- * Requests promises from the other members if that is due. A primary that is alone in its electorate needs none, and
- * extends its lease by itself.
+ * Requests promises from the other members if that is due. If no other member could be elected, the primary needs none,
+ * and extends its lease by itself.
  */
 export function requestPromisesIfDue(ctx: StepContext): void {
   if (msUntilPromiseRequest(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
@@ -87,20 +88,20 @@ export function requestPromisesIfDue(ctx: StepContext): void {
   recordMissingPromises(ctx, epoch);
   ctx.live = { ...ctx.live, promisesRequestedAt: ctx.clocks };
   requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs });
-  // No response may come to trigger the extension: either no promise is needed, or long promises substitute for the
-  // members that are silent.
+  // Try to extend the lease now, because there may be no response to trigger that. Either no promise is needed, or
+  // earlier long promises stand in for the members that are silent.
   if (listRequiredPromisers(ctx).length === 0 || ctx.live.missing) extendLeaseByPromises(ctx, epoch);
 }
 
 /**
- * Sends the request to every other member of the electorate. That includes waived members, which may be reachable
- * again.
+ * Requests a promise from every other member that could be elected. That includes those that an operator has excused
+ * from promising, because they may be reachable again.
  */
 export function requestPromises(ctx: StepContext, terms: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
   const { host: holder, localReigns = [], attempted } = ctx.durable;
   const [of, asker] = [listOtherElectors(ctx), getHostIdentity(ctx.live)];
-  // This is the last epoch that a coordinator started. Givers need it to tell whether a coordinator has assigned a
-  // later one to another member.
+  // `continues` is the last epoch that a coordinator started, not counting those from `rex agent continue`. With it, a
+  // giver can tell whether a coordinator has assigned a later epoch to another member.
   const continues = attempted - localReigns.length;
   const request = { holder, ...terms, ...(asker !== null && { asker }), ...(continues < terms.epoch && { continues }) };
   if (of.length > 0) ctx.effects.push({ kind: "ask-promises", of, request });
@@ -159,7 +160,8 @@ export function recordPromise(
   // A late promise must not revive a lease that has ended, and a promise for another epoch or from outside the
   // electorate protects nothing.
   if (phase.kind !== "open" || phase.epoch !== epoch || !listOtherElectors(ctx).includes(by)) return;
-  // The lease has become longer since the request, so this promise would end while the primary still writes.
+  // The lease's duration was raised after this promise was requested, so the promise would end while the primary still
+  // writes.
   if (bindsMs < ctx.durable.promiseBindsMs) return;
   const known: ReceivedPromises = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
   const before = known.by[by];
@@ -174,8 +176,8 @@ export function recordPromise(
 }
 
 /**
- * Extends the lease on the strength of promises. It counts from the oldest request among them, because that promise
- * ends first. Spec: ALONE-4
+ * Extends the lease if all required members have promised. The new lease counts from the oldest request among those
+ * promises, because that promise ends first. Spec: ALONE-4
  */
 function extendLeaseByPromises(ctx: StepContext, epoch: number): void {
   const { durable, live, clocks } = ctx;
@@ -195,8 +197,8 @@ function extendLeaseByPromises(ctx: StepContext, epoch: number): void {
 }
 
 /**
- * The latest moment from which a lease may be counted on this member's promise; undefined without a promise. A long
- * promise is used only once its giver has stopped responding.
+ * The latest moment from which the promise of `name` lets a lease count; undefined without a promise. That is when the
+ * promise was requested. If its giver has stopped responding, it is the end of its long promise, if there is one.
  */
 function promisedAt({ live: { promised, missing } }: StepContext, epoch: Epoch, name: MemberName): Clocks | undefined {
   if (promised.epoch !== epoch) return undefined;
@@ -205,22 +207,24 @@ function promisedAt({ live: { promised, missing } }: StepContext, epoch: Epoch, 
 }
 
 /**
- * The members whose promises are needed to extend the lease: the rest of the electorate, except those that an operator
- * has waived. Spec: ALONE-9
+ * The members whose promises are needed to extend the lease: all others that could be elected, except those that an
+ * operator has excused with `rex agent continue`. Spec: ALONE-9
  */
 function listRequiredPromisers(ctx: StepContext): MemberName[] {
   return listOtherElectors(ctx).filter((name) => !ctx.durable.waived?.includes(name));
 }
 
 /**
- * The route by which this agent proves to connectors that its member is the primary. Like every proof, it counts from
- * when the connector sent its request. Null unless the server is open under a running lease. Spec: DOOR-6
+ * Builds the route by which this agent tells connectors that its member is the primary, and for how long that is
+ * guaranteed. The time counts from when the connector sent its request. Null unless the server is writable under a
+ * running lease. Spec: DOOR-6
  */
 export function buildPrimaryRoute({ phase, durable, live }: MemberState, clocks: Clocks): Route | null {
   const { lease, host } = durable;
   const now = { bootId: live.bootId, clocks };
   if (phase.kind !== "open" || !lease || !holdsLease(durable, phase.epoch, now)) return null;
-  // The proof must not outlast the lease, or connectors would still send writers here after a successor has opened.
+  // The route must not outlast the lease, or connectors would still send writers here after a successor has been
+  // promoted.
   const leftMs = durable.policy === "maintenance" ? lease.ttlMs : leaseRemainingMs(lease, live.bootId, clocks);
   const validMs = Math.floor(Math.min(leftMs, lease.ttlMs));
   const target = { member: host, ...live.endpoint };
@@ -240,7 +244,7 @@ function earliestClocks(readings: readonly (Clocks | undefined)[]): Clocks | nul
   return { monoMs: least("monoMs"), bootMs: least("bootMs"), wallMs: least("wallMs") };
 }
 
-/** The other members of the electorate, by the list that came with the lease. */
+/** The other members that could be elected, according to the list that came with the lease. */
 export function listOtherElectors({ durable: { electorate, host } }: Pick<StepContext, "durable">): MemberName[] {
   return electorate.members.filter((name) => name !== host);
 }
@@ -275,11 +279,12 @@ function buildPromise(ctx: StepContext, { asker, ...request }: PromiseRequest): 
   // A primary may still rely on the previous promise, so the new one must not end earlier.
   const bindsMs = Math.max(request.bindsMs, Math.ceil(leftMs));
   const given = { holder: request.holder, epoch: request.epoch, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId };
-  // A long promise is given only to an agent that identifies itself, because only that very agent may return it.
+  // A long promise is given only to an agent that identifies itself (`asker`), because only that very agent may give it
+  // up early.
   if (asker === undefined) return given;
   const isSameAsker = promise?.long?.asker === asker && promise.holder === request.holder;
-  // `firmMs` is the part that stays after a return. It must cover what was promised to a different agent, which has
-  // returned nothing.
+  // `firmMs` is how long the promise still binds after the asker has given it up. If the previous promise went to a
+  // different agent, `firmMs` must cover all of that one, because that agent has given up nothing.
   const firmMs = isSameAsker ? Math.max(request.bindsMs, promise.long?.firmMs ?? 0) : bindsMs;
   const longMs = Math.max(bindsMs, request.bindsMs + extraPromiseMs(ctx));
   return longMs > firmMs ? { ...given, bindsMs: longMs, long: { asker, firmMs } } : { ...given, bindsMs: longMs };
@@ -290,10 +295,12 @@ function findPromiseRefusal(
   { durable, live, phase }: StepContext,
   { holder, epoch, continues = epoch }: PromiseRequest,
 ): PromiseRefusal | null {
-  // An agent that no coordinator has admitted may not be the real member, or may have lost its state. Being admitted is
-  // enough, because a replica may get its first command only after the primary has opened.
+  // Refuse if no coordinator has ever replied to this agent (`place` is null): it may not be the real member, or may
+  // have lost its state. A reply is enough without a bootstrap, because a replica may get its first command only after
+  // the primary has begun to write.
   if (!durable.founded && durable.place === null) return "not-founded";
-  // The promise of a copy would not bind the original, which could be promoted. Spec: ID-13
+  // This state may have been copied from another host. A copy's promise would not bind the original, which could be
+  // promoted. Spec: ID-13
   if (mayBeCopy({ durable, live })) return "maybe-a-copy";
   // A primary never asks itself, so the request was misdirected or comes from a copy of this host.
   if (holder === durable.host) return "own-request";
@@ -301,18 +308,19 @@ function findPromiseRefusal(
   // Spec: TOKEN-5
   if (live.barred.includes(holder)) return "token-revoked";
   const seen = Math.max(durable.epochSeen, durable.promise?.epoch ?? 0);
-  // A later epoch, or this member's own attempt at this one, means that the requester has been replaced. Having
-  // released this very epoch does not: an old primary that is fenced late also releases its successor's epoch.
+  // The requester has been replaced if this member knows a later epoch, or has itself attempted a promotion in this
+  // one. It is no such sign if this member has merely released the requester's epoch: an old primary that is fenced
+  // late also releases its successor's epoch.
   if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";
-  // The coordinator may have assigned the number of the requester's local epoch to another member, and there would be
-  // two primaries in it. Spec: ALONE-9
+  // The requester may have started its epoch by itself, with `rex agent continue`. If the coordinator has assigned the
+  // same number to another member, that epoch would have two primaries. Spec: ALONE-9
   const isTaken = durable.promise !== null && durable.promise.epoch > continues && durable.promise.holder !== holder;
   if (continues < durable.epochSeen || isTaken) return "epoch-superseded";
   // A member that is being promoted, or is about to be, could not keep the promise.
   if (phase.kind === "opening" || phase.kind === "open") return "promotion-under-way";
   if (phase.kind === "closed" && phase.queued?.command.kind === "promote") return "promotion-under-way";
-  // A successor may be elected by this member's frozen position. The old primary must then stop, so it gets no more
-  // promises.
+  // This member was frozen for an election, which may choose a successor based on its log position. The old primary
+  // must then stop, so it gets no more promises.
   if (durable.frozenOp !== null && (durable.frozenEpoch ?? durable.epochSeen) >= continues)
     return "frozen-for-a-successor";
   return null;
@@ -330,11 +338,12 @@ export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, currentBo
 }
 
 /**
- * Whether a promise that this member has given forbids its promotion with this proof.
+ * Whether a promise that this member has given forbids its promotion. `proof` is how the coordinator knows that the old
+ * reign is over.
  *
  * After `expired` or `revoked` the old primary may still be writing on the promise. After `released` or `asserted` it
- * has stopped, so a promise for an earlier epoch no longer binds. A promise for this epoch or a later one binds against
- * every proof, because the coordinator has forgotten that reign. Spec: ALONE-4
+ * has stopped, so a promise for an earlier epoch no longer binds. A promise for this epoch or a later one always binds,
+ * because it shows that the coordinator has forgotten that reign. Spec: ALONE-4
  */
 export function isBoundByPromise(
   { durable: { promise }, live, clocks }: StepContext,
@@ -351,8 +360,8 @@ export function dropExpiredPromise(ctx: StepContext): void {
 }
 
 /**
- * Restarts the stored promise when the agent starts, because it is unknown how long no agent was running. Counting too
- * little could free this member while the primary still writes.
+ * Restarts the stored promise's countdown when the agent starts, because it is unknown how long no agent was running.
+ * Ending the promise too early could free this member while the primary still writes.
  */
 export function restartPromise(ctx: StepContext): void {
   const { promise } = ctx.durable;

@@ -24,8 +24,8 @@ export function recordReplacing(ctx: StepContext, taskId: number): void {
 }
 
 /**
- * Returns why the engine may not replace the data, as text for people. Null if it may, because the damaged mark is
- * stored.
+ * Returns why the engine may not replace the data, as text for people. Returns null if it may: the task is still
+ * running, and `isDamaged` is stored.
  */
 export function findReplaceBlocker(state: MemberState, taskId: number): string | null {
   if (!isRunning(state, taskId)) return "the server is being fenced";
@@ -37,8 +37,9 @@ function isRunning({ phase }: Pick<MemberState, "phase">, taskId: number): boole
 }
 
 /**
- * Handles the end of a rebuild. After a success the data directory holds none of this member's own writes, and it gets
- * a new incarnation, so that its earlier acknowledgements no longer count. Spec: RECOVER-2, RECOVER-3
+ * Handles the end of a rebuild. After a success the data directory holds none of this member's own writes. It gets a
+ * new id (`incarnation`), so that the commits which it acknowledged earlier no longer count as stored here.
+ * Spec: RECOVER-2, RECOVER-3
  */
 export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
   if (outcome.ok) {
@@ -54,8 +55,8 @@ export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
       upstream: null,
     });
   }
-  // After any other failure the directory may be half replaced. And an unchanged directory is still damaged if it was
-  // before.
+  // After a failure with a code outside `UNTOUCHED`, the directory may be half replaced. An unchanged directory is
+  // still damaged if it was before.
   const isDamaged = !UNTOUCHED.has(outcome.code) || ctx.live.wasDamaged;
   if (isDamaged !== ctx.durable.isDamaged) setDurable(ctx, { isDamaged });
 }

@@ -60,9 +60,9 @@ export type FirewallRule =
 
 /** The lease firewall as this process knows it. */
 export interface FirewallState {
-  /** Whether this agent installs a firewall before it opens its server, and reports that in its polls. */
+  /** Whether this agent installs a firewall before it makes its server writable, and reports that in its polls. */
   isEnabled: boolean;
-  /** Whether the configuration forbids opening the server without a firewall. */
+  /** Whether the configuration forbids making the server writable without a firewall. */
   isRequired: boolean;
   /** The rule requested last; null if it must be requested again. */
   requested: FirewallRule | null;
@@ -80,7 +80,10 @@ export interface FirewallState {
 export interface GivenPromise extends Pick<PromiseRequest, "holder" | "epoch" | "bindsMs"> {
   base: Clocks;
   bootId: string;
-  /** Set for a long promise. Once the agent `asker` has returned it, it binds only for `firmMs` more. */
+  /**
+   * Set for a promise that lasts longer than requested. Once the agent `asker` has stopped relying on it, it binds only
+   * for `firmMs` more.
+   */
   long?: { asker: string; firmMs: number } | undefined;
 }
 
@@ -89,11 +92,17 @@ export interface ReceivedPromises {
   epoch: Epoch;
   /** For each member, when the newest request that it answered with a promise was sent. */
   by: Record<MemberName, Clocks>;
-  /** For each member, until when its long promise substitutes for further responses. */
+  /**
+   * For each member that promised for longer than requested, until when the primary may rely on it without a further
+   * response.
+   */
   longUntil?: Record<MemberName, Clocks>;
 }
 
-/** An operator's order to continue without some members, while promises are being collected from the others. */
+/**
+ * A pending `rex agent continue`, while promises are being collected. `without` lists the members that the operator has
+ * excused from promising.
+ */
 export interface ContinueOrder {
   without: MemberName[];
   epoch: Epoch;
@@ -110,8 +119,8 @@ export interface MemberDurable {
    */
   incarnation: string;
   /**
-   * Where this state was when the coordinator last replied (see `getHostIdentity`). Anywhere else it may be a copy.
-   * Null before the first reply.
+   * The id of the host and state directory when the coordinator last replied (see `getHostIdentity`). If the present id
+   * differs, this state may be a copy. Null before the first reply.
    */
   place: string | null;
   systemId: string | null;
@@ -122,7 +131,10 @@ export interface MemberDurable {
   opSeen: number;
   /** The highest epoch in which this member has begun to make its server writable. */
   attempted: Epoch;
-  /** The last epoch whose opening was seen to succeed. If `attempted` is higher, that opening may still be running. */
+  /**
+   * The last epoch in which the server was seen to become writable. If `attempted` is higher, that promotion may still
+   * be running.
+   */
   opened: Epoch;
   /** The last epoch in which this server may have written to its own log; 0 if the log holds no such writes. */
   ownEpoch: Epoch;
@@ -135,16 +147,19 @@ export interface MemberDurable {
   releaseCause: ReleaseCause;
   version: number;
   /**
-   * The coordinator's voucher for `version`. Polls return it, which reveals a coordinator that was restored from an old
-   * backup.
+   * The coordinator's signed summary of its state at `version` (the voucher). Polls send it back, which reveals a
+   * coordinator that was restored from an old backup.
    */
   mac: string;
-  /** The highest installation of the coordinator that has replied; null while none has taken over. */
+  /**
+   * The highest number of any coordinator that has replied. Each takeover by another coordinator raises it. Null while
+   * none has taken over.
+   */
   installation: SignedInstallation | null;
   policy: Policy;
   policyVersion: number;
   electorate: { version: number; members: MemberName[] };
-  /** The newest sync set that this member has received; version 0 if none. */
+  /** The newest sync set (the replicas that acknowledge commits) that this member has received; version 0 if none. */
   syncSet: SyncSet;
   /** The operation that froze this member. Only a `follow` of this or a later one ends the freeze. */
   frozenOp: number | null;
@@ -156,7 +171,10 @@ export interface MemberDurable {
   promiseBindsMs: number;
   /** The last promise given; null once it has expired. */
   promise: GivenPromise | null;
-  /** The members whose promises an operator has waived, until a coordinator grants a lease again. */
+  /**
+   * The members that an operator has excused from promising (`rex agent continue`), until a coordinator grants a lease
+   * again.
+   */
   waived?: MemberName[] | undefined;
   /**
    * The epochs that this member has started by itself (`rex agent continue`), until a coordinator has learned of them.
@@ -169,8 +187,8 @@ export interface MemberDurable {
 /** The server as last observed by its engine. */
 export interface ServerView {
   /**
-   * Set if this view comes from a slow probe that an earlier observation started (though after the last task ended), so
-   * its data may predate this observation.
+   * Set if this view's data may be older than the observation that returned it. It comes from a slow probe that an
+   * earlier observation started. That probe still began after the last task ended.
    */
   isLate?: true;
   engine: EngineName;
@@ -233,10 +251,13 @@ export type Task =
     } & SwitchStopOptions)
   /** With `isAlone` the server starts without replication, even if it had an upstream before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
-  /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
+  /**
+   * With `needsFirewall` the server is touched only when the kernel has applied the firewall rule that was requested
+   * last.
+   */
   | { id: number; kind: "adopt"; needsFirewall: boolean; deadlineMs: number }
   /**
-   * A clean shutdown gets `patienceMs`. Then the fence escalates, and must be done within `deadlineMs`. With
+   * A clean shutdown gets `patienceMs`. Then the fence turns to force, and must be done within `deadlineMs`. With
    * `mayDemote` the server may keep running as a replica.
    */
   | { id: number; kind: "fence"; patienceMs: number; mayDemote?: true; deadlineMs: number }
@@ -288,7 +309,7 @@ export interface SessionBlock {
 
 export type MemberPhase =
   | { kind: "observing" }
-  /** The server is read-only or down, and every attempted epoch is released. */
+  /** The server is read-only or down, and will never again write in any epoch that it has attempted. */
   | { kind: "closed"; running: RunningTask | null; queued: QueuedCommand | null }
   | { kind: "opening"; epoch: Epoch; running: RunningTask }
   | { kind: "open"; epoch: Epoch; running: RunningTask | null; sessionBlock: SessionBlock | null }
@@ -324,8 +345,8 @@ export interface MemberLive {
   nonce: string | null;
   nonceClocks: Clocks | null;
   /**
-   * The newest nonce at the time when the observation behind `view` began; null before the first reply. It tells the
-   * coordinator how recent the observation is.
+   * The nonce of the coordinator's newest reply at the time when the observation behind `view` began; null before the
+   * first reply. It tells the coordinator how recent the observation is.
    */
   lookedAfter: string | null;
   nextPollMs: number;
@@ -339,14 +360,15 @@ export interface MemberLive {
   /** Whether the data directory was already damaged when the running rebuild began. */
   wasDamaged: boolean;
   /**
-   * When the newest poll that a deciding coordinator answered was sent. Until there is one, when this process started.
+   * The time of sending the newest poll that the active coordinator answered. Until there is one, the time when this
+   * process started.
    */
   lastAnsweredAt: Clocks | null;
   /** The newest reply came from a coordinator that is still taking over, and extends no lease. */
   isUndecided: boolean;
   /**
-   * When the server was last seen to write or receive log. This dates an outage that began while the coordinator was
-   * unreachable.
+   * When the server was last seen to write or receive log. If an outage began while the coordinator was unreachable,
+   * this tells it when.
    */
   logGrew?: Clocks;
   /** When promises were last requested. */
@@ -354,7 +376,7 @@ export interface MemberLive {
   promised: ReceivedPromises;
   /** How many promises this process has given. */
   promisesGiven: number;
-  /** The long promises that the newest reply asked this primary to return. The next poll confirms them. */
+  /** The long promises that the newest reply told this primary to stop relying on. The next poll confirms them. */
   returnedPromises: LongPromiseId[];
   continuing: ContinueOrder | null;
   /** When this process last started an epoch by itself. */
@@ -379,7 +401,9 @@ export type MemberEvent =
       kind: "finished";
       clocks: Clocks;
       taskId: number;
-      /** `value` is what the task has found or counted. For a rebuild it is the new data incarnation. */
+      /**
+       * `value` is what the task has found or counted. For a rebuild it is the new id of the data directory's content.
+       */
       outcome: ({ ok: true; value?: string; detail?: string } | { ok: false; code: TaskCode; detail: string }) & {
         transactions?: Transactions;
       };
@@ -388,7 +412,7 @@ export type MemberEvent =
   | { kind: "progressed"; clocks: Clocks; taskId: number; value: string }
   /** A rebuild is about to replace the content of the data directory. */
   | { kind: "replacing"; clocks: Clocks; taskId: number }
-  /** `after` is the newest nonce when the observation began. */
+  /** `after` is the nonce of the coordinator's newest reply when the observation began. */
   | { kind: "observed"; clocks: Clocks; view: ServerView; after: string | null }
   /** The reply to a poll that was sent at `sent`. */
   | { kind: "replied"; clocks: Clocks; sent: Clocks; reply: Reply }
@@ -432,8 +456,8 @@ export type MemberEffect =
   /** Makes the kernel apply the rule. The outcome comes back as `firewall-set` with the same id. */
   | { kind: "firewall"; id: number; rule: FirewallRule }
   /**
-   * Polls at once. With `concernsOthers`, other hosts are nudged after the reply, because the coordinator may now have
-   * commands for them.
+   * Polls at once. With `concernsOthers`, other hosts are asked to poll too after the reply, because the coordinator
+   * may now have commands for them.
    */
   | { kind: "poll"; concernsOthers: boolean }
   /** Asks each of these members for a promise, at once. */
@@ -451,7 +475,7 @@ export type MemberLogEvent =
   | { kind: "opening"; epoch: Epoch }
   | { kind: "opened"; epoch: Epoch }
   | { kind: "lease-extended"; epoch: Epoch }
-  /** The whole electorate has promised, so the primary keeps writing without the coordinator. */
+  /** All members that could be elected have promised, so the primary keeps writing without the coordinator. */
   | { kind: "promises-held"; epoch: Epoch; by: MemberName[] }
   /** These members have not answered a request for a promise. Without them the lease expires in `leftMs`. */
   | { kind: "promise-missing"; epoch: Epoch; of: MemberName[]; leftMs: number }
@@ -468,7 +492,7 @@ export type MemberLogEvent =
   | { kind: "door-opened" }
   | { kind: "lease-door"; stands: FirewallRule["kind"] }
   | { kind: "lease-door-failed"; code: TaskCode; detail: string }
-  /** From now on no coordinator with a lower number is obeyed. */
+  /** A coordinator with this number has taken over. From now on none with a lower number is obeyed. */
   | { kind: "coordinator-chosen"; installation: number }
   | { kind: "late-reply-dropped"; answersSeq: number };
 

@@ -90,7 +90,8 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       recordReplacing(ctx, event.taskId);
       break;
     case "observed":
-      // A late view may predate the nonce. Dating it later would let the coordinator take an outdated position for
+      // `lookedAfter` tells the coordinator that the view is newer than a certain reply. A late view may be older than
+      // that reply, so it keeps the previous value. Otherwise the coordinator could take an outdated position for
       // final. Spec: FREEZE-1
       if (!event.view.isLate) ctx.live = { ...ctx.live, lookedAfter: event.after };
       recordObservation(ctx, event.view);
@@ -106,8 +107,8 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       recordPromise(ctx, event);
       break;
     case "not-promised":
-      // A giver that has rebooted answers `maybe-a-copy`, but is still bound. Any other refusal is a reason to stop
-      // writing soon, so its long promise is dropped.
+      // A refusal is a reason to stop writing soon, so the member's earlier long promise is dropped. The exception is
+      // `maybe-a-copy`: a member that has rebooted answers that, but is still bound.
       if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
       recordRefusalForContinue(ctx, event);
       break;
@@ -180,8 +181,8 @@ function enforceDeadlines(ctx: StepContext): void {
   const { bootId } = ctx.live;
   const isFirewallClosed = (firewallLeftMs(ctx, ctx.clocks) ?? 1) <= 0;
   const hasLease = holdsLease(ctx.durable, phase.epoch, { bootId, clocks: ctx.clocks });
-  // The kernel has refused to extend the firewall along with the lease. Clients are locked out, so the server is
-  // fenced, and the next opening goes without a firewall.
+  // The firewall has closed the port although the lease runs, because the kernel refused to extend it. Clients are
+  // locked out, so the server is fenced, and the next promotion goes without a firewall.
   if (isFirewallClosed && hasLease) giveUpFirewall(ctx);
   if (isFirewallClosed || !hasLease) {
     return fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
@@ -216,24 +217,25 @@ function resume(ctx: StepContext): void {
       if (isWritable) recordOpened(ctx, attempted);
       return;
     }
-    // If the lease runs and the server is stopped, it died while no agent was watching, and the replicas have its log.
-    // If the lease has expired, the host was away: the server is restarted read-only, because it may be the best
-    // candidate left. In MAINTENANCE a server that runs read-only was started by its operator.
+    // The reign is over, for one of three causes. A server that runs read-only was restarted, if the lease still runs
+    // or the policy is MAINTENANCE (where its operator did that). Otherwise, if the lease runs, the server died while
+    // no agent was watching, and the replicas have its log. If the lease has expired, the host was away. The server is
+    // then restarted read-only, because it may be the best candidate left.
     const isRestarted = isInRecovery(report) && (hasLease || policy === "maintenance");
     const cause = isRestarted ? "found-in-recovery" : hasLease ? "server-died" : "lease-lost";
     // In MAINTENANCE only the operator starts servers.
     const restart = !hasLease && policy !== "maintenance";
     return fence(ctx, { releases: attempted, cause, restart, command: null });
   }
-  // Every attempted epoch is released, so another member may be the primary.
+  // This member's last reign is over, so another member may be the primary.
   if (isWritable) return fenceUnexpectedWriter(ctx);
   const mayStart = policy === "automatic" && !hasNoUsableData(ctx);
   if (report.state === "stopped" && mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
 }
 
 /**
- * Fences a server that somebody made writable without a lease. Its writes belong to no reign, which is stored so that
- * the member is neither elected nor told to follow with a diverged log. Spec: CHOOSE-2, FENCE-7
+ * Fences a server that somebody made writable without a lease. Its log may have diverged. `wroteOutsideReign` records
+ * that, so that the member is neither elected nor told to follow. Spec: CHOOSE-2, FENCE-7
  */
 function fenceUnexpectedWriter(ctx: StepContext): void {
   setDurable(ctx, { wroteOutsideReign: true });
@@ -282,8 +284,8 @@ function recordObservation(ctx: StepContext, view: ServerView): void {
   const isClosing = ctx.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
   const hasReportChanged = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
   const hasChanged = hasReportChanged || before.receiver.streaming !== view.receiver.streaming;
-  // While the agent stops the server, the others wait only for the release, which is reported at once. Intermediate
-  // states are not worth a poll.
+  // While the agent stops the server, the other hosts wait only for the end of the fence, which is reported at once.
+  // Intermediate states are not worth a poll.
   const isStoppingServer = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;
   if (hasChanged && !isStoppingServer) pollNow(ctx, hasReportChanged);
   checkObservation(ctx);
@@ -342,8 +344,8 @@ function checkOpenServer(ctx: StepContext, phase: PhaseOf<"open">): void {
       return;
     case "running":
       if (report.writable) return hasLostLog(ctx) ? fenceOlderCopy(ctx, phase.epoch) : recordOpened(ctx, phase.epoch);
-      // The server is read-only although the agent did not close it, so it has crashed and restarted. It is killed
-      // before the epoch is released, because an old backend may have survived.
+      // The server is read-only although the agent did not make it so, which means that it has crashed and restarted.
+      // It is killed before the epoch is reported as over, because an old backend may have survived.
       return fence(ctx, { releases: phase.epoch, cause: "found-in-recovery", restart: false, command: null });
   }
 }
@@ -364,8 +366,9 @@ function fenceDeadServer(ctx: StepContext, phase: { epoch: number }): void {
 function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
   const { number = 0, mac = "", decides = true } = reply.installation ?? {};
   const chosen = ctx.durable.installation?.number ?? 0;
-  // A reply that was overtaken may carry an outdated lease or command. One from a lower installation comes from a
-  // superseded coordinator, and obeying two coordinators could open two primaries.
+  // Two kinds of reply are dropped. One that a newer reply has overtaken may carry an outdated lease or command. One
+  // with a lower installation number comes from a coordinator that has been replaced, and obeying two coordinators
+  // could create two primaries.
   if (reply.answersSeq <= ctx.live.answeredSeq || number < chosen) {
     ctx.events.push({ kind: "late-reply-dropped", answersSeq: reply.answersSeq });
     return;
@@ -389,8 +392,8 @@ function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
 }
 
 /**
- * Stores the higher installation, and polls at once to confirm it. The new coordinator decides nothing until the
- * members have done so.
+ * Stores the number of a coordinator that has taken over, and polls at once to confirm it. The new coordinator decides
+ * nothing until the members have confirmed it.
  */
 function chooseCoordinator(ctx: StepContext, installation: SignedInstallation): void {
   setDurable(ctx, { installation });
@@ -399,8 +402,8 @@ function chooseCoordinator(ctx: StepContext, installation: SignedInstallation): 
 }
 
 function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
-  // A reply ends an open primary's need for promises. If the server has been closed meanwhile, the coordinator must
-  // still learn whose promise was missing.
+  // A primary that still writes needs no promises once the coordinator replies. If it has stopped meanwhile, `missing`
+  // is kept, so that the coordinator learns whose promise was missing.
   const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
   ctx.live = { ...ctx.live, lastAnsweredAt: sent, promisesRequestedAt: null, missing, barred: reply.barred ?? [] };
   ctx.live = { ...ctx.live, isWatched: reply.watched === true };
@@ -416,8 +419,9 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
 }
 
 /**
- * Stores the reply's policy and voucher. An older version is ignored, so that a coordinator that was restored from a
- * backup cannot erase the voucher that reveals it. Spec: ID-9
+ * Stores the reply's policy, and `mac`, the coordinator's signed summary of its state. An older version is ignored, so
+ * that a coordinator that was restored from a backup cannot overwrite the newer summary that reveals the restore.
+ * Spec: ID-9
  */
 function recordPolicy(ctx: StepContext, reply: Reply): void {
   if (reply.version <= ctx.durable.version) return;
@@ -426,8 +430,8 @@ function recordPolicy(ctx: StepContext, reply: Reply): void {
 }
 
 /**
- * Stores the electorate and the length of promises, which come with each lease. Only changes are written, because they
- * cost an fsync. Spec: ALONE-6
+ * Stores the list of electable members and the duration of promises, which come with each lease. Only changes are
+ * written, because they cost an fsync. Spec: ALONE-6
  */
 function recordElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): void {
   if (!lease) return;
@@ -441,8 +445,8 @@ function recordElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): 
   }
   if (electorateVersion > ctx.durable.electorate.version) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
-    // The electorate also changes when a member has lost its state and is listed again. That member has forgotten its
-    // long promise.
+    // Drop all long promises. The list also gets a new version when a member has lost its state and is listed again,
+    // and that member has forgotten its long promise.
     forgetLongPromises(ctx, () => true);
   }
 }
@@ -460,8 +464,8 @@ function buildHeldLease(ctx: StepContext, sent: Clocks, reply: Reply): HeldLease
 /** Replaces the held lease by the one from a reply. Spec: LEASE-7 */
 function extendLease(ctx: StepContext, lease: HeldLease | null): void {
   const { phase } = ctx;
-  // An extension must not revive a reign whose fence has begun. A lease for another epoch is used only by the command
-  // that opens that epoch.
+  // An extension must not revive a reign whose fence has begun. A lease for another epoch is used only by the `promote`
+  // or `adopt` of that epoch.
   if (!lease || (phase.kind !== "open" && phase.kind !== "opening") || lease.epoch !== phase.epoch) return;
   const { bootId } = ctx.live;
   const held = ctx.durable.lease;
@@ -478,7 +482,7 @@ function extendLease(ctx: StepContext, lease: HeldLease | null): void {
  */
 function fenceEndedReign(ctx: StepContext, epoch: number): void {
   const { phase } = ctx;
-  // The end of an earlier reign must not fence a server that has been opened again since.
+  // The end of an earlier reign must not fence a server that has become the primary again since.
   if ((phase.kind !== "open" && phase.kind !== "opening") || phase.epoch !== epoch) return;
   fence(ctx, { releases: epoch, cause: "lease-lost", restart: true, command: null });
 }
@@ -497,8 +501,8 @@ function recordProgress(ctx: StepContext, { taskId, value }: Extract<MemberEvent
 function finishTask(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
   if (finishSync(ctx, event)) return;
   const { phase } = ctx;
-  // The result of a task that a fence has interrupted is ignored. Otherwise a late promotion could count as opening a
-  // server that is being fenced.
+  // The result of a task that a fence has interrupted is ignored. Otherwise a promotion that ends late could mark a
+  // server as the primary while it is being fenced.
   if (phase.kind === "observing" || phase.running?.id !== event.taskId) return;
   const { running } = phase;
   const { outcome } = event;
@@ -527,7 +531,7 @@ function finishTask(ctx: StepContext, event: Extract<MemberEvent, { kind: "finis
       break;
   }
   if (running.command) {
-    // A rebuild's value is the new data incarnation, which every poll reports in a field of its own.
+    // A rebuild's value is left out. It is the data directory's new id, which every poll reports as `incarnation`.
     const value = outcome.ok && !isRebuild(running.kind) ? (outcome.value ?? "") : "";
     const { detail = "", transactions } = outcome;
     const found = { value, detail, ...(transactions && { transactions }) };
@@ -562,8 +566,8 @@ function findFenceProblem({ live }: StepContext): { code: TaskCode; detail: stri
 }
 
 /**
- * Handles the end of a fence task: releases the epoch if the server certainly cannot write, and fences again otherwise.
- * Spec: PROOF-2, PROOF-3
+ * Handles the end of a fence task. If the server certainly cannot write, the epoch is released, which lets the
+ * coordinator promote a successor. Otherwise the fence is repeated. Spec: PROOF-2, PROOF-3
  */
 function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskOutcome): void {
   const { releases, cause, restart, running, isGentle } = phase;
@@ -579,7 +583,7 @@ function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskO
     ctx.phase = { ...phase, isGentle: mayWait, running: task };
     return;
   }
-  // The release is synced to disk before a poll reports it, so that this member never opens in that epoch again, even
+  // The release is synced to disk before a poll reports it, so that this member never writes in that epoch again, even
   // after a crash.
   if (releases > ctx.durable.released) setDurable(ctx, { released: releases, releaseCause: cause });
   if (ctx.durable.lease) setDurable(ctx, { lease: null });
@@ -605,8 +609,8 @@ function needsFsync(before: MemberDurable, after: MemberDurable): boolean {
   if (before === after) return false;
   return (Object.keys(after) as (keyof MemberDurable)[]).some((key) => {
     if (before[key] === after[key] || MAY_BE_LOST.has(key)) return false;
-    // If the end of a promise is lost, the next agent only keeps the promise once more. Not syncing it means that a
-    // full disk cannot hold up a fence.
+    // If a crash loses the deletion of an expired promise, the next agent merely honours it once more. Skipping the
+    // fsync means that a full disk cannot hold up a fence.
     if (key === "promise" && after.promise === null) return false;
     return JSON.stringify(before[key]) !== JSON.stringify(after[key]);
   });

@@ -1,9 +1,10 @@
 /**
- * Applies the sync set to this member's server. Replicas get one too, because a newly promoted server that does not
- * know which members to wait for would acknowledge commits alone.
+ * Applies the sync set to this member's server: the list of replicas, of which `k` must acknowledge each commit.
+ * Replicas get one too, because a newly promoted server that does not know which members to wait for would acknowledge
+ * commits alone.
  *
  * A set is on disk before the server uses it, and the server never returns to an older one. A failover may no longer
- * consider the older set, so a commit acknowledged under it could be lost. Spec: SYNC-3
+ * consult the members of the older set, so a commit acknowledged under it could be lost. Spec: SYNC-3
  */
 import { type Reply, isInRecovery } from "../../domain/messages.ts";
 import { type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";

@@ -1,4 +1,7 @@
-/** Decides whether this agent may serve the tail of its dead primary's log to the successor. */
+/**
+ * Decides whether this agent may send the successor the end of its dead primary's log, which replication has not
+ * delivered.
+ */
 import type { LogPoint } from "../../domain/messages.ts";
 import { lsnDistance } from "../../domain/position.ts";
 import type { Epoch } from "../../domain/reign.ts";

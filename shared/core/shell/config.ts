@@ -25,8 +25,8 @@ interface Ports {
 }
 
 /**
- * These codes mean that the work yielded to another task of the engine, not that the configuration is bad. It is
- * retried for as long as the order lasts.
+ * These codes mean that the work gave way to another task of the engine, not that the configuration is bad. The work is
+ * retried for as long as the coordinator asks for it.
  */
 const RETRYABLE_CODES: ReadonlySet<string> = new Set<TaskCode>(["busy", "called-off"]);
 const RETRY_MS = 250;
@@ -36,7 +36,10 @@ export class ConfigOrders {
   readonly #after: Ports["after"];
   readonly #onEnd: () => void;
   #order: (ConfigOrder & { outcome?: ConfigOutcome }) | null = null;
-  /** Set until the port has called back, even if the order was withdrawn. */
+  /**
+   * Aborts the running work. It is set until `run` has called back, even if the coordinator no longer asks for that
+   * work.
+   */
   #abort: (() => void) | null = null;
 
   constructor({ config, after }: Ports, onEnd: () => void) {
@@ -45,7 +48,10 @@ export class ConfigOrders {
     this.#onEnd = onEnd;
   }
 
-  /** The poll's `config` field. It is omitted on a host that has never had a document or an order. */
+  /**
+   * The poll's `config` field. It is omitted on a host that has never had a managed configuration, and is not being
+   * asked about one.
+   */
   get report(): { config?: ConfigReport } {
     const [document, order] = [this.#port?.held(), this.#order];
     if (!document || (document.number === 0 && !order)) return {};
@@ -54,7 +60,10 @@ export class ConfigOrders {
     return { config: { number, wallMs, ...run, ...(order?.action === "tell" && { document }) } };
   }
 
-  /** Takes the order of the newest reply. A different order aborts the running work, and starts when that has ended. */
+  /**
+   * Takes what the newest reply asks for: to try, apply or report a configuration. A different request aborts the
+   * running work, and starts when that has ended.
+   */
   setOrder(order: ConfigOrder | undefined): void {
     if (order?.id === this.#order?.id) return;
     this.#order = order && (order.document || order.action === "tell") ? { ...order } : null;

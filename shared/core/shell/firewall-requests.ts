@@ -1,4 +1,4 @@
-/** Tracks the requests for the lease firewall, so that an opening can wait until its firewall is installed. */
+/** Tracks the requests for the lease firewall, so that a promotion can wait until its firewall is installed. */
 import type { MemberEffect } from "../member/state.ts";
 import type { ShellHandle, TaskOutcome, ShellPorts } from "./ports.ts";
 
@@ -40,8 +40,8 @@ export class FirewallRequests {
   }
 
   /**
-   * A request fails when a newer one replaces it, which any lease extension may cause. Waiters then wait for the newer
-   * request.
+   * Passes a request's outcome to the callbacks that wait for it. The failure of an older request is not passed on, and
+   * they wait for the newer one. A request fails when a newer one replaces it, which any lease extension may cause.
    */
   #settle(id: number, outcome: TaskOutcome): void {
     const isNewest = id === this.#newestId;

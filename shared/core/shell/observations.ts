@@ -9,7 +9,7 @@ export class Observations {
   #isObserving = false;
   /** Callbacks that need an observation which begins after this moment. */
   #waiting: (() => void)[] = [];
-  /** Callbacks that are content with the running observation. */
+  /** Callbacks for which the running observation is recent enough. */
   #joined: (() => void)[] = [];
   #newestMonoMs = Number.NEGATIVE_INFINITY;
 
@@ -31,8 +31,8 @@ export class Observations {
   }
 
   /**
-   * Calls `then` at the end of the running observation, or starts one. If other callbacks are waiting for a new
-   * observation, `then` joins them, so that its poll can include what they will report.
+   * Calls `then` at the end of the running observation, or starts one. If other callbacks are already waiting for a new
+   * observation, `then` waits with them. The poll that `then` sends can then include what they report.
    */
   next(then: () => void): void {
     if (this.#isObserving && this.#waiting.length === 0) this.#joined.push(then);

@@ -17,15 +17,15 @@ import type { ShellHandle, ShellPorts } from "./ports.ts";
  */
 const OBSERVATION = { freshMs: 20, timeoutMs: 50 };
 /**
- * The same limits after a peer's nudge. Others are waiting for this poll, and if anything had changed here, this host
- * would have polled by itself.
+ * The same limits when a peer has asked this agent to poll (a nudge). They favour speed: others are waiting for this
+ * poll, and if anything had changed here, this host would have polled by itself.
  */
 const OBSERVATION_AFTER_NUDGE = { freshMs: 60, timeoutMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
 /**
- * The delay after an unanswered poll. It is short while a lease runs, or while connectors forward traffic under a
- * proof, because both need a reply to be renewed.
+ * The delay after an unanswered poll. It is short while a lease runs, or while the connector forwards traffic, because
+ * the lease and the routes expire unless a reply renews them.
  */
 const URGENT_RETRY_MS = 100;
 const IDLE_RETRY_MS = 1_000;
@@ -34,7 +34,7 @@ const IDLE_RETRY_MS = 1_000;
 interface PollReason {
   /** There is news for the coordinator that may concern other hosts. */
   hasNews: boolean;
-  /** A peer has nudged this agent. */
+  /** A peer has asked this agent to poll at once. */
   isNudged: boolean;
 }
 
@@ -46,7 +46,7 @@ export class Polls {
   readonly #reach: ReachProbes;
   readonly #config: ConfigOrders;
   #seq = 0;
-  /** When the first poll was sent to which no coordinator that decides has replied; null once one has. */
+  /** The time of sending the first poll that the active coordinator has not answered; null once it replies again. */
   #unansweredSince: Clocks | null = null;
   #isPolling = false;
   #mustPollAgain = false;
@@ -108,7 +108,8 @@ export class Polls {
   }
 
   /**
-   * The first poll waits briefly for the firewall, so that an agent which starts next to an open server can report it.
+   * The first poll waits briefly for the firewall. So an agent that starts next to a writable primary can report that
+   * the firewall is installed.
    */
   #afterFirewall(then: () => void): void {
     if (this.#seq > 0) return then();

@@ -96,7 +96,7 @@ export interface ShellPorts {
    * `LATE_REPLY_TIMEOUT_MS` of sending.
    */
   poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void, onLate: (reply: Reply) => void) => void;
-  /** Whether the connector is forwarding traffic under a proof, which expires unless a reply renews it. */
+  /** Whether the connector is forwarding traffic under a route that expires unless a reply renews it. */
   letsClientsThrough: () => boolean;
   /** Nudges the agents of these hosts to poll at once. */
   nudge: (hosts: readonly string[]) => void;

@@ -22,7 +22,7 @@ export class ReachProbes {
   readonly #onChange: () => void;
   readonly #probes = new Set<ReachProbe>();
 
-  /** `onChange` is called for the first result of an order, and whenever the result changes. */
+  /** `onChange` is called for the first result of each probe, and whenever the result changes. */
   constructor(ports: ShellPorts, onChange: () => void) {
     this.#ports = ports;
     this.#onChange = onChange;
@@ -37,7 +37,7 @@ export class ReachProbes {
     return { reach: [...this.#probes].flatMap(({ found }) => found ?? []) };
   }
 
-  /** Replaces all earlier orders. */
+  /** Sets the servers to probe. Probes that are no longer listed are cancelled. */
   setOrders(orders: readonly ReachOrder[]): void {
     for (const probe of this.#probes) {
       if (orders.some((order) => isSameOrder(order, probe.order))) continue;

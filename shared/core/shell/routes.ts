@@ -13,7 +13,7 @@ export interface RoutePorts {
   hasConnector: () => boolean;
   /** The last known primary, as stored before this process started. */
   storedPrimary: () => string | null;
-  /** Requests a route from another member's agent. `then` gets null if no proof arrives in time. */
+  /** Requests a route from another member's agent. `then` gets null if none arrives in time. */
   askRoute: (member: string, then: (route: Route | null) => void) => void;
   askReader: (member: string, request: ReaderRequest, then: (server: Upstream | null) => void) => void;
   /** `sentBootMs` is when the poll or request was sent, on the boot clock, which includes time in suspend. */
@@ -23,7 +23,7 @@ export interface RoutePorts {
 export class Routes {
   readonly #ports: RoutePorts;
   readonly #shell: AgentShell;
-  /** When the last proof expires, on the boot clock. */
+  /** When the longest-lived route expires, on the boot clock. */
   #provedUntilBootMs = Number.NEGATIVE_INFINITY;
   /** The primary according to the newest read-write route. */
   #primary: string | null = null;
@@ -66,13 +66,13 @@ export class Routes {
   }
 
   /**
-   * Requests the proof for writers from the primary's own agent, while the coordinator gives none. Spec: NET-2, NET-3
+   * Requests the read-write route from the primary's own agent, while the coordinator gives none. Spec: NET-2, NET-3
    */
   requestRoutesFromPeers(): void {
     const { storedPrimary, hasConnector, clocks, askRoute } = this.#ports;
     const member = this.#primary ?? storedPrimary();
     if (member === null || this.#isRequestingRoute || !hasConnector()) return;
-    // A host that an operator has barred is not trusted to attract writers. Spec: TOKEN-5
+    // No route is requested from a host that an operator has removed, or whose last token was revoked. Spec: TOKEN-5
     if (this.#shell.state.live.barred.includes(member)) return;
     this.#isRequestingRoute = true;
     const sent = clocks();
@@ -89,8 +89,8 @@ export class Routes {
 
   /**
    * Renews the list of replicas without the coordinator, by asking each replica on the last list about itself. The
-   * result is valid only as long as the proof from the primary's agent. A replica that pauses or loses its stream keeps
-   * its readers for one more validity period of the list. Spec: READ-2
+   * result expires no later than the route from the primary's agent. A replica that pauses or loses its stream stays on
+   * the list for one more validity period. Spec: READ-2
    */
   #renewReplicaList({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
     const known = this.#readers;

@@ -23,7 +23,10 @@ const FENCE_RETRY_MS = 50;
 const STORE_RETRY_MS = 1_000;
 const CANCELLED: TaskOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
-/** The reason for a refusal, the extra time of a long promise, or null for an ordinary promise. */
+/**
+ * The response to a request for a promise: the reason for a refusal, the extra time of a long promise, or null for an
+ * ordinary promise.
+ */
 export type PromiseResponse = PromiseRefusal | { extraMs: number } | null;
 
 export class AgentShell implements ShellHandle {
@@ -65,7 +68,10 @@ export class AgentShell implements ShellHandle {
     this.#applyStep(this.#first);
   }
 
-  /** Stops the agent's work. The server keeps running until its lease expires. Spec: FENCE-5 */
+  /**
+   * Stops the agent's work. The server keeps running, and the guardian stops a primary when its lease expires.
+   * Spec: FENCE-5
+   */
   stop(): void {
     this.#isStopped = true;
     this.#cancelDeadline();
@@ -112,13 +118,14 @@ export class AgentShell implements ShellHandle {
     if (this.#state.live.continuing) return then({ ok: false, code: "server-not-ready", members: [] });
     this.#onContinued = then;
     this.handle({ kind: "told-to-continue", clocks: this.#ports.clocks(), without });
-    // The order is refused if the coordinator replies, so poll now, however long the poll interval is.
+    // `rex agent continue` is refused if the coordinator replies. Poll now to find that out, however long the poll
+    // interval is.
     this.pollSoon();
   }
 
   /**
-   * This agent's proof that its member is the primary. Null if it is not, or if the requesting host is barred.
-   * Spec: TOKEN-5
+   * The read-write route to this host's server. Null if it is not the primary, or if an operator has barred the
+   * requesting host. Spec: TOKEN-5
    */
   route(asker?: string): Route | null {
     const isBarred = asker !== undefined && this.#state.live.barred.includes(asker);
@@ -153,8 +160,8 @@ export class AgentShell implements ShellHandle {
   }
 
   /**
-   * Retries a discarded event. Only the end of a task needs that, because it is reported once. Other events recur by
-   * themselves.
+   * Retries an event whose step could not be stored. Only the end of a task needs that, because it is reported once.
+   * Other events recur by themselves.
    */
   #retryLater(event: MemberEvent): void {
     const { after, clocks } = this.#ports;
@@ -164,8 +171,8 @@ export class AgentShell implements ShellHandle {
   #applyStep({ state, events, effects }: MemberStep): void {
     this.#state = state;
     for (const event of events) this.#ports.onLogEvent(event);
-    // The guardian must know of an epoch before the server is opened, or it could not enforce the lease if this agent
-    // hung.
+    // The guardian must know of an epoch before the server becomes writable, or it could not enforce the lease if this
+    // agent hung.
     this.#ports.reportToGuardian(state);
     // The simulator can stop an agent between any two effects.
     for (const effect of effects) if (!this.#isStopped) this.#perform(effect);
@@ -231,23 +238,23 @@ export class AgentShell implements ShellHandle {
   }
 
   /**
-   * Lets an opening proceed once its firewall is installed. The coordinator may rely on that firewall from the server's
-   * first write. Spec: KERNEL-3
+   * Lets a promotion or adoption proceed once its firewall is installed. The coordinator may rely on that firewall from
+   * the server's first write. Spec: KERNEL-3
    */
   #mayOpen(task: Task, respond: (permission: TaskOutcome) => void): void {
     const needsFirewall = (task.kind === "promote" || task.kind === "adopt") && task.needsFirewall;
     if (!needsFirewall) return respond({ ok: true });
     this.#firewallRequests.whenSet((firewall) => {
       const { phase } = this.#state;
-      // A fence may have begun during the wait, and the server must not be opened after it.
+      // A fence may have begun during the wait, and the server must not become writable after it.
       const isSuperseded = phase.kind !== "opening" || phase.running.id !== task.id;
       respond(!firewall.ok ? { ...firewall, code: "no-door" } : isSuperseded ? CANCELLED : firewall);
     });
   }
 
   /**
-   * Lets a rebuild replace the data only once the damaged mark is on disk. Otherwise a half-replaced directory could
-   * pass for intact after a crash. Spec: RECOVER-2
+   * Lets a rebuild replace the data only once `isDamaged` is on disk. Otherwise a half-replaced directory could pass
+   * for intact after a crash. Spec: RECOVER-2
    */
   #mayReplace({ id: taskId }: Task): TaskOutcome {
     this.handle({ kind: "replacing", clocks: this.#ports.clocks(), taskId });

@@ -22,19 +22,25 @@ export function terminatesTls({ connector }: Pick<AgentConfig, "connector">): bo
   return connector !== undefined && connector.client_tls !== "passthrough";
 }
 
-/** Null if the certificate is to come from the dataservice's CA. */
+/** The paths of the operator's certificate and key. Null if the certificate is to come from the dataservice's CA. */
 export function operatorFiles({ connector }: Pick<AgentConfig, "connector">): CertificateFiles | null {
   const { tls_cert_file: cert, tls_key_file: key } = connector ?? {};
   return cert === undefined || key === undefined ? null : { cert, key };
 }
 
-/** Throws an Error whose message names the key, the file and the remedy. */
+/**
+ * Loads the operator's certificate and private key. Throws an Error whose message names the setting, the file and the
+ * remedy.
+ */
 export function operatorIdentity(files: CertificateFiles): ConnectorIdentity {
   const { cert, key } = readTlsIdentity(files, KEYS);
   return { source: "operator", pem: { cert, key }, certificate: new X509Certificate(cert) };
 }
 
-/** One file holds the key and the certificate from the dataservice's CA, so a crash leaves both or neither. */
+/**
+ * The file that stores the certificate from the dataservice's CA and its key. They share one file, so that a crash
+ * leaves both or neither.
+ */
 export function storedFile({ state_directory }: Pick<AgentConfig, "state_directory">): string {
   return join(state_directory, "connector.pem");
 }
@@ -46,7 +52,10 @@ export function parseIdentity(pem: string, source: ConnectorIdentity["source"]):
   return { source, pem: { cert: certificate.toString(), key: pem }, certificate };
 }
 
-/** This is enough for clients that do not verify certificates, which is the default for most. */
+/**
+ * Creates a self-signed certificate. It is enough for clients that do not verify certificates, which is the default for
+ * most.
+ */
 export function selfSignedIdentity(): ConnectorIdentity {
   const key = newKey();
   const itself = createIssuer(key, "Interrex connector");

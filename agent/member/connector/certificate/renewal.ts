@@ -82,7 +82,7 @@ export class ConnectorCertificate {
     }
   }
 
-  /** Never rejects. */
+  /** Reloads the operator's files or renews the certificate, and schedules the next run. Never rejects. */
   async #refresh(): Promise<void> {
     if (this.#options.ending.aborted) return;
     let waitMs = this.#files ? READ_FILES_EVERY_MS : READ_ADDRESSES_EVERY_MS;
@@ -110,12 +110,15 @@ export class ConnectorCertificate {
     this.#stamp = stamp;
   }
 
-  /** Every agent start requests a new certificate, because the names or the CA may have changed. */
+  /**
+   * Requests a certificate from the CA, unless this process has a recent one with all the names. So every agent start
+   * requests one, because the names or the CA may have changed.
+   */
   async #renew(): Promise<void> {
     const { config, certify, ending, log } = this.#options;
     const names = listCertificateNames(config);
     const last = this.#issued;
-    // The difference is negative after the clock was set back.
+    // `Math.abs` is needed, because the difference is negative after the clock was set back.
     const isFresh = last !== null && Math.abs(Date.now() - last.wallMs) < RENEW_EVERY_MS;
     if (isFresh && names.every((name) => last.names.includes(name))) return;
     const pem = await certify(names);

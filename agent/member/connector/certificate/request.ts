@@ -19,8 +19,8 @@ const EVERY_ADDRESS = new Set(["0.0.0.0", "::"]);
 export type Requester = Pick<AgentConfig, "coordinator" | "ca" | "proxy" | "dataservice" | "host" | "token">;
 
 /**
- * The names and addresses by which clients may reach the connector. The operator's `tls_names` come first, so the limit
- * never drops them.
+ * The names and addresses by which clients may reach the connector. The operator's `tls_names` come first, so that they
+ * survive when the list is cut to `MAX_CERTIFICATE_NAMES`.
  */
 export function listCertificateNames({
   host,
@@ -56,8 +56,8 @@ export async function requestCertificate(
 }
 
 /**
- * Avoids `fetch`, whose code would stay in the agent's memory. Redirects are not followed, because they could leak the
- * token.
+ * Sends the certificate request to the coordinator. It avoids `fetch`, whose code would stay in the agent's memory.
+ * Redirects are not followed, because they could leak the token.
  */
 async function post(
   requester: Requester,
