@@ -402,7 +402,7 @@ export const zConfig = z.strictObject({
     .describe("Where the agent answers load balancers and Prometheus. Without this table it does not."),
   hooks: zHooks
     .optional()
-    .describe("A [program of your own](../operate/hooks.md) that is told the role of the server."),
+    .describe("A [program of your own](../operate/webhooks.md#hooks) that is told the role of the server."),
 });
 
 export const TABLES: Record<string, z.ZodObject | undefined> = {

@@ -29,6 +29,8 @@ export const CHECK_HELP = {
     "successor's host is lost. Each latency is shown beside the setting that it must fit, with what to set if it does not.",
     "Run it on a member's host: it measures latency from there. It needs the administrator's token, but no database.",
     "It takes about 45 s, changes no other dataservice, and deletes its own, also after Ctrl-C.",
+    "It reads no agent.toml, and measures neither a server's promotion nor the network between members.",
+    "A few late or lost polls are a warning, and more than one in twenty a failure. On Cloudflare, give --location.",
     "The exit status is 0 if the settings fit, also with warnings, and otherwise 1.",
   ],
   example: "rex coordinator check --url https://rex.example.com --token-file admin-token --timing fast",

@@ -1,6 +1,9 @@
 /**
  * Creates the data folder and its lock, and writes its files atomically, because the next start must be able to read
  * them.
+ *
+ * The folder also holds workerd's SQLite databases, in a format that workerd calls experimental. That is why operators
+ * take a coordinator backup before an upgrade, and why releases are tested with the folders of older versions.
  */
 import {
   closeSync,

@@ -376,7 +376,7 @@ export const SERVER_PROBLEMS = {
       detail: ({ member, said }) => `The hook of ${member} has failed: ${said}`,
       remedy: () => "Its output is in the agent's log. Fix the cause, and restart the agent to run it again.",
       severity: "warning",
-      note: "Failovers do not depend on [hooks](../operate/hooks.md).",
+      note: "Failovers do not depend on [hooks](../operate/webhooks.md#hooks).",
     },
     { said: "role primary: exit status 1" },
   ),

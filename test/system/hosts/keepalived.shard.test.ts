@@ -29,7 +29,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     await company.settled();
     await company.follow("install/postgresql.md", "3.");
     await company.rex("set policy maintenance");
-    await paste(company, "operate/hooks.md", "Set one up");
+    await paste(company, "operate/webhooks.md", "Hooks");
     for (const step of ["1.", "2."]) await paste(company, "operate/virtual-ip.md", step);
     await company.rex("set policy automatic");
     await company.settled();

@@ -13,12 +13,12 @@ const FOLLOWED: Record<string, string> = {
   "install/mysql.md": "system/hosts/story.ts",
   "install/postgresql.md": "system/hosts/story.ts",
   "operate/disaster-recovery.md": "system/hosts/sites.shard.test.ts",
-  "operate/hooks.md": "system/hosts/keepalived.shard.test.ts",
   "operate/removing.md": "system/hosts/life/remove.ts",
   "operate/replacing-a-host.md": "system/hosts/life/replace.ts",
   "operate/sites.md": "system/hosts/sites.shard.test.ts",
   "operate/upgrades.md": "system/hosts/upgrade.shard.test.ts",
   "operate/virtual-ip.md": "system/hosts/keepalived.shard.test.ts",
+  "operate/webhooks.md": "system/hosts/keepalived.shard.test.ts",
 };
 
 const BLOCKS = listOperatorBlocks();

@@ -1,4 +1,4 @@
-/** What docs/operate/security.md promises of the event log, of viewers and of malformed input. */
+/** What the event log records, what viewers may see, and what malformed input changes. */
 import { describe, expect, inject, vi } from "vitest";
 import type { Events, TokenCreated, WebhookCreated } from "#shared/protocol/api.ts";
 import { it } from "./fixtures.ts";

@@ -1,6 +1,11 @@
 /**
  * Decides which agent may report for a host. Polls from a cloned machine, from a second agent, or in a late packet are
  * refused here, so that no decision is based on them.
+ *
+ * An admitted agent is believed about its own host: docs/operate/security.md lists the harm that a lie can do. Other
+ * lies are bounded. The coordinator computes a lease's expiry itself, its own clock must agree that a wait is over, and
+ * results are looked up per member. A member that reports a version, epoch or operation that does not exist yet is no
+ * longer elected. A false promise lasts at most `ttl_ms` + 60 s + margin after its token is revoked.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import { isProtocol1Name, type HostName } from "../../../domain/names.ts";
