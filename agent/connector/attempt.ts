@@ -118,7 +118,10 @@ export class Attempt {
     this.#options.onFailed(why, isDown);
   }
 
-  /** The error listener stays: a socket that is being torn down may still report an error. */
+  /**
+   * Stops the dial timer and removes the socket's listeners. The error listener stays, because a socket that is being
+   * torn down may still report an error.
+   */
   #end(): void {
     this.#isFinished = true;
     clearTimeout(this.#dialTimer);
@@ -128,9 +131,9 @@ export class Attempt {
 
 /**
  * Closes a server socket with a TCP reset, so that bytes still buffered for the server are not delivered. If nothing
- * was ever written, it closes normally: PostgreSQL logs each reset, and the health checks of load balancers only
- * connect and close. `hasForwarded` says whether a flow has written to the socket, because `bytesWritten` does not
- * count those writes. Spec: DOOR-3
+ * was ever written, it closes normally instead: PostgreSQL logs each reset, and the health checks of load balancers
+ * only connect and close. `hasForwarded` says whether client traffic was forwarded to the socket. The caller must pass
+ * it, because `bytesWritten` does not count that traffic. Spec: DOOR-3
  */
 export function resetServer(server: Socket, hasForwarded = false): void {
   if (server.connecting || (server.bytesWritten === 0 && !hasForwarded)) server.destroy();

@@ -3,8 +3,8 @@
  * file, which costs as much as forwarding a small chunk. So this clock reads it at most 100 times a second, and adds
  * the time elapsed since on the monotonic clock.
  *
- * The monotonic clock stops while the machine is suspended. The wall clock reveals that, because on resume the kernel
- * advances it together with the boot clock.
+ * The monotonic clock stops while the machine is suspended, but on resume the kernel advances the wall clock together
+ * with the boot clock. So a jump of the wall clock also makes this clock read the file again.
  */
 
 const REFRESH_INTERVAL_MS = 10;

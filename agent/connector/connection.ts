@@ -6,11 +6,13 @@
  * client is told why it cannot be served.
  *
  * Until the server's first byte is forwarded, the client's bytes are buffered and another server can be tried. After
- * that, the session pauses while its destination has no valid proof, and is cut when the destination is superseded.
+ * that, bytes pass only under a proof: a time-limited confirmation that the server is still right for this port. The
+ * session pauses without one, and is cut when a newer route replaces its server.
  *
- * With `keep_sessions` there is also `talking`, in which the keeper exchanges its own messages with the server to log
- * in, save or restore the session. A saved client is `held` again, and then restored on the next server. If the
- * connector terminates TLS, a client may start in `received`, for the handshake.
+ * With `keep_sessions` there is also `talking`, in which the keeper (the protocol-specific code that moves a session)
+ * exchanges its own messages with the server to log in, save or restore the session. A saved client is `held` again,
+ * and then restored on the next server. If the connector terminates TLS, a client may start in `received`, for the
+ * handshake.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
@@ -44,7 +46,8 @@ import { reportFault } from "../process/faults.ts";
 export type SendProxy = boolean | number;
 
 /**
- * Extra hold time for a saved session whose client has sent nothing, because other sessions may still have to be saved.
+ * How much longer than the hold timeout a saved session may wait if its client has sent nothing. The switch may still
+ * have to save other sessions.
  */
 const DORMANT_EXTRA_HOLD_MS = 60_000;
 
@@ -58,9 +61,12 @@ export interface ConnectionContext {
   sendProxy: SendProxy;
   acceptProxy: boolean;
   isForReaders: boolean;
-  /** Returns the carrier to which a new session may be lent, or null if there is none. */
+  /** Returns the forwarding thread that may take over a new session's traffic, or null if there is none. */
   nextCarrier: () => Carrier | null;
-  /** Null without `keep_sessions`. */
+  /**
+   * The state shared by all sessions whose logins the connector takes part in. Null if neither `keep_sessions` nor
+   * `server_tls` requires that.
+   */
   moves: Moves | null;
   /**
    * Returns the server to dial now, skipping the members in `tried`, or null if there is none. `isMoving` is true for a
@@ -69,15 +75,21 @@ export interface ConnectionContext {
   nextDestination: (tried: ReadonlySet<MemberName>, isMoving: boolean) => Destination | null;
   /** Whether a switch is about to end the sessions on this destination. */
   isVacated: (destination: Destination) => boolean;
-  /** Whether idle sessions are being saved ahead of a switch that does not hold any clients yet. */
+  /** Whether a switch is being prepared: idle sessions are being saved, but new clients do not have to wait yet. */
   isPreparing: () => boolean;
   /** Whether a session saved on `from` may continue on `to` without its client noticing. */
   mayMove: (from: Destination, to: Destination) => boolean;
-  /** Moves a saved session ahead of the idle ones, because its client has sent a request. */
+  /**
+   * Moves a saved session ahead of the idle ones in the queue for being restored, because its client has sent a
+   * request.
+   */
   prioritize: (connection: Connection) => void;
   /** The servers where a session of this port may be open now. */
   reachable: () => Destination[];
-  /** Whether a valid proof allows bytes to be forwarded to and from this destination right now. */
+  /**
+   * Whether bytes may be forwarded to and from this destination right now, that is, whether the route's proof for it is
+   * still valid.
+   */
   covers: (destination: Destination) => boolean;
   /** Returns for how many more milliseconds `covers` stays true, unless a new route arrives. */
   coveredForMs: (destination: Destination) => number;
@@ -120,7 +132,10 @@ type ConnectionPhase =
       filter: ReadOnlyFilter | null;
       sinceMs: number;
     }
-  /** `dialledMs` is null once the client's admission turn has ended. */
+  /**
+   * `dialledMs` is when the server was dialled. It becomes null once `turnEnded` has let the next waiting clients dial,
+   * and is always null for a save.
+   */
   | { kind: "talking"; destination: Destination; talk: KeeperExchange; kept: KeptSession; dialledMs: number | null }
   | { kind: "session"; destination: Destination; session: Session }
   /** `waits` maps each server that has not handled the cancel request yet to a function that stops waiting for it. */
@@ -228,7 +243,7 @@ export class Connection {
     return this.#kept !== null && this.#kept.from !== null;
   }
 
-  /** Whether the session is parked and its client has sent nothing since. */
+  /** Whether the session is saved and not yet restored, and its client has sent nothing since the save. */
   get isDormant(): boolean {
     return this.isParked && this.#early.length === 0;
   }
@@ -247,8 +262,8 @@ export class Connection {
   }
 
   /**
-   * Only a reader inside a transaction or statement can be overdue, and it stops being overdue when it becomes idle.
-   * Spec: KEEP-7
+   * Marks a reader whose transaction or statement has used up its time to finish, so that the switch does not wait for
+   * it again. Other sessions are never marked, and the mark is cleared when the reader becomes idle. Spec: KEEP-7
    */
   setOverdue(isOverdue: boolean): void {
     this.#isOverdue =
@@ -284,7 +299,10 @@ export class Connection {
     );
   }
 
-  /** A session that is known to be unmovable is left alone, because the switch may still be cancelled. Spec: KEEP-7 */
+  /**
+   * Saves the session ahead of a switch, if it is idle. A session that is known to be unmovable is left alone, because
+   * the switch may still be cancelled. Spec: KEEP-7
+   */
   async saveIfIdle(isPasswordMissing: IsPasswordMissing): Promise<void> {
     if (this.findBlocker(isPasswordMissing) === null) await this.#save().catch(this.#fail);
   }
@@ -305,7 +323,7 @@ export class Connection {
     if (phase.kind !== "session" || !phase.session.isClientOpen) return null;
     if (!kept?.moves.keepsSessions) return NOT_KEPT;
     const { blocker } = kept;
-    // Being busy is no blocker, because a switch gives sessions time to become idle.
+    // A busy session is not expected to be cut, because a switch gives sessions time to become idle.
     if (blocker !== null && blocker !== "busy") return blocker;
     const account = kept.keeper.passwordFileAccount;
     return account && isPasswordMissing(account, phase.destination.target) ? "no-password" : null;
@@ -317,7 +335,7 @@ export class Connection {
     return "destination" in phase ? phase.destination : null;
   }
 
-  /** Called when the route has changed, or its proof has been extended. Spec: DOOR-3 */
+  /** Called when the route has changed, or when its validity has been extended. Spec: DOOR-3 */
   onRoute(change: Exclude<RouteChange, "ignored">): void {
     this.#runGuarded(() => this.#followRoute(change));
   }
@@ -350,8 +368,8 @@ export class Connection {
   }
 
   /**
-   * Reassigns a saved session to the new primary if that has all its commits, because the next switch may begin before
-   * the session is restored. Spec: KEEP-4
+   * If the new primary has all commits of the server on which this session was saved, treats the session as saved on
+   * the new primary. This is needed because the next switch may begin before the session is restored. Spec: KEEP-4
    */
   followHandover(): void {
     const [kept, { reachable, mayMove }] = [this.#kept, this.#context];
@@ -360,7 +378,7 @@ export class Connection {
   }
 
   /**
-   * Called when no proof has arrived for the whole hold timeout. Cuts a session, or refuses a waiting client.
+   * Called when the route has been expired for the whole hold timeout. Cuts a session, or refuses a waiting client.
    * Spec: DOOR-5
    */
   onProofTimeout(): void {
@@ -369,7 +387,10 @@ export class Connection {
     else if (this.#phase.kind === "opening") this.#refuse();
   }
 
-  /** Called when a switch begins. Spec: KEEP-2 */
+  /**
+   * Called when a switch begins. If the switch affects this session's server, the session is saved as soon as it is
+   * idle. Spec: KEEP-2
+   */
   vacate(): void {
     if (this.#kept) this.#kept.stayReason = null;
     if (this.isDormant) this.#holdParked();
@@ -548,7 +569,8 @@ export class Connection {
   readonly #feed = (): void => this.#runGuarded(() => this.#advanceOpening());
 
   /**
-   * Advances the `opening` phase as far as the proof, the client's bytes and the server's response allow. Spec: DOOR-4
+   * Advances the `opening` phase as far as possible. Each step needs a route that is still valid, and some need the
+   * client's bytes or the server's response. Spec: DOOR-4
    */
   #advanceOpening(): void {
     if (this.#relayCancel()) return;
@@ -582,7 +604,10 @@ export class Connection {
     });
   }
 
-  /** `dialledMs` is when the client's admission turn began, or null if the turn has already ended. */
+  /**
+   * Records that the client now has a session, and lets the next waiting clients dial. `dialledMs` is when this client
+   * dialled, or null if the next clients have been let in already.
+   */
   #opened({ target: { member } }: Destination, dialledMs: number | null): void {
     clearTimeout(this.#holdTimer);
     this.#context.openingEnded(member);
@@ -618,7 +643,8 @@ export class Connection {
       toClient: { first: greeting, edit: toClient },
       hasLoggedIn: this.#kept?.passthroughReason === null,
       mayForward: () => covers(destination),
-      // During a switch the flow is taken back from the carrier, because the connector must see how the session ends.
+      // During a switch the carrier thread gets no time to forward, so it hands the traffic back. The connector must
+      // see how the session ends.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
       onForwarded: this.#kept?.passthroughReason === null ? this.#onForwarded : undefined,
       buildFinalError: (why) =>
@@ -636,10 +662,12 @@ export class Connection {
   }
 
   /**
-   * A clean close does not show that the server is healthy, because the kernel also closes the sockets of a killed
-   * process. A healthy server closes after refusing a login, but under TLS the connector cannot read that refusal, so
-   * it decides by the session's age. If a server is killed during a login, older sessions and the next new connection
-   * reveal that at once.
+   * Reports that the server ended a session, normally as a failure of the server. A clean close counts too, because the
+   * kernel also closes the sockets of a killed process.
+   *
+   * The exception is a clean close during the login, which may be a healthy server's refusal. Under TLS the connector
+   * cannot read that refusal, so it decides by the session's age. If the server was in fact killed, older sessions and
+   * the next new connection reveal that at once.
    */
   #onServerLeft(destination: Destination, { how, ageMs }: { how: "closed" | "reset"; ageMs: number }): void {
     this.#countCut(destination);
@@ -704,7 +732,8 @@ export class Connection {
       wasEncrypted: kept.wasEncrypted,
       moves: kept.moves,
       mayPass: () => covers(destination),
-      // The turn ends at the first response, because the client controls how long the rest of the login takes.
+      // The next waiting clients may dial after the server's first response, because this client controls how long the
+      // rest of its login takes.
       onServerData: () => {
         const sinceMs = phase.dialledMs;
         if (purpose !== "login" || sinceMs === null) return;
@@ -744,7 +773,10 @@ export class Connection {
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }
 
-  /** Restarts the hold timer of a saved session. The normal timeout counts from when the client sends a request. */
+  /**
+   * Restarts the hold timer of a saved session. The timeout is longer while the client has sent nothing, and the normal
+   * timeout starts with its first request.
+   */
   #holdParked(): void {
     clearTimeout(this.#holdTimer);
     this.#hasHoldTimedOut = false;
@@ -777,7 +809,10 @@ export class Connection {
     this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
   }
 
-  /** Ends a kept session that is between two servers, or a failed login if `loginFailure` is given. Spec: KEEP-3 */
+  /**
+   * Closes the client with an error, because its session cannot move to the next server. If `loginFailure` is given,
+   * the error reports that failed login instead. Spec: KEEP-3
+   */
   #cut(reason: CutReason, loginFailure: string | null = null): void {
     const kept = this.#kept;
     if (!kept) return;
@@ -831,8 +866,8 @@ export class Connection {
   };
 
   /**
-   * A client that half-closes before any response has given up, unless its bytes need no response or belong to a kept
-   * session.
+   * Closes a client that half-closes before any response, because it has given up. It stays open if it has sent bytes
+   * that need no response, or a request in a session that is being moved.
    */
   readonly #onEarlyEnd = (): void => {
     const isSession = this.#kept?.passthroughReason === null;
@@ -851,8 +886,9 @@ export class Connection {
   }
 
   /**
-   * If the server is connected and the proof is valid, the server is merely slow. The client then decides how long to
-   * wait. Spec: DOOR-5
+   * Refuses a client that has waited too long for a server, unless it is only queued behind other clients. If the
+   * server is connected and the route is valid, the server is merely slow. The client then decides how long to wait.
+   * Spec: DOOR-5
    */
   readonly #onHoldTimeout = (): void => {
     const moreMs = this.#context.turnWaitMs(this);

@@ -53,8 +53,8 @@ export interface ConnectorOptions {
    */
   sendProxy?: SendProxy;
   /**
-   * Busy sessions are assigned to these round-robin. Carriers expire proofs by the boot clock, so `now` must run at the
-   * same rate.
+   * The forwarding threads, to which busy sessions are assigned round-robin. They check a route's expiry on the boot
+   * clock, so `now` must run at the same rate as that clock.
    */
   carriers?: readonly Carrier[];
   /** If set, idle sessions move to the next server in a switch. */
@@ -64,8 +64,8 @@ export interface ConnectorOptions {
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
   onTrouble: () => void;
   /**
-   * Called when a route with `hold` has taken effect, so that new writers wait, and when kept sessions have all left or
-   * arrived. `report` has the details.
+   * Called when a step that a switch waits for is complete: new writers are being held, or the preparation has
+   * finished, or all moving sessions have been saved or restored. `report` has the details.
    */
   onHeld: () => void;
   log: ConnectorLog;
@@ -76,7 +76,8 @@ const TROUBLE_INTERVAL_MS = 50;
 
 export class Connector {
   /**
-   * Whether the coordinator's last reply said that the dataservice is only watched. Refused clients are then told so.
+   * Whether the coordinator's last reply said that the dataservice is only monitored, not managed. Refused clients are
+   * then told so.
    */
   isWatched = false;
   readonly #options: ConnectorOptions;
@@ -93,7 +94,10 @@ export class Connector {
   /** Set from the first route with `prepareFor` until writers are held or the switch is cancelled. */
   #preparation: { op: number; ended: AbortController } | null = null;
   #newestRouteMs = -Infinity;
-  /** The session counts that the coordinator is waiting on, as of the last change. */
+  /**
+   * How many sessions still had to be saved, and how many to be restored, at the last change. The coordinator waits for
+   * these counts to reach zero.
+   */
   #pendingMoves = { leaving: 0, parked: 0 };
   #isEnabled = true;
 
@@ -242,7 +246,10 @@ export class Connector {
     return this.#moves?.totals ?? null;
   }
 
-  /** Applies the operators' orders. Existing sessions on a draining replica continue. Spec: ROUTER-1, ROUTER-2 */
+  /**
+   * Applies what operators have set: whether the connector is online, and which replicas are draining. Also records
+   * which members are in other sites. Existing sessions on a draining replica continue. Spec: ROUTER-1, ROUTER-2
+   */
   applyOrders({ order, draining, remote }: ConnectorOrders): void {
     this.setEnabled(order === "online");
     if (order === "offline") for (const listener of this.#listeners()) listener.endSessions();
@@ -250,7 +257,10 @@ export class Connector {
     this.#readOnly?.drain(new Set(draining));
   }
 
-  /** Offline, the connector refuses new and waiting clients at once; open sessions continue under their proof. */
+  /**
+   * Sets the connector online or offline. Offline, it refuses new and waiting clients at once, and open sessions
+   * continue while their route is valid.
+   */
   setEnabled(isEnabled: boolean): void {
     if (this.#isEnabled === isEnabled) return;
     this.#isEnabled = isEnabled;

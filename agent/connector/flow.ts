@@ -2,10 +2,10 @@
  * One direction of a session. It forwards chunks from `source` to `destination`, and checks `mayForward` before each
  * one.
  *
- * At most one chunk is in flight, because bytes in a stream's queue would be written later without another check of the
- * proof. So if the kernel has not accepted a whole chunk, reading stops until it has.
+ * At most one chunk is in flight, because bytes in a stream's queue would be written later without another check of
+ * `mayForward`. So if the kernel has not accepted a whole chunk, reading stops until it has.
  *
- * A flow of small chunks is lent to the carrier thread, which follows the same rules.
+ * A flow of small chunks is lent to the carrier, a faster forwarding thread that follows the same rules.
  */
 import type { Socket } from "node:net";
 import { NOTHING } from "./bytes.ts";
@@ -14,8 +14,8 @@ import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
 import { crash } from "../process/faults.ts";
 
 /**
- * A flow is lent after this many consecutive small chunks. A session that ends after its first statement would gain
- * nothing, and large chunks fill the send buffer, which ends a loan.
+ * A flow is lent to the carrier thread after this many consecutive small chunks. A session that ends after its first
+ * statement would gain nothing. Large chunks fill the send buffer, which makes the thread give the flow back.
  */
 const LEND_AFTER = { chunks: 8, belowBytes: 16_384 };
 
@@ -55,7 +55,10 @@ export class Flow {
   #isStopped = false;
   #isFlushing = false;
   #hasForwarded = false;
-  /** Whether `onForwarded` is due. A renewed proof alone must not make an idle session look busy. */
+  /**
+   * Whether `onForwarded` is due. `advance` also runs when a route is renewed, and that alone must not make an idle
+   * session look busy.
+   */
   #isNotificationDue = true;
   #sourceEnded: boolean;
   #smallChunks = 0;
@@ -113,7 +116,10 @@ export class Flow {
     this.#source.off("end", this.#onSourceEnd).pause();
   }
 
-  /** Passes `watcher` each chunk that this thread forwards. That is every chunk while `provedForMs` returns 0. */
+  /**
+   * Passes `watcher` each chunk that is not forwarded by the carrier thread. While `provedForMs` returns 0, the carrier
+   * forwards nothing, so `watcher` sees every chunk.
+   */
   watch(watcher: (chunk: Buffer) => void): void {
     this.#watcher = watcher;
     this.#loan?.renew();
@@ -125,7 +131,7 @@ export class Flow {
   }
 
   /**
-   * Forwards the pending chunk if allowed, and resumes reading. Called for each chunk, and when a proof arrives.
+   * Forwards the pending chunk if allowed, and resumes reading. Called for each chunk, and when the route is renewed.
    * Spec: DOOR-2
    */
   advance(): void {
@@ -136,7 +142,7 @@ export class Flow {
       return;
     }
     if (this.#isHolding?.()) return void this.#source.pause();
-    // EOF carries no data and acknowledges nothing, so forwarding it needs no proof.
+    // EOF carries no data and acknowledges nothing, so it is forwarded without checking `mayForward`.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
     if (!this.#isNotificationDue) return;

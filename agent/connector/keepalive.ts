@@ -1,7 +1,7 @@
 /**
  * TCP keepalive for idle sessions. Node makes the kernel give up after ten probes, one second apart, so a network
- * outage of 10 s would cut the sessions. To space the probes out, this makes keepalive due only briefly every 5 s,
- * which sends one probe. The kernel counts unanswered probes as usual.
+ * outage of 10 s would cut the sessions. To space the probes out, this file keeps the keepalive delay very long, and
+ * shortens it for a moment every 5 s. The kernel then sends one probe, and counts unanswered probes as usual.
  */
 import type { Socket } from "node:net";
 
@@ -16,8 +16,8 @@ const NOT_DUE_MS = 7_200_000;
 const ROTATION_INTERVAL_MS = 250;
 
 /**
- * The groups rotate, so that updating thousands of sockets never blocks the event loop. Keepalive is due for the last
- * group.
+ * The sockets are split into groups that take turns, so that updating thousands of sockets never blocks the event loop.
+ * Only the last group has the short keepalive delay.
  */
 const groups = Array.from({ length: 20 }, () => new Set<Socket>());
 let added = 0;

@@ -26,8 +26,8 @@ import { ThrottledSignal } from "../os/throttled-signal.ts";
 import { type ChooseDestination, Sticky } from "./sticky.ts";
 
 /**
- * Limits the accounts that a forecast checks, because forecasts are frequent and each account costs a search of the
- * password file.
+ * Limits how many accounts are checked when predicting which sessions a switch would cut. Predictions are frequent, and
+ * each account costs a search of the password file.
  */
 const MAX_FORECAST_ACCOUNTS = 100;
 
@@ -38,7 +38,10 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   listenHost: string;
   /** 0 lets the system choose. */
   listenPort: number;
-  /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
+  /**
+   * How long a client waits for a server, counted from its accept, and how long a session waits for its expired route
+   * to be renewed.
+   */
   holdTimeoutMs: number;
   /** The timeout for establishing one TCP connection to a server. */
   dialTimeoutMs: number;
@@ -90,7 +93,7 @@ const REFUSAL_LOG_INTERVAL_MS = 10_000;
  */
 const EARLY_END_BACKOFF_MS = { first: 100, longest: 10_000 };
 /**
- * The longest time that a switch waits for connections opened just before the hold to get their server's first
+ * The longest time that a switch waits for connections that were opened just before it to get their server's first
  * response.
  */
 const PENDING_LOGINS_TIMEOUT_MS = 1_000;
@@ -169,7 +172,8 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /**
-   * Whether clients that connected before the hold are still waiting for their server's first response. Spec: SWITCH-2
+   * Whether clients that connected before new clients began to be held are still waiting for their server's first
+   * response. Spec: SWITCH-2
    */
   #hasPendingLogins(): boolean {
     const isOpening = [...this.#connections].some(({ isWaitingForResponse }) => isWaitingForResponse);
@@ -239,7 +243,10 @@ export class Listener<State, AnyRoute extends Route> {
     return change;
   }
 
-  /** Offline, the listener refuses new and waiting clients at once; open sessions continue under their proof. */
+  /**
+   * Sets the listener online or offline. Offline, it refuses new and waiting clients at once, and open sessions
+   * continue while their route is valid.
+   */
   setEnabled(isEnabled: boolean): void {
     this.#isEnabled = isEnabled;
     if (!isEnabled) for (const connection of this.#connections) connection.stopWaiting();
@@ -392,7 +399,7 @@ export class Listener<State, AnyRoute extends Route> {
     if (!this.#isEnabled) connection.stopWaiting();
   }
 
-  /** Lets the next few waiting clients dial. A client that cannot dial uses up no turn. */
+  /** Lets up to `turns` waiting clients dial. A client that cannot dial does not count towards that number. */
   #admit(turns: number): void {
     for (let left = turns; left > 0;) {
       const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
@@ -450,7 +457,7 @@ export class Listener<State, AnyRoute extends Route> {
       moves: this.#options.moves,
       isForReaders: this.#options.service === "read-only",
       nextDestination: this.#createDestinationPicker(this.#leastLoaded),
-      // Every switch ends the readers on the primary.
+      // Every switch ends the sessions of readers that have fallen back to the primary.
       isVacated: ({ target, isFallback }) => (isFallback ? this.#vacated !== null : target.member === this.#vacated),
       isPreparing: () => this.#isPreparing,
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
@@ -521,7 +528,9 @@ export class Listener<State, AnyRoute extends Route> {
     log.info({ service, route, connections: this.#connections.size }, "the route changed");
   }
 
-  /** Logs a failure once, not once per waiting client and retry. */
+  /**
+   * Reports that a server has failed a client. The same failure is logged once, not once per waiting client and retry.
+   */
   #onServerFailed(member: MemberName, why: string): void {
     this.#spread.failed(member, this.#options.now());
     const failure = `${member}: ${why}`;
@@ -541,8 +550,9 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /**
-   * Cuts sessions whose proof is no longer renewed: a paused session cannot notice that its server has died, and would
-   * wait forever. Proofs that expired at or before `afterMs` have already been handled. Spec: DOOR-5
+   * Sets a timer that cuts sessions whose proof (the time-limited permission to forward to their server) has been
+   * expired for the hold timeout. A paused session cannot notice that its server has died, and would wait forever.
+   * Proofs that expired at or before `afterMs` have already been handled. Spec: DOOR-5
    */
   #watchProof(afterMs = Number.NEGATIVE_INFINITY): void {
     if (this.#proofTimer) clearTimeout(this.#proofTimer);
@@ -564,7 +574,7 @@ export class Listener<State, AnyRoute extends Route> {
     );
   }
 
-  /** Cuts the connections that no proof has covered since `endMs`. */
+  /** Cuts the connections whose route expired at or before `endMs` and has not been renewed. */
   #cutUnproved(endMs: number): void {
     const { rules } = this.#options;
     const unproved = [...this.#connections].filter(

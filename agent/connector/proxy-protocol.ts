@@ -110,7 +110,10 @@ export interface HeaderEvents {
   onMissing: (early: Buffer) => void;
 }
 
-/** Calls one of the callbacks once, or neither if the client closes or times out. */
+/**
+ * Reads the PROXY header from a new connection. Calls one of the callbacks once, or neither if the client closes or
+ * times out.
+ */
 export function receiveProxyHeader(client: Socket, { onHeader, onMissing }: HeaderEvents): void {
   let early: Buffer = Buffer.alloc(0);
   const giveUp = (): void => void client.destroy();

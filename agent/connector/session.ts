@@ -110,8 +110,8 @@ export class Session {
   }
 
   /**
-   * Stops forwarding, and leaves both sockets open and paused. The session must be quiet, and must never have been
-   * lent.
+   * Stops forwarding, and leaves both sockets open and paused. `isQuiet` must be true, and the carrier thread must
+   * never have forwarded this session.
    */
   detach(): void {
     this.#up.stop();

@@ -15,7 +15,10 @@ interface Load {
   failedMs: number;
 }
 
-/** Longer than an idle poll takes to bring a replica list without the dead server. */
+/**
+ * How long a server ranks last after it has failed a client. By then even an idle agent's next poll has brought a
+ * replica list without the dead server.
+ */
 const FAILURE_PENALTY_MS = 2_000;
 const UNUSED: Load = { connections: 0, turn: 0, failedMs: Number.NEGATIVE_INFINITY };
 
@@ -75,8 +78,8 @@ export class Spread {
 // Decides how many waiting clients are admitted each time that the server responds to one.
 //
 // A server that has just opened responds quickly to a few clients, but slowly to a crowd. A distant server is slow for
-// everybody, so concurrency must be able to grow: two clients follow each one whose response was about as fast as the
-// fastest. If more clients only slow the responses down, one client follows each.
+// everybody, so concurrency must be able to grow. After a response that was about as fast as the fastest so far, two
+// clients are admitted. After a slower one, only one is.
 
 /** A response counts as fast if it takes at most this multiple of the fastest one. */
 const FAST_RESPONSE_FACTOR = 1.5;

@@ -23,8 +23,8 @@ export class Sticky {
       choose: (all) => {
         const own = all.find(({ target, isFallback }) => !isFallback && target.member === client.member);
         if (own || all.length === 0) return own ?? null;
-        // Most connectors have a single client address, so without a random start they would all choose the same
-        // replica.
+        // Start at a random replica. Most connectors have a single client address, so they would otherwise all choose
+        // the same one.
         const first = randomInt(all.length);
         const chosen = this.#spread([...all.slice(first), ...all.slice(0, first)]);
         if (chosen && !chosen.isFallback) client.member = chosen.target.member;

@@ -9,8 +9,8 @@ const ADMIN_SHUTDOWN = Buffer.from("\0C57P01\0", "latin1");
 /** The record headers of a TLS alert: for TLS 1.3, for TLS 1.2 with AES-GCM, and for TLS 1.2 with ChaCha20. */
 const ALERT_HEADERS = ["1703030013", "150303001a", "1503030012"].map((hex) => Buffer.from(hex, "hex"));
 /**
- * Server bytes that follow a silence this long are not the rest of a response. A switch never terminates sessions this
- * soon after it begins (see `settling`).
+ * Server bytes that follow a silence this long are not the rest of a response, so they count as the announcement of a
+ * termination. A switch never terminates sessions this soon after it begins (see `settling`).
  */
 const SILENCE_MS = 25;
 

@@ -2,9 +2,9 @@
  * Forwards the traffic of a busy connector in a dedicated thread, the carrier. For small chunks, Node's event loop adds
  * about 50% to the time spent in the kernel.
  *
- * A flow is only lent to the thread. The connector still owns the sockets and makes every decision about them. It takes
- * the flow back on EOF, an error, a full send buffer, or when the route's proof expires. The thread runs only while
- * there is traffic.
+ * A flow (one direction of a session) is only lent to the thread. The connector still owns the sockets and makes every
+ * decision about them. It takes the flow back on EOF, an error or a full send buffer. It also does so when the route's
+ * proof (its time-limited permission to forward to that server) expires. The thread runs only while there is traffic.
  */
 import { closeSync } from "node:fs";
 import { constants } from "node:os";
@@ -19,8 +19,8 @@ import type { Leftover, ThreadData, ThreadMessage } from "./thread.ts";
 const THREAD_PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
 
 /**
- * The thread starts when `chunks` chunks arrive within `busyMs`. It exits when it has been idle for a total of
- * `quietMs` before that many more arrive.
+ * The thread starts when `chunks` chunks arrive within `busyMs`. It exits if its idle time adds up to `quietMs` before
+ * it has forwarded another `chunks` chunks.
  */
 export interface CarrierThresholds {
   chunks: number;
@@ -43,7 +43,10 @@ export interface FlowOffer {
 }
 
 export interface Loan {
-  /** Must be called whenever the flow's proof has changed. */
+  /**
+   * Updates the time until which the thread may forward this flow. Must be called whenever that time (`provedForMs`)
+   * has changed.
+   */
   renew: () => void;
 }
 
@@ -97,7 +100,8 @@ export class Carrier {
     if (system.watch(epoll, from, slot) < 0) return null;
     this.#spareSlots.pop();
 
-    // The clock is read first, so that a stall between the two calls shortens the proof instead of extending it.
+    // The clock is read first, so that a stall between the two calls makes the forwarding deadline earlier, never
+    // later.
     const renew = (): void => slots.prove(slot, system.bootNowMs() + provedForMs());
     // The flow must be withdrawn before either socket closes, because its descriptor number can then be reused.
     // Spec: DOOR-3
@@ -156,7 +160,10 @@ export class Carrier {
     this.#log.info({}, "a carrier thread takes busy sessions of the connector");
   }
 
-  /** If this throws, the closing socket never releases its descriptor. That is safe whatever the thread does later. */
+  /**
+   * Takes a flow back from the thread. If the thread hangs, this stops it and throws. The socket that is being closed
+   * then never releases its descriptor, so the thread cannot write to a reused descriptor number later.
+   */
   #withdraw({ slots, worker }: CarrierThread, slot: number): boolean {
     try {
       return slots.withdraw(slot);

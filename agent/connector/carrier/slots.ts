@@ -1,6 +1,6 @@
 /**
- * Memory shared by the connector and its carrier thread. Each lent flow has a slot with two descriptors and the time at
- * which its proof expires.
+ * Memory shared by the connector and its carrier thread. Each flow (one direction of a session) that is lent to the
+ * thread has a slot, with two descriptors and the time until which bytes may be forwarded.
  *
  * The connector owns the sockets. The thread uses their descriptors only between `acquire` and `release` or `giveBack`,
  * and the connector closes none before `withdraw` has returned. So no byte is written to a descriptor whose number has
@@ -50,7 +50,7 @@ export class Slots {
     return this.#destinations[slot] ?? -1;
   }
 
-  /** `untilMs` is the time on the boot clock from which no more bytes may be forwarded. */
+  /** Sets the slot's forwarding deadline: from `untilMs` on the boot clock, no more bytes may be forwarded. */
   prove(slot: number, untilMs: number): void {
     this.#provedUntilMs[slot] = untilMs;
   }
@@ -60,7 +60,7 @@ export class Slots {
     return nowMs < (this.#provedUntilMs[slot] ?? 0);
   }
 
-  /** Called by the connector, after `prove`. */
+  /** Makes a flow available to the thread. The connector calls this after it has set the deadline with `prove`. */
   lend(slot: number, source: number, destination: number): void {
     this.#sources[slot] = source;
     this.#destinations[slot] = destination;
@@ -80,12 +80,12 @@ export class Slots {
     throw new Error("the carrier's thread hangs in the middle of a chunk");
   }
 
-  /** Called by the thread. Returns false if the flow has been withdrawn. */
+  /** Called by the thread to lock the slot for one chunk. Returns false if the connector has taken the flow back. */
   acquire(slot: number): boolean {
     return Atomics.compareExchange(this.#states, slot, LENT, IN_USE) === LENT;
   }
 
-  /** Called by the thread after a chunk, if it keeps the flow. */
+  /** Called by the thread to unlock the slot after a chunk, if it goes on forwarding this flow. */
   release(slot: number): void {
     Atomics.store(this.#states, slot, LENT);
   }

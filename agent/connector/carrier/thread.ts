@@ -1,6 +1,7 @@
 /**
- * The carrier thread: it reads a chunk, checks the proof, and writes the chunk. It returns a flow to the connector as
- * soon as anything else needs doing, and exits when there is little traffic.
+ * The carrier thread: it reads a chunk, checks that the forwarding deadline has not passed, and writes the chunk. It
+ * returns a flow (one direction of a session) to the connector as soon as anything else needs doing, and exits when
+ * there is little traffic.
  */
 import { constants } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
@@ -12,13 +13,15 @@ export interface ThreadData {
   layout: number;
   epoll: number;
   memory: SharedArrayBuffer;
-  /** The thread exits when it has been idle for a total of `forMs` before `chunks` more chunks arrive. */
+  /** The thread exits if its idle time adds up to `forMs` before it has forwarded another `chunks` chunks. */
   quiet: { chunks: number; forMs: number };
 }
 
 /** What the connector must still handle when a flow is returned. */
 export interface Leftover {
-  /** Bytes that were read but not written, because the proof expired or the kernel did not accept them. */
+  /**
+   * Bytes that were read but not written, because the forwarding deadline had passed or the kernel did not accept them.
+   */
   bytes?: Uint8Array;
   /** The negated errno of a failed read. It is passed on because the kernel reports it only once. */
   errno?: number;
@@ -39,7 +42,10 @@ const system = loadSystemCalls();
 const slots = new Slots(memory);
 let chunks = 0;
 
-/** Forwards one chunk. Returns null if the thread keeps the flow. Spec: DOOR-2 */
+/**
+ * Forwards one chunk. Returns null if the thread goes on forwarding this flow. Any other result means that the flow
+ * returns to the connector. Spec: DOOR-2
+ */
 function carry(slot: number): Leftover | null {
   const length = system.receive(slots.getSource(slot));
   if (length === -EAGAIN) return null;

@@ -30,7 +30,8 @@ export function sendCancel(attempt: Attempt, { request, target, moves, mayPass, 
     target,
     tls: moves.tls,
     maxBytes: 1_024,
-    // Give up instead of waiting for the route's proof: a delayed CancelRequest could cancel a later statement.
+    // If the route has expired, give up instead of waiting for its renewal: a delayed CancelRequest could cancel a
+    // later statement.
     mayPass: () => {
       if (!mayPass()) server.interrupt("no proof");
       return mayPass();

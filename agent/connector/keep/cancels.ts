@@ -47,7 +47,10 @@ export class Cancels {
     };
   }
 
-  /** Removes one cancel, preferably an untargeted one, because a request has failed as cancelled. */
+  /**
+   * Called when a request has failed as cancelled, which uses up one cancel. Removes an untargeted one if there is any,
+   * and otherwise the oldest.
+   */
   consumeOne(): void {
     const untargeted = this.#all.findIndex(({ isTargeted }) => !isTargeted);
     this.#all.splice(Math.max(untargeted, 0), 1);

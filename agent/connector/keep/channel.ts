@@ -39,7 +39,7 @@ export interface ChannelOptions {
   /** The server of this session. */
   target: Upstream;
   tls: ServerTls;
-  /** Whether the route's proof allows traffic at this moment. */
+  /** Whether the route to the server is still valid, so that traffic is allowed at this moment. */
   mayPass: () => boolean;
   /**
    * The total number of bytes that may be read. This also bounds what is kept in memory, or queued for a peer that does
@@ -174,8 +174,8 @@ export class Channel {
   }
 
   /**
-   * Waits until the route's proof allows traffic, and then writes without waiting for the peer to read. Throws
-   * `ChannelClosed`. Spec: DOOR-2
+   * Waits until `mayPass` allows traffic, and then writes without waiting for the peer to read. Throws `ChannelClosed`.
+   * Spec: DOOR-2
    */
   async write(bytes: Buffer): Promise<void> {
     while (!this.#options.mayPass()) await this.#waitForEvent();
@@ -261,9 +261,7 @@ export class Channel {
     while (!handshake.isDone) await this.#waitForEvent();
   }
 
-  /**
-   * Makes the pending read or write check its condition again, for example because the route's proof may have changed.
-   */
+  /** Makes the pending read or write check its condition again, for example because the route may have been renewed. */
   wake(): void {
     const wake = this.#wake;
     this.#wake = null;

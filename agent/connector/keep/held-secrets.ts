@@ -4,8 +4,8 @@
  */
 
 /**
- * The account's most recent secret. Older sessions of the account also move with it, because they stay connected when
- * the password changes.
+ * The account's most recent secret. Sessions that logged in with an earlier password stay connected when it changes, so
+ * they also use this secret to log in at their next server.
  */
 export type Held<Secret> = Secret & {
   /** Call this when the session ends. */

@@ -39,8 +39,7 @@ export interface KeepingProtocol {
 
 export interface KeptEnds extends SessionEnds {
   /**
-   * Called when a session that was counted as moved is ended after all, because it is about to read state that the move
-   * lost.
+   * Called when a session that has already moved must be ended, because it is about to read state that the move lost.
    */
   onCutLater?: (reason: CutReason, why: string) => void;
 }
@@ -69,11 +68,11 @@ export interface KeepingOptions {
 export interface Keeper {
   /**
    * Relays the client's own login; the server decides whether to accept it. Resolves with null if the session can be
-   * kept. Otherwise it resolves with the reason, and all further bytes pass uninspected, including those left in the
-   * channels.
+   * moved to another server later. Otherwise it resolves with the reason, and all further bytes pass uninspected,
+   * including those left in the channels.
    */
   login: (client: Channel, server: Channel) => Promise<CutReason | null>;
-  /** Edits the traffic after the login of a session that cannot be kept. */
+  /** Edits the traffic after the login, for a session that can never move to another server. */
   readonly filter?: ReadOnlyFilter | null;
   /**
    * `toServer` and `toClient` see every chunk after the login, in order. A chunk's buffer is reused after the call.
@@ -95,7 +94,10 @@ export interface Keeper {
   readonly blocker: CutReason | null;
   /** The account whose line in `password_file` is needed to log in at the next server, or null if none is needed. */
   readonly passwordFileAccount?: Account | null;
-  /** Sessions with the same key need the same catalog for `save`. It is null before the login. */
+  /**
+   * Identifies the catalog (what is known about the database's stored code) that `save` needs. Sessions with the same
+   * key share one. It is null before the login.
+   */
   readonly catalogKey: string | null;
   /**
    * Logs in on an extra connection, reads the catalog for all sessions with this key, and logs out. It may run

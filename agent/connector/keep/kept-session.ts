@@ -105,8 +105,9 @@ export class KeptSession {
   }
 
   /**
-   * Called when relaying resumes. Returns the bytes to send to the client first. A session that returns to its server
-   * before connections are held is not counted as moved.
+   * Called when relaying resumes. Returns the bytes to send to the client first. A restored session is counted as moved
+   * if `isCounted` is true. That is false while a switch is only being prepared, when the session has merely returned
+   * to its old server.
    */
   resume(isCounted: boolean): Buffer {
     if (this.from !== null && isCounted) this.moves.count("moved");

@@ -7,8 +7,8 @@
 const LOGIN_TIMEOUT_MS = 60_000;
 const MAX_LOGINS = 2_000;
 /**
- * The signature of a TLS handshake blocks the event loop for some milliseconds, and all that are due run in the same
- * iteration.
+ * Each TLS handshake computes a signature, which blocks the event loop for some milliseconds. All signatures that are
+ * due run in the same iteration of the loop, so their number is limited.
  */
 const MAX_CONCURRENT_HANDSHAKES = 32;
 /** A handshake that takes longer than this is closed if others are waiting. */

@@ -1,4 +1,6 @@
-/** The state that all kept sessions of one connector share, and the counts of moved and cut sessions. */
+/**
+ * The state that all sessions of one connector share under `keep_sessions`, and the counts of moved and cut sessions.
+ */
 import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
@@ -23,8 +25,8 @@ export interface Keeping {
 }
 
 /**
- * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late, and
- * would delay the agent's polls until it counts as silent.
+ * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late.
+ * They would also delay the agent's polls so long that the coordinator would consider the agent silent.
  */
 export class SaveSlots {
   #free: number;
@@ -120,12 +122,15 @@ export class Moves {
     this.logFailure({ step: "after the move", member: "", why });
   }
 
-  /** The notification is deferred, because the caller may still be changing the session's phase. */
+  /**
+   * Calls `onChange`, with a rate limit. The call is deferred, because the caller may still be changing the session's
+   * phase.
+   */
   changed(): void {
     queueMicrotask(() => this.#changes.raise());
   }
 
-  /** Logs why a session was not kept, with a rate limit. Spec: LOG-1 */
+  /** Logs why the login, save or restore of a session has failed, with a rate limit. Spec: LOG-1 */
   logFailure(fields: { step: string; member: string; why: string }): void {
     this.#failure = fields;
     this.#failures.raise();

@@ -1,14 +1,17 @@
 /**
- * Prepares a switch before any client is held: the connector reads the catalogs and saves the idle sessions.
- * On small or busy hosts a save takes 10 to 30 ms, and reading MariaDB's catalog 1 ms or more for each trigger. All of
- * it must fit into `switch_ms`. After a schema change, the next save reads the catalog again within its own timeout.
- * Spec: KEEP-7
+ * Prepares a switch before any client has to wait: the connector reads the catalogs and saves the idle sessions.
+ * Otherwise all this work would have to fit into `switch_ms`. On small or busy hosts a save takes 10 to 30 ms, and
+ * reading MariaDB's catalog takes 1 ms or more for each trigger. After a schema change, the next save reads the catalog
+ * again within its own timeout. Spec: KEEP-7
  */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import type { IsPasswordMissing } from "./missing-passwords.ts";
 
-/** A session that was used more recently would probably have to be restored again before the switch. */
+/**
+ * Only sessions that have been idle this long are saved early. A session that was used more recently would probably
+ * have to be restored again before the switch.
+ */
 const IDLE_MS = 1_000;
 /** More concurrency would slow down the clients that are still working. */
 const CONCURRENCY = 6;
@@ -22,7 +25,7 @@ export interface MovableSession {
   readCatalog: (signal: AbortSignal) => Promise<void>;
   saveIfIdle: (lacksPassword: IsPasswordMissing) => Promise<void>;
   /**
-   * Whether a reader's current transaction has already been given its time to finish, so that the hold does not wait
+   * Whether a reader's current transaction has already been given its time to finish, so that the switch does not wait
    * for it again.
    */
   readonly isOverdue: boolean;

@@ -13,7 +13,7 @@ export class Reception {
   readonly #endLogin: () => void;
 
   constructor(link: Link, { tls, clientTls }: Moves, onLink: (link: Link) => void) {
-    // No server data is relayed here, so the route's proof is not needed.
+    // No server data is relayed here, so traffic is allowed even without a valid route.
     const options = { target: NO_SERVER, tls, clientTls, mayPass: () => true, maxBytes: MAX_BYTES };
     this.client = new Channel({ link, first: NOTHING, onLink, ...options });
     this.#endLogin = beginLogin(() => this.client.link.stream.destroy());

@@ -5,7 +5,10 @@
 import { randomInt } from "node:crypto";
 import { Cancels, type CancelDone } from "./cancels.ts";
 
-/** No server's ids reach this range. Aliases are random, so that two connectors do not hand out the same one. */
+/**
+ * The range of aliases, the ids that clients get when their real id is taken. No server's ids reach this range. Aliases
+ * are random, so that two connectors do not hand out the same one.
+ */
 const ALIASES = { min: 0x70_00_00_00, max: 0x7f_ff_ff_ff };
 /** How many earlier ids are remembered in addition to `shownId`. */
 const MAX_FORMER_IDS = 16;
@@ -100,7 +103,10 @@ export class SessionIds {
     this.#index(entry);
   }
 
-  /** `isRunning` means that the server may still be working on a request, so the ids stay known for a while. */
+  /**
+   * Removes a session whose client has disconnected. If the server may still be working on a request (`isRunning`), the
+   * ids stay known for a while.
+   */
   remove(entry: SessionIdEntry, isRunning: boolean): void {
     this.#entries.delete(entry);
     this.version += 1;

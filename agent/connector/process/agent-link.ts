@@ -38,7 +38,10 @@ export class AgentLink {
       this.#bufferedLines.push(message);
   };
 
-  /** Probes with a write, because the kernel knows that the agent has exited before this process reads the EOF. */
+  /**
+   * Whether the agent is still running. This is tested with a write, because the kernel knows that the agent has exited
+   * before this process reads the EOF.
+   */
   isAlive(): Promise<boolean> {
     const socket = this.#agent?.socket;
     return new Promise((resolve) => (socket ? socket.write(" ", (error) => resolve(!error)) : resolve(false)));

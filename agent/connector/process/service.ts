@@ -31,8 +31,8 @@ const TICK_MS = 250;
 const LISTEN_RETRY_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 500;
 /**
- * Matches how long setup waits for an agent that it restarts. After that the connector exits, so that clients try
- * another host.
+ * How long the connector runs without an agent. It then exits, so that clients try another host. Setup waits equally
+ * long for an agent that it restarts.
  */
 const AGENT_ABSENCE_TIMEOUT_MS = 30_000;
 
@@ -79,15 +79,18 @@ export class ConnectorService {
     agent.onMessage = (message) => this.#handleMessage(message);
   }
 
-  /** Clients that connect during the handover wait in the backlog of the sockets that both processes share. */
+  /**
+   * Takes over the ports from the previous connector or from systemd, and starts serving. Clients that connect during
+   * the handover wait in the backlog of the sockets that both processes share.
+   */
   async open(receiving: Promise<Socket[]>): Promise<void> {
     const { keys, stateDirectory, siblings, systemdSockets: fromSystemd } = this.#start;
     const server = createServer((socket) => this.#acceptControlConnection(socket)).on("error", ({ message }) =>
       this.#log.error({ error: message }, "the next agent may not find this connector"),
     );
     listenOnPrivateSocket(server, stateDirectory, connectorSocketName(process.pid));
-    // If this agent has exited, the next one may have missed the socket that was just created, and would start a second
-    // connector.
+    // Exit if the agent that started this process has gone. The next agent may have missed the socket that was just
+    // created, and would start a second connector.
     if (!(await this.#agent.isAlive())) process.exit(0);
     const wanted = { host: keys.host, ports: [keys.port, keys.read_only_port] };
     const passed = choosePorts({ fromSystemd, received: await receiving }, wanted, this.#log);
@@ -118,7 +121,7 @@ export class ConnectorService {
     } catch (error) {
       const { code, port } = error as NodeJS.ErrnoException & { port?: number };
       const key = port !== undefined && port === keys.read_only_port ? "read_only_port" : "port";
-      // Only the first attempt is made as root.
+      // Only the first attempt is made as root, so binding a privileged port after that needs a restart.
       const remedy = code === "EACCES" && this.#listening ? "free it, and restart the agent" : "choose a free port";
       this.#listening = {
         ports: null,
@@ -163,7 +166,10 @@ export class ConnectorService {
     }
   }
 
-  /** `timeoutMs` comes from the new connector's configuration. */
+  /**
+   * Stops accepting clients, because a new connector has started. This process exits when its last session ends or
+   * after `timeoutMs`, which comes from the new connector's configuration.
+   */
   #drain(timeoutMs: number): void {
     if (this.#drainTimeout) return;
     this.#drainTimeout = new Deadline(timeoutMs);
@@ -196,7 +202,8 @@ export class ConnectorService {
       report: this.#connector.report(),
       moveTotals: totals && { moved: totals.moved, cut: totals.cut },
     };
-    // The agent needs `seq` only to trust a hold. Otherwise a new `seq` alone is no reason to send a status.
+    // The agent uses `seq` only to verify that an `on-hold` status reflects its latest routes. In any other state, a
+    // new `seq` alone is no reason to send a status.
     const text = JSON.stringify(status.report.state === "on-hold" ? status : { ...status, seq: 0 });
     if (hasNews || text !== this.#lastStatus) this.#agent.send({ kind: "status", status, hasNews });
     this.#lastStatus = text;

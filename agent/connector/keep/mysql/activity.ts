@@ -96,7 +96,8 @@ export class MysqlActivity {
 
   toClient(chunk: Buffer): Buffer {
     const passed = this.#responses.pass(this.#options.kills.fromServer(chunk));
-    // Wake the client only after these bytes have been forwarded. Otherwise the session could look idle too early.
+    // Release the client's waiting command only after these response bytes have been forwarded. Otherwise the session
+    // could look idle too early.
     if (this.#requests.isHolding && (!this.#openRequest || this.#isSendingFile))
       queueMicrotask(this.#options.wakeClient);
     return passed;
@@ -237,8 +238,9 @@ export class MysqlActivity {
     const { effects, counted, request: prepared } = statement;
     const text = this.history.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
     const request = { effects, counted, text, isComplete: prepared !== null, isPrepared: true };
-    // MySQL may prepare the statement again at its first execution on this server, and would then use other settings
-    // than the previous server did.
+    // Detects a statement that was executed before a move, and runs for the first time since under another database or
+    // other settings. MySQL may prepare it again at this execution, and would then use other settings than the previous
+    // server did.
     const isLate = statement.types !== null && !statement.serverHasTypes && statement.context !== this.history.context;
     const verdict = this.statements.ensureTypes(statement, head);
     const typesMayDiffer = statement.typeHistory !== null && (isLate || statement.typeHistory.mayDiffer);

@@ -101,8 +101,8 @@ export class MysqlAdmission {
     );
     const missingPassword = learned === null && fileEntry === undefined ? "no-password" : null;
     const passthroughReason = canTrack && relay.isRepeatable ? missingPassword : "not-supported";
-    // With `send_proxy` the server sees the client's address, which then selects the account together with the user
-    // name.
+    // The key includes the client's address. With `send_proxy` the server sees that address, and chooses the account by
+    // address and user name.
     const account = `${link.raw.remoteAddress} ${hello.user.toString("latin1")}`;
     return {
       hello,
@@ -153,8 +153,8 @@ async function greet({ client, server, greeting, shownId }: PendingLogin): Promi
   const { endsTls, requiresTls } = client.channel;
   const { isFallback, wantsTls } = server.channel;
   const serverHasTls = (greeting.flags & CLIENT_SSL) !== 0;
-  // Do not offer TLS to a client that only prefers it if the server has none: the encrypted session would then be
-  // refused.
+  // If the server has no TLS, the client is normally not offered it either. A client that only prefers TLS would accept
+  // the offer, and its encrypted session would then be refused for lack of TLS to the server.
   const offersTls = endsTls ? serverHasTls || !wantsTls || requiresTls : serverHasTls && !isFallback;
   const withheld = isFallback ? OPAQUE_CAPABILITIES : CLIENT_SSL;
   await client.write(

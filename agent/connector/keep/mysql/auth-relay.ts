@@ -145,8 +145,8 @@ export class AuthRelay {
   async #handleAuthSwitch(request: Buffer, translates: boolean): Promise<void> {
     const { client, server, greeting, prompter } = this.#options;
     const method = parseAuthSwitch(request);
-    // Most drivers accept only one AuthSwitchRequest, so this is the last chance to ask. On MariaDB the stored hash
-    // makes asking unnecessary.
+    // Most drivers accept only one AuthSwitchRequest, so this is the last chance to ask the client for its password. On
+    // MariaDB there is no need to ask, because the stored password hash gives the connector what it needs.
     const promptMethod =
       method.plugin === NATIVE_PASSWORD && !greeting.isMariadb && this.password === null
         ? this.#choosePromptMethod()

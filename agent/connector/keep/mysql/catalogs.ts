@@ -16,8 +16,8 @@ const MAX_DATABASES = 32;
 /** How long results are cached. This is longer than a switch takes. */
 const CACHE_TTL_MS = 300_000;
 /**
- * How long the DDL counters are cached, which is about as long as clients are held. Programs created within this time
- * may be missed.
+ * How long the server's counters of DDL statements are cached, which is about as long as clients wait during a switch.
+ * Programs created within this time may be missed.
  */
 const DDL_COUNTERS_TTL_MS = 5_000;
 

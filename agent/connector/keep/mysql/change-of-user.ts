@@ -1,7 +1,7 @@
 /**
  * Handles COM_CHANGE_USER, which is a new login inside a session. If only one side of the connector is encrypted, the
- * password exchange is translated as in the first login. If the connector encrypts to MariaDB, the server's certificate
- * proof in the OK packet is kept from the client.
+ * password exchange is translated as in the first login. Over TLS, MariaDB's OK packet carries a hash that confirms the
+ * server's certificate. The client has not seen that certificate, so the hash is replaced or removed.
  *
  * Both sides wait for each packet of this exchange, so each packet arrives in a chunk of its own. All other chunks pass
  * at the cost of one comparison.
@@ -27,8 +27,8 @@ export interface ChangeOfUserOptions {
   isEncrypted: { client: boolean; server: boolean };
   prompter: PasswordPrompter;
   /**
-   * MariaDB only: returns the connector's own certificate proof, if it has one for this user. `nonce` is null if the
-   * server has not sent a new one.
+   * MariaDB only: returns the hash that confirms the connector's own TLS certificate to the client, if it can be
+   * computed for this user. `nonce` is null if the server has not sent a new one.
    */
   certificateProofFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
 }

@@ -21,8 +21,8 @@ export interface CharacterSets {
 }
 
 /**
- * Returns the assignments that restore both variables. `collation_connection` must be assigned after them. This
- * function changes that setting in the session.
+ * Returns the assignments that restore `character_set_client` and `character_set_results`. `collation_connection` must
+ * be assigned after them. As a side effect, this function changes `collation_connection` in the session.
  */
 export async function queryCharacterSets(queries: MysqlQueries, sets: CharacterSets): Promise<string[]> {
   const { client, results, resultsCollationId } = sets;

@@ -39,7 +39,7 @@ export interface CounterFindings {
   blocker: CutReason | null;
   /** A SET may have run that the connector has not seen, in a stored program or through EXECUTE. */
   hasUnseenSet: boolean;
-  /** Any statement that can set a user variable may have run unseen. */
+  /** A statement that can set a user variable may have run without the connector seeing it. */
   hasUnseenStatement: boolean;
   hasPreparedAgain: boolean;
 }

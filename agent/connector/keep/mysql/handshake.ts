@@ -36,8 +36,8 @@ const PLUGIN_AUTH_FLAGS = (1 << 15) | (1 << 19);
  */
 const UNSUPPORTED_FLAGS = (1 << 5) | (1 << 25) | (1 << 26);
 /**
- * With MARIADB_CLIENT_CACHE_METADATA, the server omits column definitions that it has sent before. The next server
- * would not know which ones the client has seen.
+ * This capability (MARIADB_CLIENT_CACHE_METADATA) is not offered to clients. With it, the server omits column
+ * definitions that it has sent before, and the next server would not know which ones the client has seen.
  */
 const CACHE_METADATA = 1 << 4;
 

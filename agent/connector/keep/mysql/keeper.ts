@@ -34,7 +34,7 @@ interface SharedMysqlState extends Pick<KeepingOptions, "passwordFor"> {
   states: MysqlStateTransfer;
 }
 
-/** A session that has logged in and can be kept. */
+/** A session that has logged in and can be moved to another server. */
 interface TrackedMysqlSession {
   greeting: Greeting;
   hello: HandshakeResponse;
@@ -75,7 +75,7 @@ class MysqlKeeper implements Keeper {
   #client: PacketStream | null = null;
   #session: TrackedMysqlSession | null = null;
   #state: MysqlSessionState | null = null;
-  /** Also set for a session that cannot be kept. */
+  /** The session's connection ids. Unlike `#session`, this is also set for a session that can never move. */
   #idEntry: SessionIdEntry | null = null;
   #isClosed = false;
 

@@ -56,7 +56,10 @@ interface KillAwareStatement {
 /** A request that contains `KILL`, rewritten for the server. */
 interface KillPlan {
   text: string;
-  /** The ids that were replaced. A replacement is valid only if the server has no connection with the original id. */
+  /**
+   * The connection ids in the client's text that were replaced by the sessions' current ids. A replacement is valid
+   * only if the server has no connection with the original id.
+   */
   replaced: number[];
   /**
    * The connections whose statements the request cancels: by id where that is known, and as conditions on the
@@ -79,12 +82,15 @@ export class Kills {
   #results = 0;
   #pendingCancels: CancelDone[] = [];
   /**
-   * The processlist lookup that runs while the client's `KILL` is held. `due` is its packet until that is sent. `found`
-   * holds the ids that the server returned, or null after an error.
+   * The processlist lookup that runs before the client's `KILL` is forwarded. `due` is the lookup's packet until that
+   * has been sent. `found` holds the ids that the server returned, or null after an error.
    */
   #lookup: { plan: KillPlan; due: Buffer | null; relay: PacketRelay; isOver: boolean; found: number[] | null } | null =
     null;
-  /** Whether the other connector processes of this host have been told about the cancels of the held request. */
+  /**
+   * Whether the other connector processes of this host have been told which sessions the waiting `KILL` request will
+   * cancel.
+   */
   #announcement: "none" | "pending" | "done" | "failed" = "none";
   #isClosed = false;
   #selects = 0;
@@ -251,7 +257,10 @@ export class Kills {
     return text.slice(0, named.start) + (Number.isSafeInteger(id) && id > 0 ? id : 0) + text.slice(named.end);
   }
 
-  /** Returns null if the text has no `KILL`, and a string with the reason if the request must be refused. */
+  /**
+   * Rewrites the `KILL` statements in the text for the current server. Returns null if the text has none, and a string
+   * with the reason if the request must be refused.
+   */
   #plan(text: string): KillPlan | string | null {
     const { kills, isAlone } = parseKills(text);
     if (kills.length === 0) return null;
@@ -316,14 +325,15 @@ export class Kills {
     if (taken !== undefined) return this.#buildRefusal(formatAmbiguousIdError(taken));
     if (announcement === "failed") return this.#buildRefusal("the connector cannot reach its other process: try again");
     this.#pendingCancels = this.#pendingCancels.concat(cancelled.map((id) => this.#ids.cancel(id, this.#idEntry)));
-    // The request's other statements may take long, and the target sessions are held until the cancel completes.
+    // The target sessions cannot send commands until the cancel is marked complete. The request's other statements may
+    // take long, so mark it complete after a fixed delay at the latest.
     if (!plan.isAlone) for (const done of this.#pendingCancels) completeCancelLater(done);
     return this.#query(plan.text);
   }
 
   /**
-   * The target session may belong to another connector process, which must know of the cancel before the server
-   * responds to that session. Spec: PROC-4
+   * Tells the other connector processes about these cancels. A target session may belong to one of them, which must
+   * know of the cancel before the server responds to that session. Spec: PROC-4
    */
   #announce(ids: number[]): void {
     const member = this.#idEntry.at?.member ?? "";

@@ -1,9 +1,10 @@
 /**
  * Tracks the values that a move lost because no statement can set them in another session. A request that may read one
- * ends the session instead of getting a wrong result. Spec: KEEP-3
+ * ends the session instead of getting a wrong result.
  *
- * Nearly every session has such a value, for example `ROW_COUNT()`, and hardly any reads it, so the move itself cuts
- * none. Returning an error instead of ending the session would let a retry read the wrong value.
+ * Nearly every session has such a value, for example `ROW_COUNT()`, but hardly any session reads it. So a session is
+ * not cut at the move, only at the read. Returning an error instead of ending the session would let a retry read the
+ * wrong value. Spec: KEEP-3
  */
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";
@@ -85,7 +86,7 @@ export class Losses {
 export interface SqlRequest {
   effects: SqlEffects;
   counted: CounterKind;
-  /** The SQL text. For a prepared statement it is filled in only while there are losses. */
+  /** The SQL text. For a prepared statement it is empty, unless the session has values that a move lost. */
   text: string;
   /** False if `text` is truncated, or is preceded by query attributes. */
   isComplete: boolean;

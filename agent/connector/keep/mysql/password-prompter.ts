@@ -21,8 +21,9 @@ const MAX_REFUSALS = 1_000;
 export type PromptMethod = "exchange" | "dialog" | "late-dialog";
 
 /**
- * The methods that drivers accept without TLS and with default settings. Later versions refuse them or are unknown.
- * MariaDB Connector/C is not listed, because its plugins are separate files that may not be installed.
+ * For each known driver, the way of asking that it accepts without TLS and with default settings. Later versions of
+ * these drivers refuse it, or their behavior is unknown. MariaDB Connector/C is not listed, because its plugins are
+ * separate files that may not be installed.
  */
 const DRIVERS: [RegExp, PromptMethod][] = [
   [/^(?:mysqlnd|Go-MySQL-Driver) /, "exchange"],

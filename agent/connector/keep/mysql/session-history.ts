@@ -50,7 +50,8 @@ export class SessionHistory {
     this.tally.add(counted, outcome);
     if (outcome.results > 1 && !effects.isDynamic) this.tally.addFurther(text, outcome.results);
     this.losses.overwrite(text, outcome);
-    // A change that has failed may succeed when it is repeated, so the repetition must count.
+    // A repeated request normally does not count as a change. But a request that has failed may succeed the next time,
+    // so forget the remembered texts.
     if (outcome.error !== null && (effects.changesDatabase || effects.settings.length > 0)) this.#changes.clear();
     if (outcome.results === 0) return;
     this.blocker ??= effects.blocker;
@@ -79,7 +80,7 @@ export class SessionHistory {
     this.restart();
     this.losses.reset();
     this.#changes.clear();
-    // Profiles survive the reset, but the counters that would reveal them do not.
+    // Assume that the session has profiles: they survive the reset, but the counters that would reveal them do not.
     this.hasTraced = true;
     [this.variables, this.blocker, this.wasReset] = [new Set(), null, true];
   }

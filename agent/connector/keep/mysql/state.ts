@@ -107,8 +107,8 @@ export class MysqlStateTransfer {
       : (stripCommentsAndStrings(initConnect ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
     const counters = await queryCounters(queries, setsAtLogin);
     const code = await this.catalogs.get(queries, identity);
-    // The connector's queries may have consumed an unseen SET TRANSACTION, so the session cannot continue on this
-    // server either.
+    // A SET TRANSACTION that the connector has not seen may have been pending. The connector's own queries would have
+    // used it up, so the session can neither move nor continue on this server.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
       throw new CannotMove(counters.blocker ?? "hidden-state");
     const stayReason = counters.blocker;
@@ -150,7 +150,8 @@ export class MysqlStateTransfer {
   async restore(server: PacketStream, { dialect, activity }: SessionContext, state: MysqlSessionState): Promise<void> {
     const { history } = activity;
     const queries = new MysqlQueries(server, dialect, history);
-    // The client's own COM_RESET_CONNECTION undid `init_connect`, so undo it here too.
+    // The client's own COM_RESET_CONNECTION undid the effects of `init_connect` on the old server, so undo them on the
+    // new one too.
     if (history.wasReset) await queries.query("the reset", [Buffer.of(COM.resetConnection)]);
     history.restart();
     await restoreIdentity(queries, state);
@@ -226,8 +227,8 @@ function mayHaveSetUnreadable(
 }
 
 /**
- * Reads the remaining state. The only way to detect named locks is RELEASE_ALL_LOCKS(), which is acceptable because a
- * session that holds one cannot move anyway.
+ * Reads the remaining state, and throws if the session cannot move. Named locks can be detected only by releasing them
+ * with RELEASE_ALL_LOCKS(). That is acceptable, because a session that holds one cannot move anyway.
  */
 async function queryRemainingState(
   queries: MysqlQueries,

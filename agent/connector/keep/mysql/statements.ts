@@ -46,7 +46,7 @@ export class PreparedStatements {
   readonly #dialect: ProtocolDialect;
   readonly #byId = new Map<number, MysqlPreparedStatement>();
   #lastId = 0;
-  /** It is `UNKNOWN_ID` after a failed COM_STMT_PREPARE. */
+  /** The client's id of the most recently prepared statement. It is `UNKNOWN_ID` after a failed COM_STMT_PREPARE. */
   #latestId = UNKNOWN_ID;
   #bytes = 0;
 

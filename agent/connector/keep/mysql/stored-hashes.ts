@@ -1,7 +1,8 @@
 /**
- * Uses the password hash that MariaDB shows to its own account in SHOW CREATE USER. Together with a
+ * Uses the password hash that MariaDB shows an account for itself in SHOW CREATE USER. Together with a
  * mysql_native_password auth response, the hash yields the SHA-1 that the next login needs, so the client does not have
- * to be asked. It also lets the connector prove its TLS certificate to the client, as the server does.
+ * to be asked for its password. The hash also lets the connector prove its TLS certificate to the client, as the server
+ * does.
  */
 import type { X509Certificate } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";

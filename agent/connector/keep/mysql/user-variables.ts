@@ -14,7 +14,8 @@ export async function listUserVariables(queries: MysqlQueries): Promise<string[]
     : "performance_schema.user_variables_by_thread WHERE thread_id = PS_CURRENT_THREAD_ID()";
   const [result] = await queries.tryQuery([`SELECT variable_name FROM ${list}`]);
   const names = result?.rows.map(([name]) => name ?? "") ?? [];
-  // The connector's own variable is always set here, so the list works only if it appears.
+  // The connector has set its own variable by now. If that is missing from the list, the server does not really list
+  // the variables.
   return names.includes(OWN_VARIABLE) ? names.filter((name) => name !== OWN_VARIABLE) : null;
 }
 

@@ -26,8 +26,8 @@ const DATABASE_SPECIFIC = /^(?:character_set|collation)_database$/;
 
 const ER_INCORRECT_GLOBAL_LOCAL_VAR = 1_238;
 /**
- * How long results are cached. It takes longer than this to replace a server by one with other variables, and to switch
- * to it and back.
+ * How long results are cached. Entries expire before anyone could replace a server with one that has other variables,
+ * and switch to it and back.
  */
 const CACHE_TTL_MS = 20_000;
 /** Setting one variable may change another, so one round is not always enough. */
@@ -117,8 +117,8 @@ export async function restoreSystemVariables(
   saved: SystemVariables,
 ): Promise<void> {
   const defaults = new Set<string>();
-  // Reusing the statements of an earlier session saves each session of a pool one read. A statement that fails here
-  // shows up as a difference below.
+  // First run the SET statements that an earlier session with the same values needed. This saves each session of a pool
+  // one read of the variables. A statement that fails here shows up as a difference below.
   await queries.tryQuery(saved.needed.get(queries.member) ?? []);
   for (let round = 0; ; round += 1) {
     const current = await reader.read(queries);

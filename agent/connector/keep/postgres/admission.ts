@@ -1,12 +1,13 @@
 /**
  * Handles a client's login at PostgreSQL. The server decides whether to accept it, by its own `pg_hba.conf`.
- * Spec: TLS-3
  *
- * Poolers read verifiers from `pg_authid` instead. That needs an account that can read all of them, and failed guesses
- * would not reach the server's log. The client cannot always be asked for its password, because
- * `channel_binding=require` and `require_auth` refuse that. A line of the password file is tried before it is trusted,
- * or a changed password would lock the account out. But it is not used to log in ahead of every client, or anybody
- * could open sessions.
+ * Poolers instead check logins themselves, with verifiers from `pg_authid`. That needs an account that can read all of
+ * them, and failed guesses would not reach the server's log.
+ *
+ * The client cannot always be asked for its password, because `channel_binding=require` and `require_auth` refuse that.
+ * The connector then needs a line of the password file. It tests that line in a trial login before trusting it, because
+ * an outdated line would lock the account out. It does not log in with the line ahead of every client, because anybody
+ * could then open sessions. Spec: TLS-3
  */
 import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
@@ -97,7 +98,8 @@ export class PostgresAdmission {
   }
 
   /**
-   * Runs the login. If it resolves with a reason, the session cannot be kept and all further bytes pass uninspected.
+   * Runs the login. If it resolves with a reason, the session can never move to another server, and all further bytes
+   * pass uninspected.
    */
   async admit(client: Channel, server: Channel): Promise<AdmittedPostgresClient | CutReason> {
     const progress = this.#progress.get(client.link.raw) ?? { isPlain: false, isTrial: false, trials: 0 };
@@ -165,8 +167,8 @@ export class PostgresAdmission {
     const backendInfo = await relayRestOfLogin(client, server);
     if (!backendInfo || !canMove) return "not-supported";
     if (wantsPassword && filePassword === undefined && !password) return "no-password";
-    // A pooler's hash is stored under its own key. It must not replace the password of other sessions, which stays
-    // valid when the salt or method changes.
+    // A hash from a pooler is stored under another key than a real password. It must not replace the password that
+    // other sessions use, because only a password stays valid when the salt or method changes.
     const account = `${startup.user}\0${startup.database}\0${Buffer.isBuffer(password) ? "password" : "hash"}`;
     const clientPassword = password && this.#clientPasswords.hold(account, { password, filePassword });
     // The client may have insisted on SCRAM so that a rogue server cannot learn the password. Later logins must then

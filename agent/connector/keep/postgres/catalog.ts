@@ -24,11 +24,11 @@ const FRESH_FOR_MS = 1_000;
 /** The empty name has no words, so it matches every session. */
 const MATCHES_ALL = "";
 
-/** `dates` means that the server keeps statements of the object prepared that have a date literal. */
+/** `dates` means that the object has statements with a date literal, which the server keeps prepared. */
 type CatalogEffect = SessionEffect | "dates";
 /**
- * For these effects, the objects that lead to them are traced. For the others it is enough to know that some object has
- * them.
+ * For these effects, the connector finds the objects through which a statement can cause them. For any other effect,
+ * every session is assumed to have caused it if some object has it.
  */
 const TRACED = new Set<CatalogEffect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
 

@@ -6,8 +6,9 @@
  * a success arrives after a cancel was forwarded, it is held back while the session is queried to see whether a warning
  * could have been suppressed.
  *
- * Without the warning, only cancels that pass through this connector are noticed. A `pg_cancel_backend` with a computed
- * argument is then also missed if the cancelled client pipelines requests, or set the level for one transaction only.
+ * If the warning is suppressed, two kinds of cancel are missed. One is a cancel that does not pass through this
+ * connector. The other is a `pg_cancel_backend` with a computed argument, if the cancelled client pipelines requests or
+ * has set `client_min_messages` for one transaction only.
  *
  * A batch is the group of messages that one ReadyForQuery answers. Spec: COMMIT-1
  */
@@ -27,8 +28,8 @@ const NOTICE = 0x4e;
 const CANCELLED_WAIT = Buffer.from("\0RSyncRepWaitForLSN\0");
 const NEEDS_INSPECTION = /pg_(?:cancel|terminate)_backend|pg_backend_pid|client_min_messages|set_config\W{1,9}\$\d/i;
 /**
- * Matches SQL that may suppress warnings. It is remembered, because a transaction-local setting is gone by the time of
- * the check.
+ * Matches SQL that may suppress warnings. A match is remembered, because a transaction-local setting is gone by the
+ * time that `WARNINGS_SQL` runs.
  */
 const MAY_HIDE = /client_min_messages(?!\W{1,9}(?:to\W{1,9})?(?:warning|notice|info|log|debug))/i;
 
@@ -84,8 +85,8 @@ export class CommitGuard {
   #lastResponse = "";
   #status = "I";
   /**
-   * The Parse and Close messages of the batch being sent, and their responses in the batch being answered. The keys are
-   * the types of ParseComplete and CloseComplete.
+   * `#requested` counts the Parse and Close messages of the batch being sent, and `#confirmed` the responses to them in
+   * the batch being answered. The keys are the message types of ParseComplete and CloseComplete.
    */
   #requested = { "1": 0, "3": 0 };
   #confirmed = { "1": 0, "3": 0 };
@@ -250,7 +251,10 @@ export class CommitGuard {
     return this.#release(frame);
   }
 
-  /** Whether the server will send more without further input, and the client expects nothing before that. */
+  /**
+   * Whether a response can safely be held back: the server will send more without further input, and the client has not
+   * asked for an early response with Flush.
+   */
   get #isMoreDue(): boolean {
     return this.#sent > this.#answered && this.#flushed < this.#answered;
   }

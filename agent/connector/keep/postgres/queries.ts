@@ -59,8 +59,8 @@ export class PostgresQueries {
   }
 
   /**
-   * Returns the rows of each statement. A random marker is selected first, and the call rejects unless it comes back,
-   * so a response to the client can never be mistaken for these results.
+   * Returns the rows of each statement. A random value is selected first, and the call rejects unless it comes back. So
+   * a response that is meant for the client can never be mistaken for these results.
    */
   async queryRows(...statements: Buffer[]): Promise<string[][][]> {
     const mark = randomUUID();

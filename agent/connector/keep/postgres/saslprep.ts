@@ -6,7 +6,10 @@
  */
 import { isUtf8 } from "node:buffer";
 
-/** Takes code points and their ranges, in hexadecimal digits. The tables are those of RFC 3454. */
+/**
+ * Builds a pattern that matches any character in `table`, a list of hexadecimal code points and ranges. The tables are
+ * those of RFC 3454.
+ */
 function anyOf(table: string, flags = "u"): RegExp {
   return new RegExp(`[${table.replaceAll(/\w+/g, String.raw`\u{$&}`).replaceAll(/\s/g, "")}]`, flags);
 }

@@ -44,8 +44,8 @@ let deriving: Promise<unknown> = Promise.resolve();
 const derived = new WeakMap<Buffer, SaltParameters & { keys: ScramKeys }>();
 
 /**
- * `server` is the connection that sent the salt. Nothing is computed if it has closed while this waited in the queue.
- * Spec: TLS-4
+ * Derives the SCRAM keys from a password and a salt. `server` is the connection that sent the salt. If it closes while
+ * this call waits in the queue, nothing is computed and the call rejects. Spec: TLS-4
  */
 export async function deriveKeys(
   password: Buffer,
@@ -142,9 +142,10 @@ export async function challengeClient(
 }
 
 /**
- * PgBouncer sends an account's SCRAM secret if it does not know the password. It can still complete SCRAM, and its
- * proof together with the secret yields the keys. Only the server can tell whether they are right, so `finalMessage`
- * must not be sent before the server accepts them. Resolves with null if `password` is not a SCRAM secret.
+ * Recovers the SCRAM keys from a client such as PgBouncer, which sends an account's SCRAM secret if it does not know
+ * the password. Such a client can still complete SCRAM, and its ClientProof together with the secret yields the keys.
+ * Only the server can tell whether they are right, so `finalMessage` must not be sent before the server accepts them.
+ * Resolves with null if `password` is not a SCRAM secret.
  */
 export async function recoverKeys(
   client: Channel,

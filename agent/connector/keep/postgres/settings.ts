@@ -126,7 +126,10 @@ function buildSnapshot(
   return snapshot;
 }
 
-/** Rejects unless the new session ends up with the same settings, and would also have the same ones after a `RESET`. */
+/**
+ * Restores the settings and roles in a new session. Rejects unless that session ends up with the saved settings, and
+ * would also have the same ones as the old session after a `RESET`.
+ */
 export async function restoreSettings(
   queries: PostgresQueries,
   { names, present, initial }: SavedSettings,

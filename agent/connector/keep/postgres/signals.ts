@@ -171,7 +171,8 @@ export class Signals {
     }
     for (const id of cancelled) {
       const done = this.#ids.cancel(id, this.#idEntry);
-      // An expression may have cancelled other sessions before it was denied, so it never counts as failed.
+      // A call with a computed argument (`id` is null) may have cancelled other sessions before it was denied, so its
+      // cancel never counts as failed.
       this.#pendingCancels.push({ batch, done: id === null ? () => done() : done });
     }
     return translated + text.slice(from);

@@ -84,8 +84,9 @@ export function findSettingMentions(text: string): SettingMention[] {
 const BEGINS_DYNAMIC_SQL = /(?:\bexecute|:=|\b(?:format|concat)\s?\()[\s(]*(?:e?'+|\$\w*\$)\s*$/i;
 
 /**
- * Analyzes a call of `set_config` or `current_setting`. `at` is the offset after the opening parenthesis. Unless the
- * call is read to its end (`isRead`), the worse case is assumed.
+ * Analyzes a call of `set_config` or `current_setting`. `at` is the offset after the opening parenthesis. If `isRead`
+ * is false, the later arguments are not examined. The worse case is then assumed: `set` rather than `set-local`, and
+ * `peek` rather than `read`.
  */
 function analyzeCall(text: string, at: number, { isSet, isRead }: { isSet: boolean; isRead: boolean }): SettingMention {
   FIRST_ARGUMENT.lastIndex = at;
@@ -204,8 +205,8 @@ export function dependsOnParsing(text: string): boolean {
 }
 
 /**
- * PL/pgSQL keeps a function's statements prepared. Their date literals cannot be told from other strings, so only
- * obvious cases count.
+ * Matches an obvious date literal in a PL/pgSQL function, whose statements the server keeps prepared. Other date
+ * literals cannot be told from ordinary strings.
  */
 export const HAS_DATE = /['$]\d{2,4}[-/.]\d\d?[-/.]\d/;
 export const HAS_RELATIVE_TIME = new RegExp(

@@ -43,8 +43,9 @@ export class StartupNegotiator {
 
   /**
    * Used when the connector terminates TLS. Answers the client's SSLRequest and GSSENCRequest until its StartupMessage
-   * or CancelRequest arrives, which is left unread. A client is not offered TLS that would end at a server without TLS.
-   * If that is not known yet and `server` is null, the SSLRequest is left unread. Spec: TLS-2
+   * or CancelRequest arrives, which is left unread. With `server_tls = "prefer"`, TLS is declined if the server has
+   * none, unless the connector requires it of clients. If `server` is null and no server is known to have TLS, the
+   * SSLRequest is left unread, to be answered once a server is connected. Spec: TLS-2
    */
   async receive(client: Channel, server: Channel | null): Promise<void> {
     for (let requests = 0; ; requests += 1) {

@@ -1,11 +1,13 @@
 /**
- * Reads the state of an idle PostgreSQL session, and restores it in a session on another server. Spec: KEEP-1, KEEP-3
+ * Reads the state of an idle PostgreSQL session, and restores it in a session on another server.
  *
  * What can be read is compared on both servers. The rest is judged by the text of the session's statements and of the
- * objects that they name. Asking each session for its defaults at login would make every login pay for a rare switch.
- * Sending the old defaults in the startup packet would override later reloads. Comparing query plans is slow, and
- * misses literals. Cutting all sessions of a database with a doubtful function would let one unused function disable
- * moves.
+ * objects that they name.
+ *
+ * Other designs were rejected. Asking each session for its defaults at login would make every login pay for a rare
+ * switch. Sending the old defaults in the startup packet would override later reloads. Comparing query plans is slow,
+ * and misses literals. Cutting all sessions of a database with a doubtful function would let one unused function
+ * disable moves. Spec: KEEP-1, KEEP-3
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
@@ -58,8 +60,9 @@ export class PostgresStateTransfer {
     const has = (effect: SessionEffect): boolean => mayHaveEffect(effect, traces, catalog);
     if (isTooLarge) return "too-large";
     if (has("hidden") || (wordsAtChange && catalog?.reaches(wordsAtChange, "dates"))) return "hidden-state";
-    // A transaction-local setting leaves only an empty string instead of NULL, and that is restored for every name that
-    // is known to be read.
+    // After its transaction, a transaction-local setting reads as an empty string instead of NULL. A move restores that
+    // for every name that is known to be read. So it can be lost only if the session both sets and reads computed
+    // names.
     const mayLose = has("set-unknown") || (has("set-local-unknown") && has("peek-unknown"));
     return mayLose && this.#declared.length === 0 ? "unknown-settings" : null;
   }
@@ -110,8 +113,8 @@ export class PostgresStateTransfer {
   }
 
   /**
-   * Rejects unless the new session ends up with the same state. Returns the bodies of the ParameterStatus messages that
-   * the server has sent.
+   * Restores the state in a new session, and rejects unless that session ends up with the same state. Returns the
+   * bodies of the ParameterStatus messages that the server has sent.
    */
   async restore(
     server: Channel,

@@ -109,8 +109,8 @@ export async function checkStatements(
   const isRecoded = history.unnamed.changes !== history.traces.changes && /[\u0080-\u00ff]/.test(unnamedText);
   if (!isRecoded && !isAmbiguous(unnamedText) && !mayParseDifferently(unnamedText, history.unnamed, history))
     return { named, outdated, unnamed: { parse: history.unnamed.parse, description: unnamedResult.description } };
-  // Most sessions have a leftover unnamed statement that they never use again, so one that has run is dropped. A
-  // session that does use it gets an error.
+  // The unnamed statement cannot be prepared again safely. If it has already run, it is dropped and the session still
+  // moves, because most sessions never use it again. A session that does use it gets an error.
   return history.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
 }
 

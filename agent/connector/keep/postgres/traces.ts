@@ -65,8 +65,8 @@ export class SessionTraces {
   readonly #parsings = new Map<number, ParseConditions>();
 
   /**
-   * `common` holds the names that any session has used recently. The sessions of one application read the same settings
-   * sooner or later.
+   * `common` holds the names of custom settings that any session has used recently. They are shared because the
+   * sessions of one application read the same settings sooner or later.
    */
   constructor(common = new Set<string>()) {
     this.#common = common;
@@ -120,8 +120,8 @@ export class SessionTraces {
   }
 
   /**
-   * Whether a rounded number that the server shows is exact: it is the default or a number that the session wrote, and
-   * the session wrote no longer number that rounds to it.
+   * Whether a setting's value, which the server shows rounded, is exact. The value must be the default or a number that
+   * the session wrote. Also, the session must not have written a more precise number that rounds to it.
    */
   isExact({ shown, isDefault }: { shown: number; isDefault: boolean }): boolean {
     const close = this.#numbers.filter((number) => Math.abs(number - shown) <= Math.abs(shown) * 1e-5);
@@ -154,7 +154,8 @@ export class SessionTraces {
   }
 
   /**
-   * For a statement that the connector has not seen, such as one that a function prepared, the worst case is assumed.
+   * Returns the conditions under which this text was prepared. For a statement that the connector has not seen, such as
+   * one that a function prepared, the worst case is assumed.
    */
   getParseConditions(text: string): ParseConditions {
     return (this.#parsings.size < MAX_PARSINGS && this.#parsings.get(hashSql(text))) || { changes: 0, isMidway: true };
