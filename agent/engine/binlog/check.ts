@@ -282,9 +282,11 @@ export async function buildGrantRemedy(query: QueryFn, rights: readonly string[]
 }
 
 /**
- * Warns about tables that do not use InnoDB, including MEMORY tables. A restart empties those on a replica, which logs
- * that under a GTID of its own when the table is first read. It would not help if the agent opened them first with
- * logging off: the next DELETE of a lost row would still stop replication.
+ * Warns about tables that do not use InnoDB.
+ *
+ * That includes MEMORY tables. A restart empties them, and when such a table is first read, a replica logs the emptying
+ * under a GTID of its own. The agent could avoid that GTID by opening the tables first with logging off, but the next
+ * replicated DELETE of a lost row would still stop replication.
  */
 async function checkStorageEngines({ query: queryWithin, engine }: ServerCheckContext): Promise<CheckFinding> {
   const query = (sql: string) => queryWithin(sql, TABLE_QUERY_TIMEOUT_MS);
@@ -302,8 +304,8 @@ async function checkStorageEngines({ query: queryWithin, engine }: ServerCheckCo
 }
 
 /**
- * Without a key, a replica scans the table for each changed row. That delays a failover, because the successor must
- * apply everything before it accepts writes.
+ * Warns about tables without a primary key or a unique key on NOT NULL columns. A replica scans such a table for each
+ * changed row. That delays a failover, because the successor must apply everything before it accepts writes.
  */
 async function checkKeys({ query }: ServerCheckContext): Promise<CheckFinding> {
   const userSchemas = "table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'interrex')";
@@ -331,8 +333,8 @@ async function checkKeys({ query }: ServerCheckContext): Promise<CheckFinding> {
 }
 
 /**
- * Members acknowledge commits only in a synchronous dataservice, so an operator's own semi-synchronous replication
- * cannot work in an asynchronous one.
+ * Fails if an operator has enabled semi-synchronous replication in an asynchronous dataservice. That cannot work,
+ * because members acknowledge commits only in a synchronous dataservice.
  */
 async function checkSemiSync({ query, options, targets }: ServerCheckContext): Promise<CheckFinding> {
   const problem = readMetadata(options.dataDirectory).awaited > 0 ? null : await findUnmanagedSemiSync(query);
@@ -344,7 +346,10 @@ async function checkSemiSync({ query, options, targets }: ServerCheckContext): P
   );
 }
 
-/** A promotion discards the TLS options that the server used as a replica, so the password file must contain them. */
+/**
+ * Fails if this replica uses TLS options that the password file does not contain. A promotion discards the server's
+ * replication settings, so it would later replicate without those options.
+ */
 function checkTls({ replica, version, options: { passwordFile, replicationUser } }: ServerCheckContext): CheckFinding {
   const lines = formatReplicaTlsLines(replica, version);
   const isWritten = selectTlsOptions(readAccountOptions(passwordFile, replicationUser)) !== null;

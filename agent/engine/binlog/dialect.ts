@@ -39,7 +39,9 @@ export interface Dialect {
   logReader: (member: string, remote: RemoteTargetFactory) => LogReader;
   /** Returns the function that scans a binary log file of the server with this data directory. */
   walk: (dataDirectory: string) => LogWalker;
-  /** Reads from a binary log file the last sequence number that precedes it. */
+  /**
+   * Returns the sequence number of the last transaction before this binary log file, as recorded at the file's start.
+   */
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   receiving: RelayLogApplier;
   gtids: GtidDialect;
@@ -50,12 +52,12 @@ export interface Dialect {
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server so that it exits quickly on SIGTERM. Null if it does so anyway. */
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
-  /** Replaces `beforeStop` when the server is stopped during the session block of a switch. */
+  /** Replaces `beforeStop` when a switch stops the server while it is keeping client sessions out. */
   beforeSwitchStop?: (connection: ServerConnection, ms: number) => Promise<void>;
   /**
-   * Runs before `beforeStop`, and resolves once no commit is waiting and none can begin. If `isDone` is true, SIGKILL
-   * loses nothing that SIGTERM would save. Null for an engine whose SIGTERM never reports a waiting commit as
-   * successful.
+   * Runs before `beforeStop`, and resolves once no commit is waiting and none can begin. If `isDone` is true, the
+   * caller may use SIGKILL, because a clean shutdown would save nothing more. This hook is null for an engine whose
+   * shutdown never reports a waiting commit as successful.
    */
   endCommits:
     | ((
@@ -83,7 +85,10 @@ export interface CheckTargets {
 export interface PromotionContext {
   timeline: number;
   mayOpen: MayOpen;
-  /** Called once commits are set to wait for `k` replicas, just before clients may write. */
+  /**
+   * Blocks statements such as `CREATE USER` until `k` replicas are connected. Call it once commits are set to wait for
+   * `k` replicas, just before clients may write.
+   */
   holdAccounts: (k: number) => Promise<void>;
   /** Creates a connection for the promotion's own use. */
   connect: () => ServerConnection;

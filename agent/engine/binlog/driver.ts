@@ -83,28 +83,31 @@ const CLEAN_UP_AFTER_MS = 200;
 /** The share of a switch's preparation time that recording the scheduled events may take. */
 const EVENTS_TIME_SHARE = 1 / 2;
 
-/** How long the stop may go without progress. A busy replica can take long to flush its tables. */
+/** How long the stop for a restart may go without progress. A busy replica can take long to flush its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
 
 /**
- * Timing of `#reviewAccount`: the pauses between a replica's checks whether it may acknowledge, and the timeouts of the
- * test login and of the account change. Commits may be waiting during the pauses. A login needs many round trips, on a
- * link that may be slow or lossy.
+ * Timing of `#reviewAccount`, which changes a replica's login: the pauses between its attempts, and the timeouts of the
+ * test login and of the change. The primary's commits may be waiting during the pauses. The login gets much time,
+ * because it needs many round trips on a link that may be slow or lossy.
  */
 const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, poll: 20 };
 
 /** A delayed replica can follow only after its delay has passed. Its start waits at most this long for that. */
 const DELAYED_FOLLOW_MS = 5_000;
 
-/** The timeout for locking a new primary's accounts. It is short, because clients are waiting. */
+/** The timeout for locking the table of accounts during a promotion. It is short, because clients are waiting. */
 const HOLD_ACCOUNTS_MS = 1_000;
 
-/** The timeout for restoring a condition. It is short, because a failover may have to wait for it. */
+/**
+ * The timeout for a repair that the agent starts by itself, such as resetting a changed variable. It is short, because
+ * a failover may have to wait for it.
+ */
 const RESTORE_MS = 3_000;
 
 /**
- * The minimum pause between two fetches of the relay log, which stays unreadable if the primary's binary log is itself
- * damaged.
+ * The minimum pause between two attempts to fetch an unreadable relay log again. If the primary's binary log is itself
+ * damaged, every attempt fails.
  */
 const REFETCH_EVERY_MS = 60_000;
 
@@ -148,7 +151,7 @@ class BinlogDriver implements Driver {
   readonly #errant = new ErrantWatch((primary, isRunning) => findOwnWrites(this.#createComparison(primary, isRunning)));
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
-  /** The tail of the dead server's binary log, which a successor is fetching. */
+  /** The end of the dead server's binary log, which a successor is fetching because it has not received it. */
   #tail: LogTail | null = null;
   #nextRefetch = new Deadline(0);
   #nextReview = new Deadline(0);
@@ -281,7 +284,7 @@ class BinlogDriver implements Driver {
       };
     if (isRunning && this.#supervisor.isIdle)
       yield { start: () => this.#unblockCopy(), risk: "commits that wait for a replica may block a copy" };
-    // This runs outside the task queue, because the tasks may be waiting for the same locks.
+    // This runs even while a task is running, because that task may be waiting for the same locks as the logins.
     yield {
       start: () => this.#unblockLogins(report, awaited),
       risk: "commits that wait for a replica may block its login",
@@ -311,8 +314,9 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * Probes the server, but waits out a change of the replica's login. The coordinator would take the gap between the
-   * two streams for a lost replica, and roll back a switch to it.
+   * Probes the server. If the agent is changing the replica's login, this repeats the probe until the new stream runs.
+   * Otherwise the coordinator would take the gap between the two streams for a lost replica, and roll back a switch to
+   * that replica.
    */
   #probeAfterNewLogin(): Promise<Observation> {
     return until({ everyMs: REVIEW_MS.poll }, async () => {
@@ -359,7 +363,8 @@ class BinlogDriver implements Driver {
     await this.#fence.demotion.unlock();
     void this.#warnOnFailure("replicas may need longer to find their position", this.#rotateForReplicas());
     await assertPromotable(control, this.#dialect.engine);
-    // The promotion continues if this lock fails. Logins that get blocked are then freed by `#unblockLogins`.
+    // The promotion continues even if the table of accounts cannot be locked. If logins then get blocked,
+    // `#unblockLogins` frees them.
     const holdAccounts = (k: number) =>
       this.#warnOnFailure(
         "accounts were not locked",
@@ -377,8 +382,9 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * A new reign accepts the binary log as it is, even one with gaps, since an operator may have forced the promotion.
-   * An intact history is left alone, which saves the usual promotion a disk write.
+   * Forgets any recorded defects of the binary log and past replication filters, because the server now begins a reign.
+   * It may have had defects if an operator forced the promotion. If the log had none, its record is left alone, which
+   * saves a disk write.
    */
   #acceptLog(): void {
     if (!this.#probe.history.isUnbroken) this.#probe.history.forget();
@@ -410,7 +416,8 @@ class BinlogDriver implements Driver {
     const isBlocked = this.#sessionBlock.isInForce;
     this.#sessionBlock.abandon();
     this.#blockedLogins.close();
-    // The agent's own sessions are privileged too, and could write in spite of `read_only`.
+    // Before a demotion, close the agent's extra sessions. They are privileged, and could write in spite of
+    // `read_only`.
     if (mayDemote) for (const connection of this.#shortConnections) connection.discard();
     return this.#fence.run(limits, { isBlocked, mayDemote });
   }
@@ -439,7 +446,7 @@ class BinlogDriver implements Driver {
   async unblockSessions(deadlineMs: number): Promise<void> {
     this.#fence.forgetSwitch();
     await this.#sessionBlock.end(deadlineMs);
-    // The server also counts the commits of the sessions that the block has terminated as unacknowledged.
+    // The server counts the commits of the terminated sessions as unacknowledged, so the agent's count starts again.
     this.#probe.unacknowledged.reset();
   }
 
@@ -461,7 +468,8 @@ class BinlogDriver implements Driver {
       task.upstream,
       tryFindServerProcess(this.#options.dataDirectory) !== null,
     );
-    // A failed search does no harm, because a copy keeps the errant transactions in the old data directory anyway.
+    // If the search for errant transactions fails, the server is copied instead of repaired. That loses nothing,
+    // because the old data directory is saved with those transactions.
     const found = await findErrant(comparison).catch(() => null);
     const control: RebuildContext = {
       found,
@@ -492,7 +500,7 @@ class BinlogDriver implements Driver {
     };
   }
 
-  /** Also starts a server that is down. Spec: RESTART-1 */
+  /** Restarts a read-only server, or starts it if it is down. Spec: RESTART-1 */
   async restart(task: TaskContext): Promise<void> {
     const control = this.#createControl(task);
     const { dataDirectory } = this.#options;
@@ -503,7 +511,10 @@ class BinlogDriver implements Driver {
     await this.#supervisor.observe();
   }
 
-  /** This is queued like other tasks, because a promotion in progress would miss the change. */
+  /**
+   * Copies the password of the common replication account to the members' own accounts. This is queued like other
+   * tasks, because a promotion in progress would miss the change.
+   */
   copyAccounts(): Promise<EngineOutcome> {
     const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#blockedLogins.release() };
     return this.#runExclusively(RESTORE_MS, (control) => refreshMemberAccounts({ ...control, ...more }));
@@ -512,7 +523,8 @@ class BinlogDriver implements Driver {
   async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     const apply = async (control: Control) => {
-      // A change of accounts would wait for the agent's own commit lock, and all other tasks would queue behind it.
+      // Refuse while the agent blocks commits because the binary log has stopped. A change of accounts would wait for
+      // that lock, and all other tasks would queue behind it.
       if (set.k > 0 && this.#probe.commitsBypassReplicas)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
@@ -526,9 +538,12 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * Helps waiting commits whenever the set of streaming replicas has changed. A replica may already have the commit,
-   * while its acknowledgement was lost with its connection. Or its login is refused, because the replication password
-   * was changed.
+   * Removes two causes for which a commit could wait forever. It acts once each time the set of streaming replicas has
+   * changed.
+   *
+   * A replica's login may be refused after a change of the replication password, so the members' accounts are updated.
+   * A replica may already have the commit, but its acknowledgement was lost with its connection, so an empty
+   * transaction is logged for it to acknowledge.
    */
   async #helpWaitingCommits(): Promise<void> {
     const { waiting } = this.#probe;
@@ -542,7 +557,10 @@ class BinlogDriver implements Driver {
     await this.#withExtraConnection((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
-  /** The agent does this by itself, because the coordinator sees a running stream and so sends no command. */
+  /**
+   * Makes the replica follow again, so that an unreadable relay log is fetched anew. The agent does this by itself,
+   * because the coordinator sees a running stream and so sends no command.
+   */
   async #refetchRelayLog(upstream: Endpoint): Promise<void> {
     if (!this.#nextRefetch.isExpired) return;
     this.#nextRefetch = new Deadline(REFETCH_EVERY_MS);
@@ -559,7 +577,8 @@ class BinlogDriver implements Driver {
   async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {
     // A new session would delay the stop.
     if (this.#probe.isStopping) return;
-    // If a task ran during the probe, a server that was seen read-only may have been promoted since.
+    // Spare sessions stay open only on a writable server. A read-only result is ignored if a task ran during the probe
+    // (`sample` is null), because that task may have promoted the server.
     if (report.state === "running" && (report.writable || this.#probe.sample !== null))
       void this.#blockedLogins.keepReady(report.writable ? awaited : 0);
     // An unresponsive server is checked too, because some of the probe's own statements wait for the lock on the
@@ -705,7 +724,8 @@ class BinlogDriver implements Driver {
     const isCommon = login?.user === replicationUser;
     const isRefused = login?.isRefused === true;
     const isDue = isRefused || (isCommon && awaited > 0);
-    // The change waits until the whole relay log is applied, and a failover must not queue behind that wait.
+    // Change the login only if no task runs and the relay log is applied. The change would otherwise wait for the relay
+    // log, and a failover would have to queue behind it.
     const isAtRest = this.#supervisor.isIdle && observation.latencyMs === 0;
     if (!isDue || !isAtRest || !this.#nextReview.isExpired || this.#isTryingLogin) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
@@ -768,8 +788,8 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * Rotates a large binary log file. A dump thread scans the file for a new replica's position, which takes seconds in
-   * a full one, and synchronous commits wait meanwhile.
+   * Rotates the binary log if its newest file is large. For each replica that connects, a dump thread scans that file
+   * for the replica's position. That takes seconds in a full file, and synchronous commits wait meanwhile.
    */
   async #rotateForReplicas(): Promise<void> {
     if (await this.#probe.needsNewLogFile("dump-thread"))
@@ -783,8 +803,8 @@ class BinlogDriver implements Driver {
   async #finishPromotion({ signal }: TaskContext): Promise<void> {
     try {
       updateMetadata(this.#options.dataDirectory, { upstream: null });
-      // RESET REPLICA waits for the disk several times, and would delay the first commits and the probe that reports
-      // the promotion.
+      // Pause first, because RESET REPLICA waits for the disk several times. It would delay the first commits, and the
+      // probe that reports the promotion.
       await pause(CLEAN_UP_AFTER_MS);
       await withTimeout(this.#probe.settled(), this.#options.probeTimeoutMs, "the probe").catch(() => {});
       if (signal.aborted) return;

@@ -5,8 +5,8 @@ import { type BinlogEngine, listRequiredSettings } from "./settings.ts";
 
 export const CHECK_QUERY_TIMEOUT_MS = 6_000;
 /**
- * MySQL's ER_WRONG_COMPRESSION_ALGORITHM_CLIENT. The login fails, so the setting cannot be read and is inferred from
- * this error.
+ * MySQL's ER_WRONG_COMPRESSION_ALGORITHM_CLIENT. The login fails, so the agent cannot read
+ * `protocol_compression_algorithms`, and infers a wrong value from this error.
  */
 const WRONG_COMPRESSION = 3_922;
 
@@ -24,7 +24,10 @@ export function limitRows(engine: BinlogEngine): Requirement<{ settings: Record<
 
 type LimitTargets = Record<"own" | "replicator", ConnectionTarget>;
 
-/** Returns no checks if the server does not respond, which another check reports. */
+/**
+ * Reads the server's variables and checks them. If the server does not respond, the result is empty, because another
+ * check reports that.
+ */
 export async function limitChecks(targets: LimitTargets): Promise<EngineCheck[]> {
   return (await queryLimitChecks(targets)).limits;
 }

@@ -37,7 +37,10 @@ export interface BinlogOptions {
   configFile: string | null;
   /** How to rebuild a data directory whose log has diverged; null if that is not allowed. */
   rebuild: RebuildOptions | null;
-  /** How `provision` copies, which is always allowed. Defaults to `rebuild`. */
+  /**
+   * How the `provision` command copies a server. Unlike a rebuild, that command is always allowed. Defaults to
+   * `rebuild`.
+   */
   provision?: RebuildOptions;
   /** The settings that `rex config` may change on this host although they run code or name a path. */
   configAllow?: readonly string[] | undefined;

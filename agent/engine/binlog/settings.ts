@@ -1,21 +1,23 @@
 /**
  * The values that MariaDB's and MySQL's variables must have. This table is the source of the start arguments, of what
- * setup writes and requires, of the conditions that the agent watches, and of the lines of `rex agent --check` and
- * `validate`. Numeric limits that the settings sweep led to, such as that of `sql_select_limit`, are estimates between
- * a value that fails and the default.
+ * setup writes and requires, of what the agent watches continuously, and of the lines of `rex agent --check` and
+ * `validate`.
+ *
+ * Some numeric limits, such as that of `sql_select_limit`, come from tests that tried extreme values of the settings.
+ * They are estimates between a value that failed and the default.
  */
 import type { Guarantee } from "#shared/domain/messages.ts";
 import { isBelow, type SettingLimit } from "../requirements.ts";
 import { hasValue } from "./connection/connection.ts";
 
 export interface Setting extends Pick<SettingLimit, "wanted" | "harm"> {
-  /** By default, every value except `wanted` is broken. */
+  /** Whether a value is unacceptable. By default, every value except `wanted` is. */
   isBroken?: SettingLimit["isBroken"];
   /** Replaces the default remedy, where the usual way to change a variable does not work. */
   remedy?: string;
   /**
-   * The guarantees that depend on the setting. If present, the agent watches it as a condition, but only reports a
-   * deviation, because an operator may have changed it on purpose.
+   * The guarantees that depend on the setting. If there are any, the agent checks the setting continuously. It reports
+   * a wrong value but does not correct it, because an operator may have changed it on purpose.
    */
   guarantees?: Guarantee[];
   /**
@@ -94,7 +96,8 @@ const COMMON: Settings = {
     isBroken: (value) => value === "no-threads",
     harm: "the server serves one session at a time",
   },
-  // Even a single replica needs three connections: its stream, its agent's watch, and a session for queries.
+  // Even a single replica needs three connections: one for its stream, one with which its agent watches the primary,
+  // and one for queries.
   max_connections: atLeast(3, "151", NO_SESSION),
   max_user_connections: atLeast(3, "0", NO_SESSION),
   init_connect: {

@@ -46,11 +46,12 @@ async function readHolders(query: QueryFn): Promise<{ holder: Grantee; accounts:
 }
 
 /**
- * Returns the user names of the privileged accounts that have a TCP session.
+ * Returns the user names of the TCP clients whose accounts can write on a read-only server.
  *
- * While a session runs a routine, trigger or view, the process list shows the definer's account. So a busy session
- * under exactly a privileged account's name is sampled until it is idle or shows another name. If it does neither, it
- * counts as privileged unless that account has defined a routine. Spec: PROOF-8
+ * While a session runs a routine, trigger or view, the process list shows the definer's account instead of the
+ * client's. So a busy session that shows exactly a privileged account is ambiguous. It is sampled again until it is
+ * idle or shows another name. If it stays ambiguous, it counts as privileged unless that account has defined a routine.
+ * Spec: PROOF-8
  */
 export async function findPrivilegedClients(query: QueryFn): Promise<string[]> {
   const holders = (await readHolders(query)).flatMap(({ accounts }) => accounts);

@@ -170,7 +170,8 @@ export function endsGroup(event: BinlogEvent, isStandalone: boolean, hasChecksum
 }
 
 /**
- * Finds the complete transactions in a relay log after sequence number `after`, up to which the replica has applied.
+ * Scans the relay log for complete transactions after the sequence number `after`, up to which the replica has applied.
+ * Returns the first of them, and the last GTID of each server id.
  */
 export async function readReceivedAfter(
   index: string,

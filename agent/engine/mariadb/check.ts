@@ -108,8 +108,8 @@ function checkStart({ defaults }: ServerCheckContext): CheckFinding {
 }
 
 /**
- * After a restart the server must find the relay log that it has received. `relay-log-index` alone does not determine
- * the names of the log files.
+ * Checks that the server would still find its relay log after a restart by the agent. It would not if the option files
+ * set only `relay-log-index`, which does not determine the names of the log files.
  */
 export function checkRelayLog({ defaults, replica }: Pick<ServerCheckContext, "defaults" | "replica">): CheckFinding {
   const used = getRelayLogBasename(replica) || "relay";
@@ -135,7 +135,10 @@ async function checkServerId({ query }: ServerCheckContext): Promise<CheckFindin
   return failing(`${String(id)} is reserved for primaries`, "choose a smaller one, different on each member");
 }
 
-/** The server acknowledges `XA PREPARE` without waiting for a replica. */
+/**
+ * Warns if clients have used `XA PREPARE`. The server confirms that statement without waiting for a replica, so a
+ * failover can lose it.
+ */
 async function checkXa({ query }: ServerCheckContext): Promise<CheckFinding> {
   const [row] = await query("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
   const count = Number(row?.["Value"] ?? 0);
@@ -145,8 +148,9 @@ async function checkXa({ query }: ServerCheckContext): Promise<CheckFinding> {
 }
 
 /**
- * Members that acknowledge commits get their own accounts. These are created from the password hash of the shared
- * replication account, which strict password validation rejects.
+ * Warns if strict password validation would keep the agent from creating the accounts of members that acknowledge
+ * commits. The agent creates them from the password hash of the common replication account, and strict validation
+ * rejects a hash.
  */
 async function checkPasswords({ query }: ServerCheckContext): Promise<CheckFinding> {
   const rows = await query(

@@ -60,7 +60,7 @@ export async function assertComplete(job: Job, directory: string, reference: str
     'cd "$2" && test -d mysql || { echo "some tables"; exit; }; for f in */[!#]*.frm; do test -e "$1/$f" || echo "$f"; done',
   );
   const remedy = "remove the options tables, databases and their like from the group [mariadb-backup] or the command";
-  // This is only a warning, because many installations use these options to skip lost+found.
+  // This is only a warning, because many operators use these options to skip lost+found.
   if (missing.length === 0) return job.warn("mariadb-backup has options that leave tables out, though none is missing");
   throw new Refusal(
     "not-whole",

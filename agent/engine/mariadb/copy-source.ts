@@ -92,7 +92,10 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
   };
 }
 
-/** If the password file can be parsed in two ways, a login to the server decides which password is meant. */
+/**
+ * Returns the account's password. If `readPassword` and `readLiteralPassword` read different ones from the file, a test
+ * login decides which is right.
+ */
 async function findAcceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
   const [usual, literal] = [readPassword(file, target.user), readLiteralPassword(file, target.user)];
   if (literal === usual || literal === "") return usual;
@@ -108,9 +111,11 @@ interface BackupLogin {
 }
 
 /**
- * Returns the logins for `mariadb-backup`, in the order in which to try them. The program runs as the server's OS
- * account, because it loads code that the server's files name. So it cannot log in as the agent if that account is
- * authenticated by `unix_socket`. For that case MariaDB has an account with the name of the server's OS account.
+ * Returns the logins for `mariadb-backup`, in the order in which to try them.
+ *
+ * The program runs as the server's OS user, because it loads code that the server's files name. So it cannot use the
+ * agent's database account if that is authenticated by `unix_socket`. It then uses the database account named after the
+ * server's OS user, which MariaDB provides.
  */
 export async function listBackupLogins(options: BinlogOptions): Promise<BackupLogin[]> {
   const { user, passwordFile, runAs } = options;
@@ -121,7 +126,10 @@ export async function listBackupLogins(options: BinlogOptions): Promise<BackupLo
   return password === "" ? [serverLogin, agentLogin] : [agentLogin, serverLogin];
 }
 
-/** Returns the tool's warnings. */
+/**
+ * Streams a backup of this server to `into`, and returns the tool's warnings. After a failure it tries the next login,
+ * unless data was already sent.
+ */
 async function backUp(options: BinlogOptions, into: Writable, signal: AbortSignal): Promise<string[]> {
   const failures: string[] = [];
   let hasBegun = false;

@@ -180,7 +180,9 @@ async function prepare(control: RebuildContext, copyDirectory: string, beganMs: 
   );
 }
 
-/** Throws if the directory contains no backup at all. */
+/**
+ * Whether `mariadb-backup --prepare` has already run on the copy. Throws if the directory contains no backup at all.
+ */
 function isPrepared(copyDirectory: string): boolean {
   const file = findFirstFile(copyDirectory, ["mariadb_backup_checkpoints", "xtrabackup_checkpoints"]);
   if (file === null) {

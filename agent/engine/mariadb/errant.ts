@@ -37,7 +37,8 @@ export const MARIADB_GTIDS: GtidDialect = {
     const reached = ({ server }: Gtid) => primary.find((other) => other.server === server)?.sequence ?? 0;
     const shared = (gtid: Gtid): Gtid => ({ ...gtid, sequence: Math.min(gtid.sequence, reached(gtid)) });
     const fork = findLastGtid(own.map(shared))?.sequence ?? 0;
-    // The primary's state may no longer list every server id that wrote before the fork.
+    // Only GTIDs after `fork`, the last sequence number that both servers share, can be errant. Earlier ones are not
+    // compared, because the primary's state may no longer list their server ids.
     const ends = own.filter(({ sequence }) => sequence > fork);
     const last = findLastGtid(ends);
     if (last === null) return null;
@@ -75,8 +76,8 @@ export const MARIADB_GTIDS: GtidDialect = {
 };
 
 /**
- * Whether the GTID state still includes the earlier one. A replica that keeps replicating after a reset regains its
- * position with the next transaction, unless the reset lost a reign.
+ * Whether the server's position still includes the earlier one. If a replica keeps replicating after RESET MASTER, this
+ * becomes true again with the next transaction, unless the reset erased a reign from its history.
  */
 function hasKept(nowText: string, earlierText: string): boolean {
   const [all, earlier] = [parseGtids(nowText), parseGtids(earlierText)];
@@ -99,9 +100,9 @@ async function mayHideWrite(queryLocal: QueryFn, primary: string): Promise<boole
 }
 
 /**
- * Whether every transaction in a log certainly came from the primary. Only a reign's server id identifies a single
- * writer. Packages give all servers the same id, so a transaction under any other id must also have arrived by
- * replication. Spec: FENCE-7
+ * Whether every transaction in the server's log certainly came from the primary. A server id that a promotion assigned
+ * identifies a single writer. Other ids do not, because packages give all servers the same one. So a transaction under
+ * such an id must also have arrived by replication. Spec: FENCE-7
  */
 export function isAllFromPrimary(own: AppliedGtids, primary: readonly Gtid[]): boolean {
   // A server that has never replicated is the first primary.

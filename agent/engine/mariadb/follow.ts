@@ -81,9 +81,10 @@ function receivesWithFailedApplier(status: Row, { host, port }: Endpoint): boole
 }
 
 /**
- * A write on a replica takes the sequence number of the primary's next transaction. Resuming after that number would
- * skip the primary's transaction, and hide the write behind later ones. A write that an earlier `follow` recorded has
- * not displaced any transaction. Spec: RECOVER-1
+ * Fails if the replica's newest transaction was written locally. Such a write takes the sequence number of the
+ * primary's next transaction. Resuming after that number would skip the primary's transaction, and hide the write
+ * behind later ones. A write that an earlier `follow` recorded is allowed, because it has not displaced any
+ * transaction. Spec: RECOVER-1
  */
 async function assertNoOwnWrite(control: Control): Promise<void> {
   const own = await findOwnWrite(control);

@@ -5,13 +5,13 @@
  * sequence number of every server id, so it is a timeline history, and the sequence number is the LSN. Everything
  * written before the dataservice was bootstrapped is timeline 1, whatever its server ids.
  *
- * A session on the primary can write under any other id, and such a write belongs to the current reign. If it is the
- * reign's last write, the next reign begins with a marker transaction, whose server id is never used again. Without the
- * marker, the state would not show where one reign ends and the next begins.
+ * A session on the primary can also write under any other id, and such a write belongs to the current reign. If it is
+ * the reign's last write, the state would not show where that reign ends. So the next reign then begins with a marker:
+ * a transaction that changes nothing, under a server id that is never used again.
  *
- * Two logs that left timeline 1 for the same timeline count as having left it together, because such writes move the
- * apparent end of timeline 1. A marker at every promotion would make each end exact, but older agents would take it for
- * a write on the replica during a rolling upgrade.
+ * Writes under other ids can also move the apparent end of timeline 1. So if two logs went from timeline 1 to the same
+ * next timeline, they count as having left it at the same point. A marker at every promotion would make each end exact.
+ * But during a rolling upgrade, older agents would take it for a local write on the replica.
  */
 import { formatLsn, type Position } from "#shared/domain/position.ts";
 import { decodeMarkerTimeline, decodePrimaryTimeline } from "../binlog/replication/server-id.ts";
@@ -77,7 +77,10 @@ export interface MariadbLogState {
   own?: Gtid | null;
 }
 
-/** Spec: CHOOSE-4 */
+/**
+ * Computes the server's timeline, sequence number and timeline history. A local write (`own`) is left out of these, and
+ * reported separately. Spec: CHOOSE-4
+ */
 export function computeMariadbPosition({ systemId, written, received = [], own = null }: MariadbLogState): Position {
   const gtids = [...written.filter(({ sequence }) => sequence !== own?.sequence), ...received];
   const firstReign = Math.min(
@@ -89,7 +92,8 @@ export function computeMariadbPosition({ systemId, written, received = [], own =
   for (const gtid of gtids.toSorted((a, b) => a.sequence - b.sequence)) {
     if (decodeMarkerTimeline(gtid.server) !== null) ends.set(timeline, gtid.sequence - 1);
     timeline = getGtidTimeline(gtid) ?? timeline;
-    // Without a marker, transactions between two reigns belong to the later one.
+    // A transaction under an ordinary server id extends a timeline only before the first reign. If it lies between two
+    // reigns, it belongs to the later one, unless a marker transaction has set the end of the earlier one.
     if (getGtidTimeline(gtid) !== null || gtid.sequence < firstReign) ends.set(timeline, gtid.sequence);
   }
   ends.delete(timeline);

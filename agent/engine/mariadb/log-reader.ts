@@ -43,7 +43,7 @@ export class MariadbLogReader implements LogReader {
   #relay: { state: string; after: number; received: Gtid[] } | null = null;
   /** The local write that the last probe found on this replica. */
   #own: Gtid | null = null;
-  /** The server's `life` (one run of its process) in which it was last seen receiving. */
+  /** The value of `Probe.life`, which identifies one run of the server, when the server was last seen receiving. */
   #lastReceivingLife: number | null = null;
 
   constructor(member: string) {
@@ -76,8 +76,9 @@ export class MariadbLogReader implements LogReader {
   }
 
   /**
-   * The probe's queries may straddle a `follow`, and an old primary would then look like a replica that wrote
-   * everything locally. So a suspected local write is confirmed with fresh values.
+   * Returns the replica's newest GTID if it was written locally. A suspected local write is confirmed with fresh
+   * values. If `follow` ran between the probe's queries, an old primary would otherwise look like a replica that wrote
+   * everything locally.
    */
   async #findOwnWrite({
     facts,
@@ -112,8 +113,9 @@ export class MariadbLogReader implements LogReader {
   }
 
   /**
-   * Returns the GTIDs that are received but not yet applied. The server only reports the last one, and after a restart
-   * not even that. If another reign began in between, the relay log shows where.
+   * Returns the GTIDs that are received but not yet applied. The server reports only the last one, and after a restart
+   * not even that. The relay log is read if the last one is unknown, or if another reign may have begun among these
+   * transactions.
    */
   async #readReceived(
     replica: Row,
@@ -144,8 +146,8 @@ export class MariadbLogReader implements LogReader {
 }
 
 /**
- * Reports a primary that Interrex promoted, and that somebody else then restarted and opened. Its writes belong to no
- * reign.
+ * Reports a primary that no longer has the server id of its promotion. That happens if somebody else restarts it and
+ * makes it writable. Its writes then belong to no reign.
  */
 function findServerIdProblems(server: number, written: readonly Gtid[]): ProblemReport[] {
   const isReset =

@@ -40,7 +40,8 @@ export function detectOwnWrite({ member, facts, replica, recorded }: OwnWriteFac
   // The SQL thread logs a transaction before it records it in `gtid_slave_pos`.
   const isApplying = replica?.["Slave_SQL_Running"] === "Yes";
   const received = isApplying ? parseGtids(columnText(replica["Gtid_IO_Pos"])) : [];
-  // The upstream may write under the id that this server had, because packages give all servers the same id.
+  // The GTID was received from the upstream, so it is not local even if it has this server's former id. Packages give
+  // all servers the same id.
   if (received.some(({ server, sequence }) => server === last.server && sequence >= last.sequence)) return null;
   if (reign === null) return replica && isOwnId ? last : null;
   // The reign's transactions did not arrive by replication, so this server is that reign's primary.

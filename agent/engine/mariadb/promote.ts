@@ -14,11 +14,11 @@ import { enableSemiSync } from "../binlog/replication/sync.ts";
 import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.ts";
 
 /**
- * Opens a replica under the server id of `timeline`. Its first write stores the timeline number, and marks where the
- * reign begins.
+ * Makes a replica the writable primary, under the server id of `timeline`. Its first write stores the timeline number,
+ * and marks where the reign begins.
  *
- * A session keeps the server id and GTID domain that it started with, so all older sessions are terminated. After the
- * id has changed, `connect` opens the session that does the rest. Fails with `not-in-recovery`, `not-applied`,
+ * A session keeps the server id and GTID domain that it started with. So after changing the id, this opens a new
+ * session with `connect`, and terminates all older client sessions. Fails with `not-in-recovery`, `not-applied`,
  * `not-in-time`, `called-off`, or the code from `mayOpen`. Spec: OPEN-4, OPEN-9
  */
 export async function promote(control: Control, { timeline, mayOpen, connect }: PromotionContext): Promise<void> {
@@ -61,8 +61,10 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
 }
 
 /**
- * The log must show where the previous reign ended, or the old primary would count as diverged. If the last transaction
- * logged nothing, a no-op statement is logged under its GTID. If its server id is not the reign's, a marker follows.
+ * Makes the binary log show where the previous reign ended. Otherwise the old primary would count as diverged. If
+ * applying the last transaction logged nothing, a no-op statement is logged under its GTID. If that transaction does
+ * not have a reign's server id, another no-op follows under `markerServerId`, which marks the start of the new
+ * timeline.
  */
 async function logEndOfReign(control: Control, opener: ServerConnection, timeline: number): Promise<void> {
   const last = await readLastApplied(control);

@@ -34,7 +34,8 @@ interface ApplyOptions {
   onProgress?: () => Promise<void>;
   keepsDelay?: boolean;
   /**
-   * Called before a stopped applier is restarted after the server's last sequence number. It may throw to prevent that.
+   * Called before a stopped SQL thread is restarted at the first transaction after the server's last sequence number.
+   * It may throw to prevent the restart.
    */
   beforeResuming?: () => Promise<void>;
 }
@@ -69,9 +70,9 @@ export async function applyReceived(
 }
 
 /**
- * Restarts an applier that stopped at an error, while the receiver keeps running. If it fails again, the receiver still
- * acknowledges the primary's commits. Once both threads have stopped, the receiver cannot be restarted without losing
- * the relay log. Fails with `not-applied`.
+ * Restarts an SQL thread that stopped at an error, and waits until it has caught up. The I/O thread is left running, so
+ * that it keeps acknowledging the primary's commits if the SQL thread fails again. Once both threads have stopped, the
+ * I/O thread cannot be restarted without losing the relay log. Fails with `not-applied`.
  */
 export async function retryApplier(control: Control, status: Row): Promise<void> {
   const received = lastReceived(status, await readApplied(control))?.sequence ?? 0;
@@ -79,7 +80,10 @@ export async function retryApplier(control: Control, status: Row): Promise<void>
   await waitUntilApplied(control, received, async () => {});
 }
 
-/** No option names the relay log, and the server has used a different name for it since its last start. */
+/**
+ * The error for a server that cannot find its relay log. That happens if no option names the relay log, and the default
+ * name has changed with the last start.
+ */
 function relayLogNotFound(status: Row): Refusal {
   const name = getRelayLogBasename(status);
   const remedy = `write relay_log = ${name} to the server's option file, and restart it`;
@@ -87,9 +91,9 @@ function relayLogNotFound(status: Row): Refusal {
 }
 
 /**
- * A replica that crashes while streaming by GTID may not know any file name of its upstream. Its parallel applier
- * threads then crash the server at their first commit. This placeholder is only compared and displayed, until the
- * replica follows again.
+ * A dummy name for the upstream's binary log file. A replica that crashed while streaming by GTID may not know any such
+ * name, and its parallel applier threads would then crash the server at their first commit. The server only compares
+ * and displays this name, until the replica follows again.
  */
 const PLACEHOLDER_SOURCE_FILE = "master_log_file='unknown.000001'";
 
@@ -105,9 +109,10 @@ async function applyFrom(
 }
 
 /**
- * Runs the statement `start` so that the server logs each transaction in the format in which it arrived. With ROW it
- * would log nothing for a statement that changes no row. If a reign ended with such a statement, the replica's history
- * would differ from the primary's forever. The threads keep the format that they started with.
+ * Runs the statement `start`, which starts replication, while `binlog_format` is MIXED. The threads keep that format,
+ * and so log each transaction in the format in which it arrived. With ROW they would log nothing for a statement that
+ * changes no row. If a reign ended with such a statement, the replica's history would differ from the primary's
+ * forever.
  */
 export async function startApplying(control: Control, start: string): Promise<void> {
   const asRows = "SET GLOBAL binlog_format = ROW";
@@ -159,15 +164,16 @@ export const RECEIVING: RelayLogApplier = {
   rotate: "FLUSH RELAY LOGS",
 };
 
-// A replica can apply a transaction without logging it. A session in statement format also logs a statement that
-// changes no row, but the replica logs rows, and so has nothing to log for it.
+// A replica can apply a transaction without logging it. A primary's session in statement format logs even a statement
+// that changes no row. A replica that logs rows has nothing to log for that statement.
 
 /** Returns the last replicated transaction if there was nothing to log for it, and null otherwise. */
 export function findUnlogged(dataDirectory: string, gtids: AppliedGtids): Gtid | null {
   const [logged, applied] = [findLastGtid(gtids.written), findLastCurrentGtid(gtids.replicated, gtids)];
   if (logged === null || applied === null) return null;
-  // Every reign begins with a row change. So a log without the applied GTID's server id has lost transactions, and so
-  // has a log that had stopped.
+  // The difference is harmless only if the last logged GTID is from the same primary. Every reign begins with a row
+  // change, so a log without the applied GTID's server id has lost transactions. So has a log that was stopped for a
+  // time (`hasLogGap`).
   const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;
   return isSamePrimary && applied.sequence > logged.sequence && !readMetadata(dataDirectory).hasLogGap ? applied : null;
 }

@@ -36,7 +36,7 @@ export const MARIADBD: Program = {
 };
 
 // If no option names the relay log, MariaDB names it after the pid file. The agent uses a different pid file than some
-// packages do, so the server would not find the relay log that it has received.
+// packages do, so after a start by the agent the server would not find its existing relay log.
 
 /** The name of the relay log on a server that the agent started. */
 const DEFAULT_RELAY_LOG = "mysqld-relay-bin";

@@ -7,9 +7,9 @@ import { untilAllIsSent } from "../binlog/replication/sending.ts";
 const SEND_WAIT_FRACTION = 1 / 3;
 
 /**
- * SIGTERM ends the dump threads together with the sessions, so the last commit of a client that slipped through the
- * session block might reach no replica. This shutdown ends the dump threads last. It waits for all of them, so it is
- * not used while a replica lags. Spec: SWITCH-4
+ * Runs `SHUTDOWN WAIT FOR ALL SLAVES`, which ends the dump threads last. SIGTERM ends them together with the sessions,
+ * so the last commit of a client that reconnected during the switch might reach no replica. The statement waits for
+ * every replica, so this does nothing while one lags. Spec: SWITCH-4
  */
 export async function shutDownAfterSending(connection: ServerConnection, timeoutMs: number): Promise<void> {
   const deadline = new Deadline(timeoutMs);

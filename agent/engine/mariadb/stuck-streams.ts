@@ -21,8 +21,9 @@ const ACT_AS_REPLICA_SQL = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capabil
   @master_binlog_checksum = @@global.binlog_checksum, @master_heartbeat_period = 500000000`;
 
 /**
- * The position that a stream requests counts as acknowledged. This is the start of the oldest file, and a hanging
- * thread keeps its own file from being purged, so this position acknowledges no commit.
+ * The position that the agent's own stream requests: the start of the oldest file. The server counts a requested
+ * position as acknowledged, so it must be before all waiting commits. That is so here, because a hanging thread keeps
+ * its own file from being purged.
  */
 const OLDEST_POSITION = { file: "", position: 4 };
 

@@ -29,21 +29,28 @@ const POLL_EVERY_MS = 3;
 /** How long a shutdown lets the applier work on the complete transactions that precede a partial one. */
 const BACKLOG_MS = 3_000;
 
-/** The replica must have stopped receiving, and must have applied every complete transaction. Spec: CHOOSE-8 */
+/**
+ * Stops replication without the 60 s wait for a partial transaction. The replica must have stopped receiving, and must
+ * have applied every complete transaction. Spec: CHOOSE-8
+ */
 export async function stopApplier(control: Control): Promise<void> {
   const query: QueryFn = (sql) => runQuery(control, sql);
   if (await mayWaitForRest(query, control.options.dataDirectory)) await killApplier(control, control.signal);
   await query("STOP REPLICA");
 }
 
-/** A shutdown ends the stream before the applier, and would then wait just like `STOP REPLICA`. */
+/**
+ * Prepares a replica for a quick shutdown. A shutdown stops the I/O thread before the applier, and would then wait 60 s
+ * for the rest of a partial transaction. So the applier is killed first if that could happen.
+ */
 export async function prepareShutdown(session: ApplierSession, dataDirectory: string): Promise<void> {
   const { connection, deadline } = session;
   const query: QueryFn = (sql) => connection.query(sql, deadline.remainingMs);
   if ((await replicaStatus(query)) === undefined) return;
   await query("STOP REPLICA IO_THREAD");
   if (!(await mayWaitForRest(query, dataDirectory))) return;
-  // The kill should only interrupt the partial transaction, because non-InnoDB tables are not rolled back.
+  // Let the applier finish the complete transactions first. The kill should interrupt only the partial one, because
+  // changes to non-InnoDB tables are not rolled back.
   const backlog = new Deadline(Math.min(BACKLOG_MS, deadline.remainingMs / 2));
   await until({ everyMs: 20, deadline: backlog }, async () => Number((await query(HAS_APPLIED_SQL))[0]?.["value"]));
   await killApplier(session);
@@ -57,7 +64,7 @@ async function mayWaitForRest(query: QueryFn, dataDirectory: string): Promise<bo
   return status?.["Slave_SQL_Running"] === "Yes" && !(await isRelayLogComplete(query, dataDirectory, status));
 }
 
-/** Waits until the thread has exited, because an earlier stop would still run into the 60 s wait. */
+/** Kills the applier thread, and waits until it has exited. A `STOP REPLICA` before that would still wait for 60 s. */
 async function killApplier(session: ApplierSession, signal?: AbortSignal): Promise<void> {
   const { connection, deadline } = session;
   const query: QueryFn = (sql) => connection.query(sql, deadline.remainingMs);

@@ -79,7 +79,10 @@ function checkLog({ defaults }: FileCheckContext): CheckFinding {
   return failing(found, `remove ${off} from the server's option file`);
 }
 
-/** A read-only start is not checked here, because it is a monitored condition: see `conditions.ts`. */
+/**
+ * Warns if `relay_log_recovery` is on, because a start by hand would then discard the relay log. Whether the server
+ * starts read-only is checked in `conditions.ts`.
+ */
 function checkStart({ defaults }: FileCheckContext): CheckFinding {
   if (!isOn(defaults.get("relay-log-recovery"))) return passing("the server keeps its relay log");
   const found =
@@ -88,8 +91,8 @@ function checkStart({ defaults }: FileCheckContext): CheckFinding {
 }
 
 /**
- * A primary does not show the filters in its option files, but uses them when it returns as a replica. A replica's
- * active filters are a monitored condition.
+ * Warns about replication filters in the option files. A primary does not show them, but uses them when it returns as a
+ * replica. The agent monitors a replica's active filters separately.
  */
 function checkFilters({ defaults }: FileCheckContext): CheckFinding {
   const filters = [...defaults]
@@ -106,7 +109,10 @@ const ID_REMEDIES = {
   server_uuid: "on the one that is a replica, delete auto.cnf in the data directory, and restart it",
 };
 
-/** Replicas with the same ids work until one has to follow the other. Members that do not respond are skipped. */
+/**
+ * Checks that no other member has this server's `server_id` or `server_uuid`. Two replicas with the same ids work until
+ * one has to follow the other. Members that do not respond are skipped.
+ */
 async function checkIds({ query, targets }: ServerCheckContext): Promise<CheckFinding[]> {
   const [own = {}] = await query(IDS_SQL);
   const others = (await targets.among)?.others ?? [];
@@ -143,7 +149,10 @@ async function checkEncryption({ query }: ServerCheckContext): Promise<CheckFind
   return [warning(found, "use synchronous durability, which loses no acknowledged commit")];
 }
 
-/** Reports nothing if the server has so many tables that the query times out. */
+/**
+ * Warns about tablespaces outside the data directory. Reports nothing if the server has so many tables that the query
+ * times out.
+ */
 async function checkTablespaces({ query }: ServerCheckContext): Promise<CheckFinding[]> {
   const found = await describeExternalTablespaces(query).catch(() => null);
   return found === null ? [] : [warning(`backups and rebuilds are refused: ${found}`, TABLESPACE_REMEDY)];

@@ -105,7 +105,9 @@ export function findStagingDirectory(dataDirectory: string, confinement: string)
   );
 }
 
-/** If the agent is killed, the server continues the clone, and refuses a second one meanwhile. */
+/**
+ * Terminates a CLONE that a killed agent left running. The server would continue it, and refuse a second one meanwhile.
+ */
 async function killOrphanedClone(control: RebuildContext): Promise<void> {
   if (serverProcesses(control.options.dataDirectory).length === 0) return;
   const sql = `SELECT id AS id FROM information_schema.processlist

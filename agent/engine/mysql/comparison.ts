@@ -1,13 +1,13 @@
 /**
- * Compares a replica's GTIDs with its primary's. A GTID's UUID does not show where it was written: `SET gtid_next`, a
- * replayed binary log or an external source can put any UUID on the primary, and loading a dump adds GTIDs there
- * without logging anything.
+ * Compares a replica's GTIDs with its primary's, to find errant transactions. A GTID's UUID alone does not show where
+ * it was written. `SET gtid_next`, a replayed binary log or an external source can put any UUID on the primary, and
+ * loading a dump adds GTIDs there without logging anything.
  *
- * The findings are stored with the data, because they matter most when the primary is dead.
+ * The results (`GtidFindings`) are stored in the data directory, because they matter most when the primary is dead.
  *
- * Until the primary has answered, a transaction under a third server's UUID counts as replicated. Assuming the opposite
- * would briefly fail every new clone, and the winner of a failover that fetches such a transaction from the dead
- * primary.
+ * Until the primary has answered, a transaction under a third server's UUID counts as replicated. If it counted as
+ * errant, every new clone would briefly look diverged. So would the winner of a failover that fetches such a
+ * transaction from the dead primary.
  */
 import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, ServerConnection, columnText } from "../binlog/connection/connection.ts";
@@ -30,7 +30,10 @@ const SQL = `SELECT @@global.read_only AS read_only, @@global.server_uuid AS uui
   @@global.gtid_executed AS executed`;
 
 export interface GtidFindings {
-  /** The replica's GTIDs under other UUIDs than its own that the primary was seen not to have. */
+  /**
+   * The replica's GTIDs that the primary was seen not to have. GTIDs under the replica's own UUID are errant even
+   * without this.
+   */
   lacked: GtidSet;
   /** The GTIDs under the replica's own UUID that the primary has too. */
   shared: GtidSet;
@@ -46,11 +49,16 @@ export interface ReplicaGtids {
   /** The GTIDs that the replica has applied. `received` has those that came from its upstream. */
   executed: GtidSet;
   received: GtidSet;
-  /** Returns the part of a set that the current reign does not account for. */
+  /**
+   * Returns the GTIDs of `set` that were added since the current reign began, under a UUID other than its primary's.
+   */
   findForeign: (set: GtidSet) => GtidSet;
 }
 
-/** The result of a query to the primary. `doubtful` was read on the replica before that query. */
+/**
+ * The result of a query to the primary. `doubtful` has the replica's possibly errant GTIDs, which were read before that
+ * query.
+ */
 interface PrimaryGtids {
   doubtful: GtidSet;
   executed: GtidSet;
@@ -69,8 +77,8 @@ function storeFindings(dataDirectory: string, { lacked, shared, unlogged }: Gtid
 }
 
 /**
- * Returns the errant GTIDs in `foreign`. Those that the server wrote itself are errant at once, and the others once the
- * primary is seen not to have them.
+ * Returns the errant GTIDs in `foreign`, which is a result of `findForeignGtids`. A GTID under the server's own UUID is
+ * errant unless the primary was seen to have it. Any other is errant only once the primary was seen not to have it.
  */
 export function findErrantAmong(foreign: GtidSet, uuid: string, { lacked, shared }: GtidFindings): GtidSet {
   return difference(union(filterByUuid(foreign, uuid), intersection(foreign, lacked)), shared);
@@ -85,14 +93,20 @@ export class GtidComparison {
   #upstream: { name: string; connection: ServerConnection } | null = null;
   #nextQuery = new Deadline(0);
   #primary: PrimaryGtids | null = null;
-  /** The primary's `gtid_executed` at the time when it was first seen to have one of the errant transactions. */
+  /**
+   * Set when the primary is first seen to have one of the errant transactions: its `gtid_executed` at that time. The
+   * transaction stays errant until the replica has this whole set.
+   */
   #awaited: GtidSet | null = null;
 
   constructor(remote: RemoteTargetFactory) {
     this.#remote = remote;
   }
 
-  /** Call this at each probe of a replica. It does not wait for the primary's response. Spec: CHOOSE-4 */
+  /**
+   * Updates the stored comparison with the primary's last response, and returns it. Call this at each probe of a
+   * replica. It starts the next query to the primary without waiting for the response. Spec: CHOOSE-4
+   */
   updateForReplica(replica: ReplicaGtids): GtidFindings {
     const { dataDirectory, uuid, executed, received, findForeign } = replica;
     const [foreign, held] = [findForeign(executed), union(executed, received)];
@@ -101,8 +115,8 @@ export class GtidComparison {
     this.#primary = null;
     if (primary && intersection(findErrantAmong(foreign, uuid, before), primary.executed).size > 0)
       this.#awaited ??= primary.executed;
-    // A position is a count of transactions. So a transaction only counts once the replica has all that precede it on
-    // the primary.
+    // A transaction that the primary turns out to have stays errant until the replica has all that precede it there. A
+    // position is a count of transactions, so counting it sooner would overstate the position.
     const reached = this.#awaited && difference(this.#awaited, held).size === 0 ? this.#awaited : null;
     if (reached) this.#awaited = null;
     const confirmed = union(received, reached ?? NO_GTIDS);
@@ -110,7 +124,8 @@ export class GtidComparison {
     const findings = storeFindings(dataDirectory, {
       lacked: difference(intersection(foreign, lacked), confirmed),
       shared: intersection(filterByUuid(foreign, uuid), union(before.shared, confirmed)),
-      // A primary purges nothing that a stream still has to send, and refuses a stream that needs purged transactions.
+      // While the replica streams, purged GTIDs that it lacks were never in the primary's log. A primary purges nothing
+      // that a stream still has to send, and refuses a stream that needs purged transactions.
       unlogged: difference(
         primary && isStreaming(replica.status) ? findForeign(primary.purged) : before.unlogged,
         held,
@@ -121,7 +136,7 @@ export class GtidComparison {
     return findings;
   }
 
-  /** Clears the findings, because a primary's GTIDs are the reference. */
+  /** Clears the stored comparison, because none of a primary's GTIDs is errant. */
   resetForPrimary(dataDirectory: string): GtidFindings {
     this.close();
     return storeFindings(dataDirectory, { lacked: NO_GTIDS, shared: NO_GTIDS, unlogged: NO_GTIDS });
@@ -143,7 +158,7 @@ export class GtidComparison {
       const [executed, purged] = [parseGtidSet(columnText(row["executed"])), parseGtidSet(columnText(row["purged"]))];
       this.#primary = { doubtful, executed, purged: difference(purged, filterByUuid(purged, columnText(row["uuid"]))) };
     } catch {
-      // The previous findings remain. The replica's receiver already reports an unreachable primary.
+      // The previous results stay in force. The replica's I/O thread already reports an unreachable primary.
     } finally {
       this.#nextQuery = new Deadline(QUERY_EVERY_MS);
     }

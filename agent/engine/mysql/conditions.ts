@@ -30,7 +30,8 @@ const SUPER_READ_ONLY: ProbeCondition = {
       : null,
   restore: ({ run }) =>
     run(async (control) => {
-      // Do not hide that somebody has opened the server by hand: the agent must notice that.
+      // Fail if somebody has turned `read_only` off by hand. Setting `super_read_only` would turn it on again, and the
+      // agent must notice that the server was writable.
       await assertReadOnly(control, ALREADY_PRIMARY);
       await enableSuperReadOnly(control);
     }),

@@ -3,7 +3,7 @@ import type { BinlogOptions } from "../binlog/options.ts";
 import type { CopySource } from "../engine.ts";
 import { findCopyBlocker } from "../binlog/local-session.ts";
 
-/** The agent only reports whether a copy would be complete. */
+/** The agent sends no data itself. It only tells a requesting host whether a copy would be complete. */
 export function mysqlCopySource(options: BinlogOptions): CopySource {
   const refuse = () => Promise.reject(new Error("it has no MariaDB server"));
   return { findBlocker: () => findCopyBlocker(options, "mysql"), password: refuse, prepare: refuse, write: refuse };

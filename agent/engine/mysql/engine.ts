@@ -38,7 +38,8 @@ export const MYSQL: Dialect = {
     @@global.transaction_read_only AS transaction_read_only`,
   conditions: MYSQL_CONDITIONS,
   logStatusSql,
-  // Commits that are queued behind one that waits for a replica are in this state too, so the query excludes that case.
+  // The query returns nothing while any commit waits for a replica. The commits queued behind that one would otherwise
+  // look as if they were waiting for the disk.
   committingSql: `SELECT id AS id FROM information_schema.processlist
     WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')
       AND NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%')`,

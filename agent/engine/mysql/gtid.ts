@@ -95,7 +95,10 @@ function cutOut(intervals: readonly Interval[], hole: Interval): Interval[] {
 /** "intx" in hexadecimal ASCII. */
 const PREFIX = "696e7478";
 
-/** Builds the UUID of the marker that begins a timeline, from the prefix, the system identifier and the timeline. */
+/**
+ * Builds the UUID for the marker GTID, the first transaction of a timeline. It consists of `PREFIX`, the system
+ * identifier and the timeline.
+ */
 export function buildMarkerUuid(systemId: string, timeline: number): string {
   const digits = PREFIX + BigInt(systemId).toString(16).padStart(16, "0") + timeline.toString(16).padStart(8, "0");
   return digits.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
@@ -105,7 +108,7 @@ export function isMarker(uuid: string): boolean {
   return uuid.startsWith(PREFIX);
 }
 
-/** Returns the timeline that a marker begins, or null for any other UUID. */
+/** The inverse of `buildMarkerUuid`. Returns null for any other UUID. */
 export function parseMarkerTimeline(systemId: string, uuid: string): number | null {
   const timeline = Number.parseInt(uuid.slice(-8), 16);
   return uuid === buildMarkerUuid(systemId, timeline) ? timeline : null;
@@ -140,7 +143,10 @@ export interface MysqlLogState {
   errant?: GtidSet;
 }
 
-/** Spec: CHOOSE-4 */
+/**
+ * Computes the server's position. The count of its GTIDs is the LSN, and the marker GTIDs, each of which begins a
+ * reign, give the timeline history. Errant GTIDs are not counted. Spec: CHOOSE-4
+ */
 export function computeMysqlPosition({ systemId, held, errant = NO_GTIDS }: MysqlLogState): Position {
   const valid = difference(held, errant);
   const begins = [...valid]

@@ -25,7 +25,10 @@ export function logStatusSql(version: string): string {
   return USES_MASTER_SYNTAX.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
 }
 
-/** No commit may be running or able to start. Returns false if the log file is unknown. */
+/**
+ * Stores the size of the binary log and the server's GTIDs in the metadata. Call it only when no commit is running or
+ * able to start. Returns false if the log file is unknown.
+ */
 export async function recordLogEnd(
   query: QueryFn,
   { dataDirectory, version, isEncrypted }: { dataDirectory: string; version: string; isEncrypted: boolean },

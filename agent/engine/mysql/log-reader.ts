@@ -45,7 +45,8 @@ export class MysqlLogReader implements LogReader {
     const received = isReadOnly && replica ? parseGtidSet(columnText(replica["Retrieved_Gtid_Set"])) : NO_GTIDS;
     const findForeign = (set: GtidSet) => this.#findForeign(set);
     const findings =
-      // Without a reign no GTID is foreign, so the primary is not queried.
+      // If the row of `interrex.service` is unknown, no GTID can be identified as errant, so the primary is not
+      // queried.
       this.#reign !== null && (isReadOnly || this.#reign.server !== this.#uuid)
         ? this.#comparison.updateForReplica({
             dataDirectory,
@@ -72,8 +73,8 @@ export class MysqlLogReader implements LogReader {
     const log = recorded ? { held: recorded, isClosed: true } : await this.newest.read(logIndex, dataDirectory);
     const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
     const position = computeMysqlPosition({ systemId, held });
-    // If the timelines differ, the log has the row of a later reign that was never read, so foreign GTIDs cannot be
-    // identified.
+    // If the timelines differ, a later reign has begun since the agent last read `interrex.service`. Without that
+    // reign's row, errant GTIDs cannot be identified.
     const foreign = this.#reign?.timeline === position.timeline ? this.#findForeign(held) : NO_GTIDS;
     const errant = findErrantAmong(foreign, this.#uuid, readFindings(dataDirectory));
     return { position: computeMysqlPosition({ systemId, held, errant }), isClosed };
@@ -94,8 +95,8 @@ export class MysqlLogReader implements LogReader {
   }
 
   /**
-   * Rereads the reign's row whenever the cached one does not account for some GTID, because another reign may have
-   * begun.
+   * Reads the current reign from `interrex.service`. The cached row is reused unless `executed` has new GTIDs from
+   * another server than that reign's primary, which may mean that another reign has begun.
    */
   async #readReign(executed: GtidSet, { systemId, query }: Pick<ProbeFacts, "systemId" | "query">): Promise<void> {
     if (systemId === "0" || (this.#reign?.systemId === systemId && this.#findForeign(executed).size === 0)) return;

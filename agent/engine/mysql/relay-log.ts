@@ -12,7 +12,10 @@ import type { RelayLogApplier, RelayLogPosition } from "../binlog/replication/ta
 import { stopApplier } from "./applier.ts";
 import { countGtids, type GtidSet, parseGtidSet, difference } from "./gtid.ts";
 
-/** Fails with `not-applied`, `not-in-time`. */
+/**
+ * Resolves when everything received is applied. Starts the SQL thread if necessary. Fails with `not-applied`,
+ * `not-in-time`.
+ */
 export async function applyReceived(control: Control, onProgress = async () => {}): Promise<void> {
   const status = await replicaStatus((sql) => runQuery(control, sql));
   const received = parseGtidSet(columnText(status?.["Retrieved_Gtid_Set"]));

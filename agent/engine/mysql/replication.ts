@@ -34,7 +34,8 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await stopReceiving(control);
   // Changing the upstream discards the relay log, so it must be applied first.
   await applyReceived(control).catch(async (error: unknown) => {
-    // A replica whose applier has failed can still acknowledge the commits of its current primary.
+    // If the applier has failed and the upstream is unchanged, restart the I/O thread. The replica can then still
+    // acknowledge that primary's commits.
     const isSame = status?.["Master_Host"] === upstream.host && Number(status["Master_Port"]) === upstream.port;
     const hasFailed = error instanceof Refusal && error.code === "not-applied";
     if (hasFailed && isSame && status["Slave_IO_Running"] === "Yes") await runQuery(control, "START REPLICA IO_THREAD");
@@ -44,7 +45,8 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   const options = readAccountOptions(passwordFile, replicationUser);
   // MySQL's TLS options are MariaDB's with a different prefix.
   const tls = tlsClause(selectTlsOptions(options)).replaceAll("master_ssl", "SOURCE_SSL");
-  // Commits may be waiting for this replica, and restarting its applier takes longer than all the other steps.
+  // Leave the applier running if possible. Restarting it takes longer than all the other steps, and commits may be
+  // waiting for this replica.
   const keepsApplier = await mayKeepApplier(control);
   if (!keepsApplier) await stopApplier(control);
   await setAcknowledging(control, login.user !== replicationUser);
@@ -64,8 +66,8 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
 }
 
 /**
- * Also sets the replica's server id: a primary counts acknowledgements by server id, and packages give every server the
- * same one.
+ * Turns the replica's acknowledgements on or off. It also gives the replica a unique server id: a primary counts
+ * acknowledgements by server id, and packages give every server the same one.
  */
 async function setAcknowledging(control: Control, acknowledges: boolean): Promise<void> {
   await setReplicaServerId((sql) => runQuery(control, sql), control.options.applicationName);
@@ -76,9 +78,9 @@ async function setAcknowledging(control: Control, acknowledges: boolean): Promis
 }
 
 /**
- * Opens a replica with a transaction under the marker GTID of `timeline`. That transaction records the existing GTIDs
- * and the new primary's UUID, so that every server can recognize writes that were made elsewhere. Fails with the same
- * codes as MariaDB's promotion. Spec: OPEN-4, OPEN-9
+ * Makes a replica the writable primary. Its first transaction has a special GTID, the marker, which shows where
+ * `timeline` begins. That transaction records the existing GTIDs and the new primary's UUID, so that every server can
+ * recognize writes that were made elsewhere. Fails with the same codes as MariaDB's promotion. Spec: OPEN-4, OPEN-9
  */
 export async function promote(
   control: Control,
@@ -124,7 +126,7 @@ async function beginReign({ deadline }: Control, opener: ServerConnection, timel
   const executed = columnText(row["executed"]);
   const marker = `${buildMarkerUuid(String(row["id"]), timeline)}:${countGtids(parseGtidSet(executed)) + 1}`;
   await query(`SET SESSION gtid_next = ${quoteString(marker)}`);
-  // If the session was lost, its replacement has no marker in `gtid_next`, and must write nothing.
+  // The WHERE clause guards against a lost session. A reopened one would have no `gtid_next`, and must write nothing.
   await query(
     `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoteString(executed)}
        WHERE @@session.gtid_next = ${quoteString(marker)}`,
@@ -145,7 +147,8 @@ export async function adopt(control: Control): Promise<void> {
  */
 export async function preparePrimary(query: (sql: string) => Promise<unknown>): Promise<void> {
   await persistReadOnlyStart(query);
-  // The plugin is already installed, or the server was built without it. In the second case a copy reports the error.
+  // The statement fails if the plugin is already installed, or the server was built without it. In the second case a
+  // later copy reports the error.
   await query("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
 }
 

@@ -41,7 +41,10 @@ export const MYSQL_SEMI_SYNC: SemiSyncDialect = {
   haveCommitsEnded,
 };
 
-/** Plugins that an operator installed under their old names are kept, because a server cannot load both versions. */
+/**
+ * Installs the missing semi-synchronous plugins, and returns whether the source's was missing. Plugins that an operator
+ * installed under their old names stay, because a server cannot load both versions.
+ */
 async function install(control: Control): Promise<boolean> {
   const found = await readSemiSyncVariables((sql) => runQuery(control, sql));
   const missing = [...(found.enabled ? [] : ["source"]), ...(found.slave_enabled ? [] : ["replica"])];
@@ -54,8 +57,8 @@ async function install(control: Control): Promise<boolean> {
 }
 
 /**
- * Runs `work` with `super_read_only` off, because that also rejects statements that are not logged. `read_only` stays
- * on.
+ * Runs `work` with `super_read_only` off, because that setting rejects even statements that are not logged. `read_only`
+ * stays on.
  */
 async function withoutSuperReadOnly(control: Control, work: () => Promise<void>): Promise<void> {
   const [row] = await runQuery(control, "SELECT @@global.super_read_only AS value");
@@ -70,8 +73,8 @@ async function withoutSuperReadOnly(control: Control, work: () => Promise<void>)
 }
 
 /**
- * Setting `super_read_only` waits for running writes, and a failover would be queued behind it. So it times out after a
- * second.
+ * Sets `super_read_only`, and gives up after a second. The statement waits for running writes, and a failover would
+ * have to queue behind it.
  */
 export function enableSuperReadOnly(control: Control): Promise<void> {
   return control.withExtraConnection(async (connection) => {
@@ -106,9 +109,12 @@ async function haveCommitsEnded(control: Control, timeoutMs: number): Promise<bo
 }
 
 /**
- * A commit keeps waiting after its session is killed, so the agent acknowledges it itself. The log position is read
- * first. Every commit before that position that is still waiting then shows up in `gtid_owned`, and `KILL` has closed
- * its socket by the time it returns. So no client hears of the acknowledgement.
+ * Ends the waiting commits without letting their clients see a success. Returns how many sessions it killed.
+ *
+ * A commit keeps waiting after its session is killed, so the agent then acts as a replica and acknowledges it. The
+ * order makes that safe. The log position is read first, so every waiting commit before it shows up in `gtid_owned`
+ * afterwards. `KILL` has closed each of those sockets by the time it returns, and only then is the position
+ * acknowledged.
  */
 async function abandonCommits(
   control: Pick<Control, "connection" | "deadline" | "withExtraConnection">,

@@ -11,7 +11,10 @@ const POLL_EVERY_MS = 5;
 /** The time that the server needs to notice that its last session has ended. */
 const LAST_SESSION_MS = 20;
 
-/** How long replicas get to receive the rest of the log, if it could also be fetched afterwards. */
+/**
+ * How long replicas get to receive the rest of an unencrypted log. It is short, because they can still fetch that log
+ * after the stop.
+ */
 const SEND_WAIT_MS = 100;
 
 const SETTINGS_SQL = `SELECT @@global.read_only AS read_only, @@version AS version,
@@ -20,12 +23,11 @@ const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
   WHERE user <> 'system user' AND command IN ('Query', 'Execute') AND id <> CONNECTION_ID()`;
 
 /**
- * A server that shuts down stops waiting for replicas, and reports success to its clients. So commits are ended first,
- * while replicas still stream and acknowledge them.
+ * Ends the commits in progress and blocks new ones, while replicas still stream and acknowledge. A shutdown would
+ * instead stop waiting for replicas, and report success to the clients.
  *
- * A primary that was prepared for a switch leaves flushing its tables to the next start. Its shutdown would then only
- * wait, for a second or more, for its threads to wake up, so `isDone` tells the caller that it can kill the server
- * instead.
+ * `isDone` tells the caller that it can kill the server. That applies in a switch, where flushing InnoDB's tables is
+ * left to the next start. A clean shutdown would then only wait, for a second or more, for its threads to wake up.
  */
 export async function endCommits(
   connection: ServerConnection,

@@ -10,7 +10,10 @@ import type { ProbeSample } from "./table.ts";
 import { until } from "../../../os/wait.ts";
 import { awakeMs } from "../../../os/awake-clock.ts";
 
-/** A member that reconnects is counted twice for a moment, so a mismatch must persist over several checks. */
+/**
+ * How often `findForeignReplicas` counts the replicas before it reports a foreign one. One count is not enough, because
+ * a member that reconnects is counted twice for a moment.
+ */
 const CONFIRM = { times: 3, everyMs: 700 };
 
 /**
@@ -39,8 +42,8 @@ export async function findUnmanagedSemiSync(query: QueryFn): Promise<ProblemRepo
 const UNMANAGED_CHECK_EVERY_MS = 5_000;
 
 /**
- * Checks at the first probe, because a bootstrap may rely on that probe. While nothing is found it checks rarely,
- * because `SHOW STATUS` is expensive on MySQL.
+ * Runs `findUnmanagedSemiSync` during probes. The first probe always checks, because a bootstrap may rely on that
+ * probe. While nothing is found, later checks are seconds apart, because `SHOW STATUS` is expensive on MySQL.
  */
 export class UnmanagedSemiSyncWatch {
   #pause = new Deadline(0);
@@ -107,12 +110,12 @@ export class UnacknowledgedCommits {
 }
 
 /**
- * Lists the replicas that are not members, if more replicas acknowledge commits than members can account for. Otherwise
- * returns null.
+ * Detects that a replica which is not a member acknowledges commits. If so, it lists all replicas that are not members.
+ * Otherwise it returns null.
  *
- * The server only counts the acknowledging replicas, and does not identify them. A member has its own account, and a
- * server id that its agent sets at run time. A server restored from a member's backup may have the account, but not the
- * server id. Spec: SYNC-1
+ * The server reports only how many replicas acknowledge, so that number is compared with the number of connected
+ * members. A member is recognised by its own replication account, and by a server id that its agent sets at run time. A
+ * server restored from a member's backup may have the account, but not the server id. Spec: SYNC-1
  */
 export async function findForeignReplicas(
   query: QueryFn,

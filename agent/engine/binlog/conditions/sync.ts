@@ -1,6 +1,6 @@
 /**
- * The conditions of synchronous durability, on MariaDB and MySQL.
- * Spec: WATCH-1
+ * The conditions that synchronous durability needs on MariaDB and MySQL. A condition is a requirement on the server
+ * that the agent checks continuously, and restores if it can. Spec: WATCH-1
  */
 import type { DesiredState } from "../../conditions.ts";
 import type { Row, QueryFn } from "../connection/connection.ts";
@@ -103,8 +103,9 @@ const ENOUGH_ACKNOWLEDGE: ProbeCondition = {
 };
 
 /**
- * After `KILL QUERY` on a waiting commit, its client sees a success. A later acknowledgement covers all earlier
- * commits, so an empty transaction repairs that.
+ * Reports commits that have ended without an acknowledgement. That happens after `KILL QUERY` on a waiting commit,
+ * whose client sees a success. The agent repairs it by committing an empty transaction, because an acknowledgement
+ * covers all earlier commits too.
  */
 const ALL_ACKNOWLEDGED: ProbeCondition = {
   code: "unacknowledged-commits",
@@ -118,7 +119,8 @@ const ALL_ACKNOWLEDGED: ProbeCondition = {
           remedy: "Let a replica catch up. Do not use KILL QUERY on a commit that waits, nor a driver's query timeout.",
         },
   restore: async ({ wake }, { semiSync }, desired) => {
-    // With too few replicas, or behind waiting commits, the empty transaction would only be one more commit that waits.
+    // The empty transaction is skipped if too few replicas are connected, or other commits are waiting. It would only
+    // be one more commit that waits.
     if (Number(semiSync?.["clients"]) >= requiredAcks(desired) && Number(semiSync?.["wait_sessions"]) === 0)
       await wake();
   },
@@ -170,7 +172,11 @@ function onlyMembers(semiSync: SemiSyncDialect): PeriodicCondition {
   };
 }
 
-/** Whether a replica of a synchronous dataservice streams with its own account. Returns null for any other server. */
+/**
+ * Whether a replica should acknowledge commits, which is so if it streams with its member's own account instead of the
+ * common one. Returns null if the dataservice is asynchronous, or the server is not a replica with a running I/O
+ * thread.
+ */
 function isAcknowledger(
   { replica, options }: PeriodicSample,
   desired: DesiredState,
@@ -197,7 +203,8 @@ function acknowledgesAsAssigned(semiSync: SemiSyncDialect, hasApplied: HasApplie
     },
     restore: ({ run, follow }, _, desired) =>
       run(async (control) => {
-        // Restarting the stream waits until the relay log is applied, and a failover must not queue behind that wait.
+        // Give up unless the relay log is already applied. Restarting the stream would wait for that, and a failover
+        // would have to queue behind this task.
         const replica = await replicaStatus((sql) => runQuery(control, sql));
         if (replica?.["Slave_SQL_Running"] !== "Yes" || !(await hasApplied(control, replica)))
           throw new Error("it has yet to apply its relay log");

@@ -1,6 +1,6 @@
 /**
- * The inputs from which the conditions of MariaDB and MySQL are evaluated, the actions that restore them, and the
- * conditions that both engines share.
+ * The conditions that MariaDB and MySQL share, and the types of their inputs and repair actions. A condition is a
+ * requirement on the server that the agent checks continuously, and restores if it can.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
@@ -93,7 +93,10 @@ export const LOG_ON_DISK: PeriodicCondition = {
         },
 };
 
-/** Positions do not show what a filter has left out, so members with different data would count as equal. */
+/**
+ * Warns about replication filters. Positions do not show what a filter has left out, so members with different data
+ * would count as equal.
+ */
 export const NO_FILTERS: PeriodicCondition = {
   code: "replication-filters",
   line: "replication filters",

@@ -24,8 +24,8 @@ interface ConditionWatchOptions {
 }
 
 /**
- * The periodic queries use the probe's connection, because every stop of the server would have to wait for an
- * additional session.
+ * Creates the monitor that checks a running server's conditions. Its periodic queries share the probe's connection,
+ * because a session of their own would delay every stop of the server.
  */
 export function watchConditions(
   watchOptions: ConditionWatchOptions,
@@ -81,7 +81,10 @@ export async function checkConditions(
   return [...evaluateConditions(everyProbe, look, desired), ...evaluateConditions(periodic, survey, desired)];
 }
 
-/** Reconstructs the agent's orders from the metadata file in the data directory. */
+/**
+ * Reconstructs the state that the agent wants for this server, from `read_only` and the metadata file in the data
+ * directory.
+ */
 function readStoredOrders(dataDirectory: string, isReadOnly: boolean): DesiredState {
   const { upstream, awaited } = readMetadata(dataDirectory);
   if (upstream === null && awaited === 0) return BEFORE_BOOTSTRAP;

@@ -140,7 +140,8 @@ export class BinlogConfigurer implements Configurer {
     const variables = await withExtraConnection(readGlobalVariables);
     const version = variables.get("version") ?? "";
     assertVariables(task, variables);
-    // `pending` must record the options from the server's start before the files change.
+    // This check must run before `write` changes the option files, so that `pending` records the options with which the
+    // server was started.
     await withExtraConnection((connection) => pending.check((sql) => connection.query(sql, QUERY_TIMEOUT_MS), version));
     const { before, after } = splitHostOptions(this.#server, task, version);
     const lines = [...before, ...settingsToOptions(task.content), ...after, ...this.#readPersisted()];
@@ -165,8 +166,8 @@ export class BinlogConfigurer implements Configurer {
     for (const [name, value] of wanted) {
       const actual = now.get(findVariableName(now, name) ?? name) ?? "";
       if (value !== null && isSameValue(value, actual)) continue;
-      // Only a smaller value counts as not applied, because the server rounds some sizes up a lot, and spells some
-      // values differently.
+      // A value that differs from the wanted one counts as not applied only if it is smaller. Other differences are
+      // normal: the server rounds some sizes up a lot, and spells some values differently.
       const isLess =
         value !== null && parseNumericValue(actual) < parseNumericValue(value) && !isRounded(value, actual);
       if (changed.includes(toOptionName(name)) && (notApplied.has(name) || isLess)) awaitsRestart.push(name);
@@ -203,8 +204,8 @@ export class BinlogConfigurer implements Configurer {
 }
 
 /**
- * Renames the settings to the spelling in `like`. The file uses the names of options, while a document may use the
- * names of variables.
+ * Renames the settings to the spelling in `like`. The option file uses the names of options, such as
+ * `default_time_zone`, while the operator may have used the names of variables, such as `time_zone`.
  */
 function renameLike(like: readonly string[], { settings, hba }: ConfigContent): ConfigContent {
   const findName = (option: string) => like.find((name) => toOptionName(name) === option) ?? option;
@@ -219,7 +220,9 @@ function isSafeForScratch([name, value]: Option): boolean {
   return !/encrypt|keyring|_file$|^log_error$/.test(name) && !value.startsWith("/");
 }
 
-/** Only global variables are accepted, because the value of any other option could not be read back. */
+/**
+ * Refuses a changed setting that is not a global variable, because its value could not be read back from the server.
+ */
 function assertVariables(task: ConfigTask, variables: VariableValues): void {
   const unknown = changedNames(task).find(
     (name) => name in task.content.settings && !findVariableName(variables, name),

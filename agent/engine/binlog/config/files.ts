@@ -54,14 +54,15 @@ export function readManaged(configFile: string | null): ConfigContent {
 }
 
 /**
- * A file that may hold a password is readable only by the server's `group`. Any other file stays readable by all,
- * because MySQL's clients complain about an option file that they cannot read.
+ * Returns the file changes that store `content`. If a setting may hold a password, the file is readable only by the
+ * server's `group`. Otherwise it stays readable by all, because MySQL's clients complain about an option file that they
+ * cannot read.
  */
 export function managedChanges(configFile: string | null, content: ConfigContent, group: number): Change[] {
   const file = managedFile(configFile);
   const lines = settingsToOptions(content).map(formatOptionLine);
   if (lines.length === 0) return file.delete();
-  // The list for MySQL applies to MariaDB as well.
+  // MySQL's list of settings that can hold a secret applies to MariaDB as well.
   const hasSecret = Object.keys(content.settings).some((name) => canHoldSecret("mysql", name));
   return file.put(
     [MANAGED_FILE_HEADER, "[mysqld]", ...lines],
@@ -71,8 +72,8 @@ export function managedChanges(configFile: string | null, content: ConfigContent
 }
 
 /**
- * When Interrex is removed, this keeps the same options in the same order, as ordinary options that the operator
- * maintains.
+ * Returns the file changes that turn the options of `rex config` into ordinary options that the operator maintains,
+ * with the same values and order. This is used when Interrex is removed.
  */
 export function leaveManagedAsPlain(host: { root: string }, configFile: string | null): Change[] {
   return managedFile(configFile, host).dissolve(PLAIN_FILE);

@@ -1,5 +1,6 @@
 /**
- * Refuses values that work on a scratch server but would harm the real one, which has sessions, accounts and replicas.
+ * Refuses values that pass the test on a temporary, empty server, but would harm the real one, which has sessions,
+ * accounts and replicas.
  */
 import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
@@ -68,7 +69,10 @@ const HARM_CHECKS = new Map(
   }),
 );
 
-/** `wanted`: the values as a start would read them. Throws the Refusal `harmful-value` or `invalid-setting`. */
+/**
+ * Checks that each changed value is in range, and harmless for the running server. `wanted` has the values that the
+ * server would use after a restart. Throws the Refusal `harmful-value` or `invalid-setting`.
+ */
 export async function assertFitsServer(
   task: ConfigTask,
   wanted: ReadonlyMap<string, string | null>,

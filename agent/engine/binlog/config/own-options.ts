@@ -34,8 +34,8 @@ export class ManagedOptionFile {
   }
 
   /**
-   * Pass the server's `group` for options that no other account may read. A block keeps the mode of the file that
-   * contains it.
+   * Returns the file changes that write `lines`. Pass the server's `group` if no other account may read them. If the
+   * options are a block in the main option file, that file's mode stays unchanged.
    */
   put(lines: readonly string[], { what, details }: Pick<Change, "what" | "details">, group?: number): Change[] {
     const { path } = this;
@@ -47,8 +47,8 @@ export class ManagedOptionFile {
   }
 
   /**
-   * Hands the options over to the operator, and keeps them in force. A file becomes the file `name` in the same
-   * directory, and a block stays in place without its markers.
+   * Hands the options over to the operator, and keeps them in force. Options in a separate file move to the file `name`
+   * in the same directory. A block in the main option file stays in place, without the comment lines that delimit it.
    */
   dissolve(name: string): Change[] {
     const text = this.#isBlock ? null : readIfExistsForSetup(this.path);
@@ -77,8 +77,9 @@ export class ManagedOptionFile {
 }
 
 /**
- * The server's account must not own the file, because root reads it too. An agent that is not root already runs as that
- * account.
+ * Returns a mode and owner that let only the server read the file. If the agent is root, the file belongs to root and
+ * the server's group: root reads it too, so the server's account must not own it. Any other agent already runs as the
+ * server's account.
  */
 function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: number } } {
   return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };

@@ -1,6 +1,6 @@
 /**
- * Tests new settings on a scratch server that also has the host's own options. Sizes and paths are not tested here, but
- * on the first replica that gets the change. Spec: APPLY-3
+ * Tests new settings on a scratch server: a temporary, empty server that also gets the host's own options. Sizes and
+ * paths are not tested here, but on the first replica that gets the change. Spec: APPLY-3
  */
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -86,7 +86,11 @@ interface TrialSetup {
   replicator: ConnectionTarget;
 }
 
-/** Throws the Refusal `does-not-start`, `login-fails`, `session-fails`, `harmful-value` or `trial-failed`. */
+/**
+ * Starts a scratch server with the options of `setup`, and checks that an application and a replica can work with it.
+ * Then calls `use` while that server still runs. Throws the Refusal `does-not-start`, `login-fails`, `session-fails`,
+ * `harmful-value` or `trial-failed`.
+ */
 export async function withTrial<T>(
   server: ConfiguredServer,
   scratch: Scratch,

@@ -59,15 +59,18 @@ export function splitHostOptions(
 }
 
 /**
- * A scratch server has no encryption keys, time zone tables, user tables or installed engines, and the agent's
- * arguments control its logging.
+ * Options that the temporary test server does not get. It has no encryption keys, time zone tables, user tables or
+ * installed engines, and the agent's arguments control its logging.
  */
 const NOT_FOR_SCRATCH =
   /encrypt|time_zone$|storage_engine$|^(?:skip|disable)_(?!name_resolve)|^(?:log_bin|user|innodb_ft_\w+_table)$/;
 const INSTALLATION_OPTIONS =
   /^(?:basedir|plugin-dir|plugin-maturity|plugin-load-add|lc-messages-dir|character-sets-dir)$/;
 
-/** Selects the options that locate the server's installation, and the plugins that touch nothing outside the server. */
+/**
+ * Selects the options that say where the server's programs, plugins, messages and character sets are installed. Options
+ * that load a plugin are included if the plugin touches nothing outside the server.
+ */
 export function selectInstallationOptions({ options }: ConfiguredServer, lines: readonly Option[]): Option[] {
   const dashed = lines.map(([name, value]): Option => [name.replaceAll("_", "-"), value]);
   return selectNeededOptions([], dashed, options.dataDirectory).filter(
@@ -76,7 +79,8 @@ export function selectInstallationOptions({ options }: ConfiguredServer, lines: 
 }
 
 /**
- * Selects the options that refer to nothing of the real server, such as its files, and also those listed in `names`.
+ * Selects the options that a temporary test server can safely use, because they refer to no file or other resource of
+ * the real server. Options listed in `names` are always selected.
  */
 export function selectHarmlessOptions(
   { dialect: { engine } }: ConfiguredServer,
@@ -145,12 +149,13 @@ export async function computeWantedValues(
   const findWritten = (name: string) => lines.findLast(([each]) => each === name)?.[1] ?? null;
   const computeValue = (name: string): string | null => {
     const [written, printed] = [findWritten(name), known.get(name)];
-    // For these two, MariaDB's DEFAULT is the value with which the server was started, so an explicit value is needed.
+    // The time zone and the character set need an explicit value instead of null. For them, MariaDB's `SET GLOBAL ... =
+    // DEFAULT` restores the value with which the server was started.
     if (name === "default_time_zone") return written ?? "SYSTEM";
     if (name === "character_set_server" && (written ?? findWritten("collation_server")) === null)
       return printed ?? null;
-    // The written value is used where the printed one is wrong. A printed path, for example, would point into the
-    // scratch directory.
+    // Where `--help` prints no value or a wrong one, the value from the option files is used. A printed path, for
+    // example, would point into the temporary directory.
     if (printed === undefined || UNRELIABLE.test(name) || whyRisky(server.dialect.engine, name, printed) !== null)
       return written;
     return printed === "(No default value)" ? written : printed;

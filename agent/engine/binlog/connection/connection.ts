@@ -296,8 +296,9 @@ export function isEnabled(value: unknown): boolean {
   return typeof value === "number" ? value !== 0 : !/^(?:0|off|)$/i.test(columnText(value));
 }
 
-// The agent sets these variables in each of its sessions, so that server defaults, account limits and `init_connect` do
-// not affect it. None of them needs a privilege, because the replication account sets them too.
+// The agent sets the variables below in each of its sessions, so that server defaults, account limits and
+// `init_connect` do not affect it. They are also set in sessions of the replication account, so none of them may need a
+// privilege.
 
 const UNLIMITED = "18446744073709551615";
 
@@ -308,18 +309,18 @@ const COMMON_SESSION_VARIABLES = {
   // An open transaction holds back InnoDB's purge, and the server refuses to change replication inside one.
   autocommit: 1,
   completion_type: "'NO_CHAIN'",
-  // These affect the content of results.
+  // Other values would change what queries return.
   sql_select_limit: UNLIMITED,
   sql_auto_is_null: 0,
   div_precision_increment: 4,
   group_concat_max_len: 1_048_576,
   time_zone: "'+00:00'",
   lc_messages: "'en_US'",
-  // These would make the server refuse statements.
+  // With other values, the server could refuse the agent's statements.
   max_join_size: UNLIMITED,
   sql_big_selects: 1,
   sql_safe_updates: 0,
-  // Temporary tables stay in memory, because they would fail on a full disk.
+  // Keep temporary tables in memory, because a query that writes one to disk fails when the disk is full.
   sql_buffer_result: 0,
   tmp_table_size: 16_777_216,
   max_heap_table_size: 16_777_216,

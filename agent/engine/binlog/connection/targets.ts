@@ -19,7 +19,10 @@ export function localTarget(
   };
 }
 
-/** All replication accounts use the password and the TLS options of the common replication account. */
+/**
+ * Returns the login for another member's server. `user` may be a member's own replication account, which has the same
+ * password and TLS options as the common replication account.
+ */
 export function remoteTarget(
   { host, port }: Endpoint,
   { replicationUser, passwordFile }: BinlogOptions,

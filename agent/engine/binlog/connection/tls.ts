@@ -47,8 +47,8 @@ export function clientTls(tls: TlsOptions, host: string): SslOptions {
  * Checks that the certificate matches `host` if that is an IP address, which the client library does not do. Returns
  * the error, or undefined.
  *
- * Without a CA the name in a certificate proves nothing. MariaDB 11.4 and later generates a certificate that names no
- * host, and replicas verify it through their password.
+ * The check is skipped without a CA, because the name in a certificate then proves nothing. MariaDB 11.4 and later
+ * generates a certificate that names no host, and replicas verify it through their password.
  */
 export function checkIpCertificate(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
   return verifiesServerCert(tls) && tls.has("ssl-ca") && isIP(host) > 0

@@ -30,7 +30,10 @@ export interface GtidDialect {
   readFromFile: (file: string, dataDirectory: string) => Promise<string>;
   /** Returns null if the primary has all of the GTIDs in `own`. */
   compare: (own: string, primary: string, dataDirectory: string) => GtidDifference | null;
-  /** Whether a server with the GTIDs `now` still has those of `earlier`. Omitted if `compare` can tell. */
+  /**
+   * Whether a server with the GTIDs `now` still has those of `earlier`. An engine omits this if `compare` gives the
+   * same answer.
+   */
   hasKept?: (now: string, earlier: string) => boolean;
   /** Whether a running server may have a local write that `compare` does not find. Omitted if `compare` finds all. */
   mayHideWrite?: (query: QueryFn, primary: string) => Promise<boolean>;
@@ -40,7 +43,7 @@ interface LocatedTransaction {
   gtid: string;
   from: number;
   to: number;
-  /** Whether the GTID is of the kind that a promotion writes. */
+  /** Whether the GTID looks like that of the transaction with which a promotion begins a reign. */
   mayOpenReign: boolean;
 }
 
@@ -48,19 +51,25 @@ export interface GtidDifference {
   gtids: string;
   /** A lower bound on the number of errant transactions. */
   count: number;
-  /** Returns a number that grows with each errant transaction before `file`, or 0 if there is none. */
+  /**
+   * Returns a number that changes with each errant transaction before `file`, and is 0 if there is none. If two
+   * consecutive files give the same number, the older one has no errant transaction.
+   */
   before: (file: string) => Promise<number>;
   walk: (file: string, onErrant: (transaction: LocatedTransaction) => void) => Promise<unknown>;
   /** The command line that prints the errant transactions, without the file names. */
   reader: string;
   /**
-   * Called on a stopped and locked replica. Returns why the errant GTIDs cannot be removed although they are harmless,
-   * or null.
+   * Returns why the errant GTIDs cannot be removed even though their transactions changed no data, or null if they can.
+   * It is called while replication is stopped and the global read lock is held.
    */
   findBlocker: (control: Control) => Promise<string | null>;
   /** Deletes the binary log and all GTIDs. Changes nothing if the server refuses. */
   reset: (control: Control) => Promise<unknown>;
-  /** Restores the server's GTIDs without the errant ones, and releases the lock. */
+  /**
+   * After `reset`, sets the server's GTIDs to the previous ones without the errant ones, and releases the global read
+   * lock.
+   */
   restore: (control: Control) => Promise<unknown>;
 }
 
@@ -86,8 +95,8 @@ const QUERY_TIMEOUT_MS = 5_000;
 const MAX_READ = 10_000;
 
 /**
- * Reads the local GTIDs first, because otherwise a transaction that has just arrived would look errant. Rejects if the
- * GTIDs of either server cannot be read.
+ * Returns the GTIDs that only the local server has, or null if there are none. The local GTIDs are read before the
+ * primary's, because otherwise a transaction that has just arrived would look errant. Rejects if either read fails.
  */
 export async function compareWithPrimary({
   gtids,
@@ -111,7 +120,10 @@ async function readPrimaryGtids({ gtids, primary }: Pick<GtidComparison, "gtids"
 /** The result of a search. `none` means that the binary log certainly holds no local write. */
 export type ErrantFinding = Errant | "none" | "unknown";
 
-/** Rejects as `compareWithPrimary` does. Spec: FENCE-7 */
+/**
+ * Returns the server's errant transactions. If it finds none, it returns `none` when that is certain, and otherwise
+ * `unknown`. Rejects as `compareWithPrimary` does. Spec: FENCE-7
+ */
 export async function findOwnWrites(comparison: GtidComparison): Promise<ErrantFinding> {
   const { gtids, query } = comparison;
   const found = await findErrant(comparison);
@@ -144,8 +156,7 @@ export async function findErrant(comparison: GtidComparison): Promise<ErrantSear
 type ReadTransaction = ErrantTransaction & { isHarmless: boolean; wallMs: number };
 
 /**
- * Reads the errant transactions, from the newest file backwards. `isWhole` says whether it reached a point before all
- * of them.
+ * Reads the errant transactions, from the newest file backwards. `isWhole` is true if it got back to the first of them.
  */
 async function readErrantTransactions(difference: GtidDifference, dataDirectory: string) {
   const inFiles: { file: string; transactions: ReadTransaction[] }[] = [];

@@ -1,9 +1,9 @@
 /**
- * Detects that a server has lost GTIDs but kept their data, as after RESET MASTER.
+ * Detects that a server has lost GTIDs but still has their data, as after RESET MASTER.
  *
- * The furthest position that the agent has seen cannot tell that from an older copy of the data directory, which may
- * safely catch up. So the GTIDs are remembered together with the data: in memory while the server runs, and in the data
- * directory, where an older copy also has older GTIDs. Spec: ID-14
+ * A position that has moved back is not enough evidence. It could also mean that an older copy of the data directory
+ * was restored, and that may safely catch up. So the GTIDs that were seen are stored in the data directory, where an
+ * older copy also has the older record. While the server runs, the latest GTIDs are remembered in memory. Spec: ID-14
  */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
@@ -71,8 +71,8 @@ export class LogHistory {
   }
 
   /**
-   * Fails with `log-reset`. After a reset the replica would request all transactions that are missing from its GTIDs,
-   * and apply them a second time.
+   * Fails with `log-reset` if the server has lost GTIDs. As a replica it would request those transactions again, and
+   * apply them a second time. `life` is the value of `Probe.life`.
    */
   async assertNotReset(control: Control, life: number): Promise<void> {
     const [row] = await runQuery(control, `SELECT @@global.${this.#gtids.variable} AS gtids`);
@@ -101,7 +101,8 @@ export class LogHistory {
     try {
       updateMetadata(this.#dataDirectory, change);
     } catch {
-      // A full disk must not make the server look unresponsive. This process still remembers.
+      // Ignore the error, because a full disk must not make the server look unresponsive. The information is still in
+      // memory.
     }
   }
 }

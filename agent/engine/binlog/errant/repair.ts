@@ -1,10 +1,12 @@
 /**
- * Repairs a diverged server without a copy, if its errant transactions changed no data, by removing their GTIDs.
- * Neither engine can remove single GTIDs, so the binary log is reset, as after a copy. The primary is only read.
+ * Repairs a diverged server without a copy, if its errant transactions changed no data. Their GTIDs are removed.
+ * Neither engine can remove single GTIDs, so the whole binary log is reset, as after a copy. Nothing is written to the
+ * primary.
  *
- * The usual fix, empty transactions on the primary, would hide the difference forever and write to the one healthy
- * server. On MariaDB the primary has also used the sequence number already. The cost of a reset is that if this server
- * is promoted soon, a replica that is far behind needs a copy.
+ * The usual fix is to commit empty transactions with those GTIDs on the primary. That would hide the difference
+ * forever, and write to the one healthy server. On MariaDB the primary has also used those sequence numbers already.
+ *
+ * A reset has one cost: if this server is promoted soon, a replica that is far behind needs a copy.
  */
 import { join } from "node:path";
 import { formatErrant } from "#shared/domain/errant.ts";
@@ -23,8 +25,9 @@ import { type GtidComparison, compareWithPrimary, type ErrantSearchResult } from
 const LOCK_TIMEOUT_S = 20;
 
 /**
- * Returns a description of the repair, or null if the server needs a copy. The server keeps running. After
- * `clone-failed` and `called-off` its GTIDs are unchanged. After `clone-stuck` it has none. Spec: RECOVER-1, RECOVER-2
+ * Removes the errant GTIDs from the running server. Returns a description of the repair, or null if the server needs a
+ * copy instead. If it fails with `clone-failed` or `called-off`, the server's GTIDs are unchanged. If it fails with
+ * `clone-stuck`, the server has lost all its GTIDs. Spec: RECOVER-1, RECOVER-2
  */
 export async function repair(
   control: RebuildContext,

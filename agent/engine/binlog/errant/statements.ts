@@ -14,8 +14,8 @@ const TABLE = `${NAME}(?:\\s*\\.\\s*${NAME})?`;
 const TABLES = `TABLES?\\s+${TABLE}(?:\\s*,\\s*${TABLE})*`;
 
 /**
- * The statements that change no data. A statement with a user's comment never matches, because the server executes some
- * comments.
+ * The statements that change no data. A statement that contains a user's SQL comment never matches, because the server
+ * executes comments of some forms.
  */
 const HARMLESS = [
   "FLUSH\\s[\\w\\s,]+",
@@ -68,7 +68,8 @@ export interface TransactionSummary {
 }
 
 /**
- * `from` is the offset of the transaction's GTID event. Any event that is not known to be harmless counts as a change.
+ * Summarises the transaction between two file offsets, and says whether it left the data unchanged (`isHarmless`).
+ * `from` is the offset of its GTID event. Any event that is not known to be harmless counts as a change.
  */
 export async function describeTransaction(
   events: BinlogEventReader,
@@ -102,8 +103,8 @@ export async function describeTransaction(
 }
 
 /**
- * A promotion updates the row of `interrex.service`. That is harmless, because the next promotion overwrites the row,
- * and this member then applies that update.
+ * Whether the event can be part of a promotion's update of `interrex.service`. That update is harmless, because the
+ * next promotion overwrites the row, and this member replicates the new value.
  */
 function isPromotionEvent(event: BinlogEvent, tables: ReadonlyMap<number, string>): boolean {
   if (STATEMENT_TEXT.has(event.type)) return true;

@@ -22,14 +22,18 @@ export class ErrantWatch {
     this.#search = search;
   }
 
-  /** `isUnbroken` returns whether the binary log contains everything that the server has written. */
+  /**
+   * Adds the last search result to the observation, and starts a new search if one is due. `isUnbroken` returns whether
+   * the binary log contains everything that the server has written.
+   */
   annotate(observation: Observation, primary: Endpoint | undefined, isUnbroken: () => boolean): Observation {
     const { position, report, health } = observation;
     if (primary === undefined || position === null) {
       this.#cached = null;
       return observation;
     }
-    // A MySQL replica with errant transactions keeps replicating, so its `own` position is used if there is one.
+    // The result stays valid while `position.own`, which identifies the replica's last local write, is unchanged. The
+    // log position is only the fallback, because a MySQL replica with errant transactions keeps replicating.
     const stamp = JSON.stringify([primary, position.own ?? [position.timeline, position.lsn]]);
     const isRunning = report.state === "running";
     const isCurrent = this.#cached?.stamp === stamp;

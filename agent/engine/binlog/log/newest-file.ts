@@ -46,7 +46,7 @@ export class NewestFile<Held> {
     this.#continueScan = continueScan;
   }
 
-  /** Call this periodically while the server runs. Never rejects. */
+  /** Reads what has been added to the newest file. Call this periodically while the server runs. Never rejects. */
   async readAhead(index: string, dataDirectory: string): Promise<void> {
     const file = await this.#find(index, dataDirectory).catch(() => null);
     if (file?.mayReadAhead) await file.readMore().catch(() => {});

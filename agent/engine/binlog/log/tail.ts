@@ -1,6 +1,6 @@
 /**
- * Presents the end of a dead server's binary log as a relay log: the header of a file, followed by all transactions
- * after a given sequence number.
+ * Extracts the tail of a dead server's binary log: all transactions after a given sequence number, which a replica has
+ * not received. They are preceded by a log file's header, so that the replica can use the result as a relay log file.
  */
 import { open } from "node:fs/promises";
 import type { LogBookmark, NumberedTransaction } from "./newest-file.ts";
@@ -30,8 +30,8 @@ export class LogTail {
   }
 
   /**
-   * Finds the transactions after the sequence number `after`, in however many files they span. None of them lies before
-   * the bookmark `known`. Throws if the log cannot be read.
+   * Finds the transactions after the sequence number `after`, which may span several files. `known` is a file offset
+   * before all of them, if one is known, and the search starts there. Throws if the log cannot be read.
    */
   static async find(
     files: readonly string[],

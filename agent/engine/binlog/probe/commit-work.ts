@@ -9,7 +9,10 @@ import { readDeviceWrittenBytes, MIB } from "../../../os/disks.ts";
 import { type LogEnd, readLogEnd } from "../log/files.ts";
 
 const QUERY_TIMEOUT_MS = 5_000;
-/** A commit that waits for the binary log or the redo log is in another state. */
+/**
+ * Finds a transaction that is committing inside InnoDB. It does not match a commit that waits for the binary log or the
+ * redo log.
+ */
 const IN_INNODB_SQL = "SELECT 1 FROM information_schema.innodb_trx WHERE trx_operation_state = 'committing' LIMIT 1";
 
 export class CommitProgress {
@@ -25,7 +28,10 @@ export class CommitProgress {
     this.#connection = new ServerConnection(target);
   }
 
-  /** Returns false while another check is running. Never rejects. */
+  /**
+   * Whether the disk is flushing a commit's binary log, or InnoDB is using the CPU for a commit. Returns false while an
+   * earlier call is still running. Never rejects.
+   */
   async isProgressing(): Promise<boolean> {
     if (this.#isChecking) return false;
     this.#isChecking = true;
@@ -48,15 +54,15 @@ export class CommitProgress {
 
 /**
  * Detects whether the disk is still flushing what a large commit has added to the binary log. The file reaches its full
- * size before the flush begins, so only the device's write counter shows progress. Other programs write to the device
- * too, so a commit is credited with progress at most once for each MiB that it has added. Spec: FENCE-2
+ * size before the flush begins, so only the device's write counter shows progress. Other programs raise that counter
+ * too, so progress is reported at most once for each MiB that the commit has added. Spec: FENCE-2
  */
 class LogFlush {
   readonly #dataDirectory: string;
   #last: { index: string; end: LogEnd; statements: readonly string[] } | null = null;
   /**
-   * Where the log ended before the current commits, how often they were credited with progress, and the device's write
-   * counter at the last time.
+   * `from` is where the log ended before the current commits. `steps` counts how often the write counter has advanced
+   * by a MiB since, and `writtenBytes` is its value at the last step.
    */
   #flush: { from: LogEnd; steps: number; writtenBytes: number | null } | null = null;
 
@@ -77,7 +83,10 @@ class LogFlush {
     return end;
   }
 
-  /** Reads the log's size from the file system, because the probe may be blocked behind the commit. Never rejects. */
+  /**
+   * Whether the flush has made progress since the last call. The log's size is read from the file system, because the
+   * probe may be blocked behind the commit. Never rejects.
+   */
   async hasAdvanced(): Promise<boolean> {
     const flush = this.#flush;
     const end = this.#last && (await readLogEnd(this.#last.index, this.#dataDirectory).catch(() => null));

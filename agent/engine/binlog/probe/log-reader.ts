@@ -34,11 +34,14 @@ export interface LogView {
   /** The applied position as one number, on the scale of `positionNumber`. */
   applied: number;
   /**
-   * Like `applied`, but including transactions that left nothing in the binary log. A dead server's log does not show
-   * those.
+   * Like `applied`, but including transactions that the replica applied without writing anything to its binary log.
+   * They can be seen only while the server runs.
    */
   passed?: number;
-  /** Where the log begins according to the server. It is used when the files cannot be read. */
+  /**
+   * The sequence number up to which the binary log is purged, according to the server. It is used when the log files
+   * cannot be read.
+   */
   start?: number;
   /**
    * How many transactions this replica is missing that are not in its primary's binary log. See

@@ -82,8 +82,9 @@ export class PendingSettings {
   }
 
   /**
-   * Records that the running server now has the files' values for `names`. For a removed line, no comparison could show
-   * that.
+   * Records that the running server now has the option files' values for `names`, so that they are not reported as
+   * needing a restart. If a line was removed, there is no value to compare with the server's, so only this record shows
+   * it.
    */
   recordInForce(names: readonly string[], version: string): void {
     const { stateDirectory } = this.#options;
@@ -121,8 +122,9 @@ export class PendingSettings {
   }
 
   /**
-   * The server ignores a `loose` option that it does not know. Options for plugins, and `skip`, `enable` and `disable`
-   * options, are exceptions: they take effect without being variables.
+   * Whether the option files give this option only with the prefix `loose`, so that the server ignores it if it is
+   * unknown. Options that begin with `plugin`, `skip`, `enable` or `disable` never count, because they take effect
+   * without being variables.
    */
   #isLoose(name: string, version: string): boolean {
     return readServerOptionFiles(this.#dialect.engine, parseReleaseSeries(version), this.#options.configFile).every(

@@ -107,7 +107,10 @@ export class Probe {
   readonly #unmanagedSemiSync = new UnmanagedSemiSyncWatch();
   readonly unacknowledged = new UnacknowledgedCommits();
   readonly history: LogHistory;
-  /** What the last probe read for the conditions; null if a task ran during that probe. */
+  /**
+   * The values that the last probe read for the continuous checks in `../conditions/`; null if a task ran during that
+   * probe.
+   */
   sample: ProbeSample | null = null;
   /** The row of `SHOW REPLICA STATUS` at the last probe. */
   replica: Row | undefined;
@@ -147,8 +150,8 @@ export class Probe {
   }
 
   /**
-   * A counter that grows whenever the server may have restarted. It counts logins, because no session survives a
-   * restart, whereas a probe can miss the stop.
+   * Identifies one run of the server: the number changes whenever the server may have restarted. It is the count of the
+   * probe's logins. No session survives a restart, so this also catches a restart between two probes.
    */
   get life(): number {
     return this.#connection.logins;
@@ -193,7 +196,10 @@ export class Probe {
     return (await this.observe()).health.troubles.some(({ code }) => code === "restart-pending");
   }
 
-  /** Call this when the server has been made writable. It may hang before any probe has seen it as a primary. */
+  /**
+   * Call this when the server has been made writable. If it hangs before any probe has seen it as a primary, the hang
+   * is then still reported as blocking commits.
+   */
   expectPrimary(): void {
     this.#commits.recordCommitting([], "");
     this.#globalLock = new GlobalLockWatch();
@@ -244,8 +250,8 @@ export class Probe {
   }
 
   /**
-   * Returns the bytes that a starting server has read and written, or null if no server is starting. Whoever started
-   * it, a server listens only after crash recovery.
+   * Returns the bytes that a starting server has read and written, or null if no server is starting. A server counts as
+   * starting while the agent starts it, or while it does not listen yet, because it listens only after crash recovery.
    */
   #startBytes(): number | null {
     const pid = tryFindServerProcess(this.#options.dataDirectory);
@@ -268,7 +274,8 @@ export class Probe {
       const result = await withTimeout(this.#pending, deadline.remainingMs, "the server");
       return result.kind === "answered" ? result.observation : await this.#observeAfterError(result.error);
     } catch (error) {
-      // A failed check does not prove that the server has exited.
+      // After a timeout, the server is reported as stopped if its process is gone. Any other error here means that the
+      // check for processes failed, which does not prove that the server has exited.
       return error instanceof OutOfTime && this.#isGone()
         ? this.#observeStopped()
         : this.#lastKnownObservation({ state: this.isStarting ? "starting" : "unresponsive" }, error);
@@ -308,7 +315,8 @@ export class Probe {
     this.login = replica ? parseReplicaLogin(replica) : null;
     const problems = await this.#identify();
     const isReadOnly = isEnabled(facts["read_only"]);
-    // Semi-synchronous replication that an operator has set up is not part of the dataservice's guarantees.
+    // Whether the agent has set up semi-synchronous replication. If an operator has set it up instead, it is not part
+    // of the dataservice's guarantees.
     const isSet = this.commitsBypassReplicas || readMetadata(dataDirectory).awaited > 0;
     const sync = await readSemiSyncState((sql) => this.query(sql), { isSet, isReadOnly });
     if (!isSet) problems.push(...(await this.#unmanagedSemiSync.findProblems((sql) => this.query(sql))));
@@ -356,7 +364,8 @@ export class Probe {
     const hasGtids = this.#options.isWatched !== true || (log.position !== null && positionNumber(log.position) > 0);
     const isKnown = systemId !== null && logsAll && hasGtids && !this.#hasLogStopped && !hasUnmanagedConnection;
     const position = isKnown ? log.position : null;
-    // The history is not tracked for a watched server, because its own manager may reset it.
+    // Lost GTIDs are not tracked for a server that is only watched, because whoever manages it may reset its binary
+    // log.
     if (this.#options.isWatched !== true) {
       const isLasting = tasks.isIdle && !this.#isOutdated && position !== null && position.own === undefined;
       this.history.record({ gtids: columnText(facts["history"]), life: this.life, isLasting });
@@ -375,8 +384,8 @@ export class Probe {
     const replaced = pending ?? (this.#program ??= new ReplacedProgramWatch(dataDirectory)).problem;
     const isBehind = isReadOnly && position !== null && (log.passed ?? log.applied) < positionNumber(position);
     const streamProblems = this.#findReplicationProblems(isReadOnly ? replica : undefined);
-    // A lock is reported only if nothing else explains the stop. A delay, or a position that the primary refuses, would
-    // remain without the lock.
+    // A client's lock is reported only if nothing else explains why the I/O thread is stopped. A replication delay, or
+    // a position that the primary refuses, would still stop the replica without the lock.
     const isUnexplained = replica?.["Slave_IO_Running"] === "No" && !streamProblems.some(({ names }) => names);
     const lockProblem = isBehind && isUnexplained ? await this.#findBlockingLock() : null;
     const troubles = [...problems, ...(lockProblem ? [lockProblem] : streamProblems)];
@@ -408,7 +417,10 @@ export class Probe {
     };
   }
 
-  /** A server that fails to rotate its binary log keeps serving without one until it is restarted. */
+  /**
+   * Whether the server has stopped writing its binary log. That happens when a rotation fails: the server then keeps
+   * serving without a log until it is restarted.
+   */
   async #isLogStopped(logIndex: string, version: string): Promise<boolean> {
     // The file is checked first, because the query could block on a hanging disk. An unreadable file counts as closed,
     // because whatever stops a log can also make its files unreadable.
@@ -442,8 +454,9 @@ export class Probe {
   }
 
   /**
-   * Reports an SQL thread that waits for a client's lock. A replica applies its relay log before it follows a new
-   * primary, and until then its status still shows the error of the old stream.
+   * Reports an SQL thread that waits for a client's lock. That keeps the replica from following a new primary, because
+   * it must apply its relay log first. Its status does not reveal the cause, and still shows the error of the old
+   * stream.
    */
   async #findBlockingLock(): Promise<ProblemReport | null> {
     const [waiting] = await this.#connection.query(
@@ -501,10 +514,12 @@ export class Probe {
     if (logIndex === null || systemId === null) return { position: null, shutdownLsn: null, tail: null };
     const { position, isClosed } = await this.#log.readDead({ ...kept, dataDirectory, logIndex, systemId });
     const { timeline, lsn } = position;
-    // There can be a tail even after a clean shutdown, which does not wait for replicas.
+    // `tail` offers the end of this log to replicas that lack it. They may lack it even after a clean shutdown, which
+    // does not wait for them.
     const tail = { timeline, lsn };
     if (!isClosed) return { position, shutdownLsn: null, tail };
-    // `shutdownLsn` is where the last record begins, so a replica that is past it has everything.
+    // `shutdownLsn` must be where the last record begins, so that a replica that is past it has everything. Here that
+    // is the last sequence number minus one.
     const end = parseLsn(lsn);
     return { position, shutdownLsn: formatLsn(end === 0n ? 0n : end - 1n), tail };
   }
@@ -570,8 +585,8 @@ function parseStreamOffset(replica: Row | undefined): { streamOffset: number } |
 }
 
 /**
- * `Seconds_Behind_Master` has whole seconds, and can be 0 while something is not yet applied. Such a lag is reported as
- * 1 ms.
+ * Returns the replica's lag in milliseconds, or null if it is unknown. `Seconds_Behind_Master` has whole seconds, and
+ * can be 0 while something is not yet applied. Such a lag is reported as 1 ms.
  */
 function computeLatency(replica: Row | undefined, applied: number, position: Position | null): number | null {
   if (position !== null && applied >= positionNumber(position)) return 0;
@@ -586,13 +601,14 @@ const UNREACHABLE = new Set([2_002, 2_003, 2_013]);
  */
 const LOG_UNREADABLE = new Set([1_236, 13_114]);
 /**
- * After a change of the primary, a replica is told within this time whom to follow. An unreachable upstream is not
- * reported sooner.
+ * An unreachable upstream is reported only after this time. After a change of the primary, a replica learns within that
+ * time whom to follow.
  */
 const UNREACHABLE_MS = 3_000;
 
 function findIoThreadProblems(replica: Row): ProblemReport[] {
-  // The I/O thread never stops because of a refused login, so somebody has stopped it since, and the error is outdated.
+  // An I/O thread whose login is refused keeps retrying. If it is stopped, somebody has stopped it since, and the login
+  // error is outdated.
   const isOutdated = replica["Slave_IO_Running"] === "No" && isLoginRefused(replica);
   const ioError = isOutdated ? 0 : Number(replica["Last_IO_Errno"]);
   const hint = ioError === PLUGIN_NOT_LOADED ? " (MySQL also says so of an account that does not exist)" : "";

@@ -10,8 +10,8 @@ const WORKER_SQL = `SELECT last_error_message AS message FROM performance_schema
   WHERE last_error_number > 0 ORDER BY last_error_timestamp LIMIT 1`;
 
 /**
- * If a row is missing from a MEMORY table, the report's `names` contains that table, because a clone would not have its
- * rows either.
+ * Reports the SQL thread's error, if there is one. If the error is a missing row in a MEMORY table, the report's
+ * `names` contains that table, because a clone would not restore its rows.
  */
 export async function findReplayFailure(query: QueryFn, replica: Row | undefined): Promise<ProblemReport[]> {
   const code = Number(replica?.["Last_SQL_Errno"] ?? 0);

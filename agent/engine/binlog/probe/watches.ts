@@ -11,13 +11,13 @@ import { problemReport } from "../../engine.ts";
 import { awakeMs } from "../../../os/awake-clock.ts";
 
 /**
- * Checks that the server accepts connections. Only a finished login counts, even a refused one, because a lock on the
- * accounts can block a login after the greeting. Spec: FENCE-8
+ * Checks that the server accepts connections. A login must run to its end, whether it is accepted or refused. The
+ * server's greeting is not enough, because a lock on the account tables can block the login after it. Spec: FENCE-8
  */
 export function watchListener({ at, user, password, takesKey = false }: ConnectionTarget): AcceptWatch {
   return new AcceptWatch({
-    // This is rare, because a login costs more than a probe. A signal that stops the server stops all its threads,
-    // which the probe notices by itself.
+    // The check runs rarely, because a login costs more than a probe. It is not needed to notice a suspended server:
+    // that stops all threads, so the probe fails too.
     everyMs: 30_000,
     dial: (onEnd) => {
       const stream = connect("socketPath" in at ? { path: at.socketPath } : at).unref();
@@ -44,8 +44,9 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
  * Measures how long a primary's commits have been waiting for its disk. A server whose disk hangs responds to every
  * query, but completes no write.
  *
- * Only commits that span two probes count, and only while the binary log does not grow, because a very large
- * transaction also takes long. Commits that wait for a lock or for a replica are in another state. Spec: FENCE-2
+ * A commit counts as waiting if two probes see it and the binary log has not grown in between. A very large transaction
+ * also takes long, but makes the log grow. Commits that wait for a lock or for a replica are not counted, because the
+ * process list shows them in another state. Spec: FENCE-2
  */
 export class CommitWatch {
   /** When each statement was first seen committing, by its id. */
@@ -109,8 +110,8 @@ export class StoppedApplier {
    * Reports an SQL thread that was stopped without an error. `isAtRest` says that the agent did not touch the threads
    * while `replica` was read.
    *
-   * Both threads are also stopped after a start, so the report begins only while the I/O thread runs. It continues when
-   * an election then stops the I/O thread. Spec: CHOOSE-4
+   * The report begins only while the I/O thread runs, because both threads are normally stopped after a server start.
+   * Once it has begun, it continues even if an election stops the I/O thread. Spec: CHOOSE-4
    */
   findProblems(replica: Row | undefined, isAtRest: boolean): ProblemReport[] {
     if (replica?.["Slave_SQL_Running"] !== "No" || Number(replica["Last_SQL_Errno"]) !== 0) this.#isStopped = false;

@@ -2,8 +2,9 @@
  * Handles MariaDB tables with a `DATA DIRECTORY` during a rebuild. InnoDB stores the path of such a table in an `.isl`
  * file, and other storage engines use a symbolic link.
  *
- * InnoDB's tables get a new directory next to the copy. Inside it, MariaDB crashes when it rebuilds them, and their
- * original path may be on a disk that this host lacks.
+ * InnoDB's tables get a new directory next to the copied data directory. They cannot stay inside the data directory,
+ * where MariaDB crashes when a statement such as `OPTIMIZE TABLE` recreates them. They cannot use their original path
+ * either, which may be on a disk that this host lacks.
  */
 import { runScript, type Job } from "../../../os/job.ts";
 
@@ -39,19 +40,21 @@ export function linkedTablesDirectory(fresh: string): string {
 }
 
 /**
- * `mariadb-backup` copies such a table into the data directory, next to a link with its path on the source. On this
- * host that path belongs to another server's file. The table cannot stay in the data directory either, because the
- * server would crash when it next rebuilds the table, as `OPTIMIZE TABLE` does. So it is moved to the directory
- * `tables`, on the same disk.
+ * Moves the copy's InnoDB tables that have a `DATA DIRECTORY` to the directory `tables`, on the same disk, and corrects
+ * their `.isl` links.
+ *
+ * `mariadb-backup` puts such a table into the data directory, next to a link that has its path on the source. On this
+ * host that path belongs to another server's file. The table cannot stay in the data directory either, because
+ * `OPTIMIZE TABLE` and similar statements would crash the server.
  */
 export async function relinkTables(job: Job, copy: string, tables: string): Promise<void> {
   await runScript(job, RELINK, [copy, tables]);
 }
 
 /**
- * Moves the linked tables of the data directory `old` into that directory. A table on another disk moves into a
- * subdirectory named after `old`. Otherwise the server in `data` could not create these tables again, as it must after
- * an earlier backup is restored.
+ * Frees the paths of the old data directory's tables that have a `DATA DIRECTORY`. Each table's file moves into the
+ * directory `old`. A file on another disk stays on that disk, in a subdirectory named after `old`. Otherwise the new
+ * server in `data` could not create these tables again, as it must after an earlier backup is restored.
  */
 export async function putTablesAside(job: Job, old: string, data: string): Promise<void> {
   await runScript(job, PUT_ASIDE, [old, data]).catch((error: Error) =>

@@ -61,8 +61,8 @@ function isMountPoint(directory: string): boolean {
 }
 
 /**
- * `provision` is always allowed, so whatever would prevent it is reported on every host, even where rebuilds are
- * disabled.
+ * Warns if a copy could not replace all data files. This applies even on a host where rebuilds are disabled, because
+ * the `provision` command is always allowed.
  */
 export const DATA_FILES: Requirement<{ options: BinlogOptions; defaults: Defaults }> = {
   code: "data-files",
@@ -90,8 +90,8 @@ export function listExternalPathOptions(defaults: Defaults, dataDirectory: strin
 }
 
 /**
- * MariaDB accepts any unambiguous prefix of an option's name. Prefixes of fewer than three words are other options, or
- * ambiguous.
+ * Whether `name` is `option` or an abbreviation of it. MariaDB accepts any unambiguous prefix of an option's name. A
+ * prefix of fewer than three words does not count, because it is ambiguous or names another option.
  */
 function isAbbreviation(name: string, option: string): boolean {
   return name === option || (option.startsWith(name) && name.split("-").length > 2);

@@ -15,8 +15,8 @@ const HOST_FILES = /\.(?:cnf|my|pem|crt|key)$/;
 const DATA_SPECIFIC_FILES = new Set(["auto.cnf", "backup-my.cnf"]);
 
 /**
- * Also carries over the replication delay, which only a running server can report. It is set again when the copy
- * follows.
+ * Copies the host's configuration files from the data directory into `copy`. It also stores the replication delay in
+ * the copy's metadata, from where it is set again when the copy follows. Only a running server can report its delay.
  */
 export async function carryOwnConfiguration(control: Control, copy: string): Promise<void> {
   const { dataDirectory } = control.options;

@@ -47,8 +47,8 @@ const REBUILD_ERROR_CODES = new Set([CLONE_FAILED, CLONE_STUCK, "called-off"]);
 /** How long the server's stop may go without progress: until SIGKILL, and in total. */
 const STOP_LIMITS = { fastMs: 20_000, deadlineMs: 30_000 };
 /**
- * This file marks a copy that has not passed its test start yet. It contains the path of the data directory that the
- * copy has replaced.
+ * This file marks a copy that has not passed its test start yet. It contains the path to which the previous data
+ * directory was moved.
  */
 const UNTESTED_MARKER = "interrex.untried";
 
@@ -104,9 +104,11 @@ interface RebuildPaths {
 }
 
 /**
- * Leaves the server stopped, and returns a message that says where the old directory is. Throws a Refusal. After
- * `rebuild-not-allowed`, `clone-failed` and `called-off` the old directory is in its place, though the server may be
- * stopped. After `clone-stuck` it could not be put back.
+ * Replaces the data directory with a copy of the upstream, or with a restored backup. Leaves the server stopped, and
+ * returns a message that says where the old directory is.
+ *
+ * Throws a Refusal. After `rebuild-not-allowed`, `clone-failed` and `called-off` the old directory is still the data
+ * directory, though the server may be stopped. After `clone-stuck` the old directory could not be moved back.
  */
 export async function rebuild(control: RebuildContext, copier: Copier): Promise<string> {
   const { options } = control;
@@ -128,8 +130,8 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
       await readDefaults(options, control.deadline, copier.program.name),
     );
     if (elsewhere !== null) throw new Refusal(CLONE_FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
-    // A server left over from an interrupted test start has no clients, and may be in the middle of starting or
-    // stopping.
+    // If an earlier rebuild was interrupted during its test start, stop that server. It has no clients, and may be in
+    // the middle of starting or stopping.
     if (earlier !== null) await stopForRebuild(control);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(CLONE_FAILED, "the server accepts writes: fence it first");
@@ -181,8 +183,8 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
 }
 
 /**
- * Avoids making a copy that `assertCopyComplete` would refuse. The replication account may not list tables, so the
- * source's agent is asked instead.
+ * Fails early if the source has tables whose rows a copy would omit. `assertCopyComplete` would notice that only after
+ * the copy. The source's agent is asked, because the replication account is not allowed to list tables.
  */
 async function assertSourceCopyable({ fetchCopy, signal, deadline }: RebuildContext): Promise<void> {
   const blockers: string[] = [];
@@ -305,7 +307,10 @@ export async function stopForRebuild({ stopServer, deadline }: RebuildContext): 
   if (!outcome.ok) throw new Refusal(CLONE_FAILED, `the server does not end: ${outcome.detail}`);
 }
 
-/** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
+/**
+ * Renames the data directory to `old`, and the copy to the data directory. After a crash between the two renames there
+ * is no data directory: `undoExchange` then puts the old one back.
+ */
 async function swapDirectories({ data, copy, old }: RebuildPaths): Promise<void> {
   // The new directory is locked before the rename, so that another agent never finds the data directory unlocked.
   if (!lockData(copy)) throw new Refusal(CLONE_FAILED, `another agent uses ${copy}: stop that agent`);
@@ -333,7 +338,7 @@ async function testCopy(
     await outside?.clear();
     const isClone = isFreshClone(paths.data);
     await startServer(control, copier.program).catch((error: Error) => {
-      // When a master key is missing, this is the only hint in MySQL's last log lines.
+      // A backup whose encryption key is missing fails with this message. MySQL's last log lines give no clearer hint.
       if (!control.restore || !error.message.includes("Data Dictionary initialization failed")) {
         const hasExited = error instanceof Refusal && error.code === "exited";
         throw hasExited ? new Refusal(CLONE_FAILED, `the server does not start in the copy: ${error.message}`) : error;

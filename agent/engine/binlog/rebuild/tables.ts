@@ -1,10 +1,11 @@
 /**
- * Finds the tables whose rows a copy of a server does not contain. Spec: PROVISION-3
+ * Finds the tables whose rows a copy of a server does not contain. MySQL's clone copies only InnoDB tables, and no tool
+ * copies MEMORY tables, yet the tools report success.
  *
- * MySQL's clone copies only InnoDB, and no tool copies MEMORY tables, yet both report success. A warning alone would
- * leave a member with empty tables that can be promoted. Exceptions are marked in a table's comment, because a list in
- * agent.toml would have to agree on all hosts. Copying the other engines here would need a lock on the source for as
- * long as it takes.
+ * A copy that would lose rows is refused, because after a mere warning a member with empty tables could be promoted.
+ * The operator allows an exception in the table's comment, not in agent.toml, where the list would have to agree on all
+ * hosts. The agent does not copy the omitted tables itself, because that would lock the source for as long as it takes.
+ * Spec: PROVISION-3
  */
 import { getErrorCode, quoteIdentifier, isServerError, columnText, type QueryFn } from "../connection/connection.ts";
 import type { BinlogEngine } from "../settings.ts";
@@ -18,7 +19,7 @@ export const TABLES_TIMEOUT_MS = 300_000;
 const FILE_BASED_ENGINES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
 /** The storage engines that store no rows on this server. */
 export const ROWLESS_ENGINES = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
-/** After a clone, tables of these engines cannot even be opened, so the marker in their comment does not help. */
+/** After a clone, tables of these engines cannot even be opened, so `MAY_BE_EMPTY` in their comment is ignored. */
 const BROKEN_BY_CLONE = new Set(["ARCHIVE", "MRG_MYISAM"]);
 
 const MAX_NAMED = 10;

@@ -1,10 +1,10 @@
 /**
- * Controls which replicas may acknowledge commits.
+ * Controls which replicas may acknowledge commits. The members that may do so are the primary's sync set.
  *
- * A primary accepts an acknowledgement from any semi-synchronous replica, and cannot choose among them. So a replica
- * enables semi-synchronous replication only while it streams with its own account, and the primary has that account
- * exactly as long as the member is in its sync set. All other replicas stream with the common replication account, and
- * acknowledge nothing. Spec: SYNC-1
+ * A primary accepts an acknowledgement from any semi-synchronous replica, and cannot choose among them. So accounts
+ * make the choice. The primary has a separate account for each member of its sync set, and for no other. A replica
+ * enables semi-synchronous replication only while it streams with its own account. All other replicas stream with the
+ * common replication account, and acknowledge nothing. Spec: SYNC-1
  */
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { Refusal } from "../../refusal.ts";
@@ -103,7 +103,10 @@ export async function listMemberAccounts(context: AccountContext): Promise<strin
     .filter((user) => user !== context.options.replicationUser);
 }
 
-/** Drops the accounts of all other members, and terminates their streams. Resolves when no such stream is left. */
+/**
+ * Drops the accounts of all members except `members`, and terminates their streams. Resolves when no such stream is
+ * left.
+ */
 export async function dropOtherAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
   const named = new Set([context.options.replicationUser, ...memberAccountNames(context, members)]);
   const others = (await listReplicationAccounts(context)).filter(({ user }) => !named.has(user));

@@ -1,13 +1,13 @@
 /**
- * Resolves a deadlock on a synchronous primary. A copy waits for the commits in progress, while those commits wait for
- * the replica that the copy is to become. Or the waiting commits use up all connections, so that no replica can log in.
+ * Resolves two deadlocks on a synchronous primary that has too few replicas. In the first, a new replica's copy of the
+ * data waits for the commits in progress, while those commits wait for that replica. In the second, the waiting commits
+ * use up all connections, so that no replica can log in.
  *
- * The sessions of these commits are terminated, so no client sees a success. Later commits wait as before.
- * Spec: REBUILD-7
+ * The sessions of the waiting commits are terminated. Their clients see no success, and do not learn the outcome, as
+ * after a crash. Later commits wait as before.
  *
- * Semi-synchronous replication is never turned off for this, not even briefly: a commit in that moment would be
- * acknowledged, and so would all later ones if the agent died. The terminated clients do not learn the outcome, as
- * after a crash.
+ * Semi-synchronous replication is never turned off for this, not even briefly. A commit in that moment would succeed
+ * without a replica, and so would all later ones if the agent died. Spec: REBUILD-7
  */
 import { Deadline } from "../../../os/deadline.ts";
 import { runQuery, type Control } from "../control.ts";
@@ -28,7 +28,10 @@ export class BlockedCopy {
     this.#semiSync = semiSync;
   }
 
-  /** Call this after each probe. `isStarved` means that commits are waiting, and too few replicas are connected. */
+  /**
+   * Whether `check` should run now, which it does at intervals while `isStarved` is true. That means that commits are
+   * waiting, and too few replicas are connected. Call this after each probe.
+   */
   isCheckDue(isStarved: boolean): boolean {
     if (!isStarved) {
       this.#sentBytes = null;

@@ -1,11 +1,11 @@
 /**
  * Ensures that replicas can log in to a synchronous primary. On MySQL, statements such as `CREATE USER` and `GRANT`
- * hold the lock on all accounts while their commit waits for a replica. If no replica is connected, none can log in,
- * and the commit waits forever.
+ * hold a lock that every login needs, while their commit waits for a replica. If no replica is connected, none can log
+ * in, and the commit waits forever.
  *
- * A new primary therefore holds such statements back until its replicas are connected. If a stream ends later, the
- * sessions of the waiting commits are terminated, so no client sees a success. The agent cannot log in at that point
- * either, so it keeps spare sessions open. Spec: SYNC-11
+ * A new primary therefore blocks such statements until its replicas are connected. If the deadlock arises later, after
+ * a replica has disconnected, the agent terminates the sessions of the waiting commits. Their clients see no success.
+ * The agent itself cannot log in during the deadlock, so it opens spare sessions in advance. Spec: SYNC-11
  */
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -93,8 +93,8 @@ export class BlockedLogins {
       const status = await readSemiSyncStatus((sql) => first.query(sql, QUERY_TIMEOUT_MS));
       if (!isStarved(status, this.#spares.length)) return 0;
       const used = this.#spares.splice(0);
-      // The logins of the new spare sessions queue for the lock now, and so get it before the next statement that takes
-      // it.
+      // Open new spare sessions now. Their logins then queue for the lock on the accounts, and get it before the next
+      // statement such as `GRANT` does.
       void this.keepReady(used.length);
       const spares = [...used];
       const withExtraConnection = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);

@@ -25,16 +25,17 @@ export function isRelayLogUnreadable(replica: Row | undefined): boolean {
 /**
  * Runs `follow`. If that fails because of the relay log, it discards the relay log and tries once more.
  *
- * A replica that `acknowledges` never discards a relay log that it has loaded. The coordinator relies on what it has
- * received, and would consider a failover during the new fetch lossless. Spec: CHOOSE-8
+ * If the replica `acknowledges` commits, its relay log is discarded only when the server cannot load it at all, never
+ * for an unreadable event. The coordinator relies on what the replica has received. If the primary failed while the log
+ * was being fetched again, it would wrongly consider the failover lossless. Spec: CHOOSE-8
  */
 export async function withUsableRelayLog(
   control: Control,
   { acknowledges, ...comparison }: GtidComparison & { acknowledges: boolean },
   follow: () => Promise<void>,
 ): Promise<void> {
-  // This is checked first, because MariaDB would continue with the first readable file, and skip the content of the
-  // others.
+  // Check for an unreadable relay log before following. Otherwise MariaDB would continue with the first readable file,
+  // and skip the content of the others.
   if (isRelayLogUnreadable(await replicaStatus((sql) => runQuery(control, sql)))) {
     if (acknowledges) throw new Refusal("not-applied", "its relay log is unreadable, and holds acknowledged commits");
     if (!(await discardRelayLog(control, comparison)))

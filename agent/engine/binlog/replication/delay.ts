@@ -37,8 +37,8 @@ export async function stopIfDelayed(control: Control, onProgress: () => Promise<
 }
 
 /**
- * Restores the stored delay on a stopped replica that has applied its relay log. The SQL is `statement`, the number of
- * seconds, and `end`. A delay that the operator has set meanwhile is kept.
+ * Restores the stored delay on a stopped replica that has applied its relay log. It runs `<statement> <seconds> <end>`.
+ * If the operator has set a delay meanwhile, that one stays.
  */
 export async function restoreDelay(control: Control, statement: string, end = ""): Promise<void> {
   const { dataDirectory } = control.options;

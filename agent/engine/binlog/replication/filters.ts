@@ -1,7 +1,7 @@
 /**
- * Lists a server's replication filters, and remembers that a replica has run with one. GTIDs do not show what a filter
- * has left out, so the replica would otherwise look healthy as soon as the filter is removed. The marker is a separate
- * file, which a clone removes and an operator may delete. Spec: DEFECT-1
+ * Lists a server's replication filters, and records in a file that a replica has run with one. GTIDs do not show what a
+ * filter has left out, so the replica would otherwise look healthy as soon as the filter is removed. A clone removes
+ * that file, and an operator may delete it. Spec: DEFECT-1
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -22,7 +22,10 @@ export function listFilters(row: Row): string[] {
   );
 }
 
-/** Marks a replica that applies with a filter, and reports one that is marked and has no filter any more. */
+/**
+ * Records the filters of a replica that is applying with any. Reports `was-filtered` once such a replica has no filter
+ * any more.
+ */
 export function watchFilters(dataDirectory: string, replica: Row | undefined): ProblemReport[] {
   if (replica === undefined) return [];
   const [path, filters] = [join(dataDirectory, MARKER_FILE), listFilters(replica)];
@@ -36,7 +39,7 @@ export function watchFilters(dataDirectory: string, replica: Row | undefined): P
   return [];
 }
 
-/** Removes the marker, because the data of a primary is complete by definition. */
+/** Deletes the record of past filters when the server becomes the primary, whose data is complete by definition. */
 export function forgetFilters(dataDirectory: string): void {
   rmSync(join(dataDirectory, MARKER_FILE), { force: true });
 }

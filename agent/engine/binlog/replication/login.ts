@@ -16,7 +16,10 @@ import { findCommonAccount } from "./acknowledgers.ts";
 
 /** This is short, because a failover may be waiting for the test login. */
 const LOGIN_TIMEOUT_MS = 1_000;
-/** MySQL treats an account that does not exist as one with a plugin chosen at random, which may not be loaded. */
+/**
+ * MySQL can return this error for an account that does not exist. It pretends that the account has an authentication
+ * plugin chosen at random, which may not be loaded.
+ */
 export const PLUGIN_NOT_LOADED = 1_524;
 /** The account does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
 const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118, PLUGIN_NOT_LOADED]);
@@ -67,8 +70,9 @@ export function chooseCredentials(login: Login, status: Row | undefined): { user
   const user = columnText(status?.["Master_User"]);
   if (status === undefined || user === "" || login.trial === "accepted") return login;
   if (login.trial === "unknown" && isLoginRefused(status)) return login;
-  // The replica keeps its password, which a member's own account shares with the common one. It falls back to the
-  // common account, because only a member that acknowledges may use its own.
+  // The new login was not accepted, so the replica keeps its password. If it used its member's own account, it falls
+  // back to the common one, which has the same password. Only a member that acknowledges commits may use its own
+  // account.
   return { user: findCommonAccount(user, [login.user]), password: null };
 }
 

@@ -16,7 +16,10 @@ import { readMetadata } from "../server/metadata.ts";
 import { readSemiSyncStatus } from "./semi-sync.ts";
 import { replicaStatus } from "./status.ts";
 
-/** How long to wait for the administrator's next statement. A recovery waits twice as long for its member. */
+/**
+ * How long to wait for the administrator's next statement. The recovery of a member waits twice as long for that
+ * member.
+ */
 const QUIET_MS = 15_000;
 const POLL_EVERY_MS = 200;
 const QUERY_TIMEOUT_MS = 1_000;
@@ -28,7 +31,10 @@ const COUNTERS_SQL = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_stop_slave
 const DETAIL = `somebody has stopped its replication, and the agent waits ${QUIET_MS / 1_000} s for further statements`;
 
 export class ManualChanges {
-  /** The last known statement count. It is null from the agent's own statements until the next probe. */
+  /**
+   * The last known count of replication statements. After the agent has run such statements itself, it is null until
+   * the next probe.
+   */
   #count: Promise<number> | null = null;
   #quiet = new Deadline(0);
 

@@ -30,16 +30,16 @@ export async function readReplicationConnections(query: QueryFn, engine: EngineK
 }
 
 /**
- * Whether either thread of a connection is running. No position includes what a named connection has received, and it
- * can change the data at any time.
+ * Whether either thread of a connection is running. A running named connection is dangerous: it can change the data at
+ * any time, and the member's position does not include what it has received.
  */
 export function isConnectionRunning(row: Row): boolean {
   return isReceiving(row) || row["Slave_SQL_Running"] !== "No";
 }
 
 /**
- * Part of a freeze, because a named connection could otherwise keep acknowledging the old primary's commits.
- * Spec: FREEZE-2
+ * Stops the I/O threads of all named connections. This is part of freezing a replica for an election, because such a
+ * connection could otherwise keep acknowledging the old primary's commits. Spec: FREEZE-2
  */
 export async function stopNamedReceivers(control: Control, engine: EngineKind): Promise<void> {
   const { named } = await readReplicationConnections((sql) => runQuery(control, sql), engine);
@@ -61,7 +61,8 @@ export async function assertCanRepoint(control: Control, engine: EngineKind, ups
   const { managed, named } = connections;
   const isToUpstream = (row: Row) =>
     row["Master_Host"] === upstream.host && Number(row["Master_Port"]) === upstream.port;
-  // MySQL starts all channels together. MariaDB refuses a second connection to one server.
+  // On MySQL any named connection is an obstacle, because all channels start together. On MariaDB it is one only if it
+  // runs, or points at `upstream`, because a second connection to one server is refused.
   if (!named.some((row) => engine === "mysql" || isConnectionRunning(row) || isToUpstream(row))) return;
   const toOtherServers = [...named, ...(managed ? [managed] : [])].filter(
     (row) => isReceiving(row) && !isToUpstream(row),
@@ -91,7 +92,10 @@ export function findOutsideSourceProblems({ managed }: ReplicationConnections): 
   return [problemReport("outside-source", `${columnText(managed["Master_Host"])}:${Number(managed["Master_Port"])}`)];
 }
 
-/** The check of `rex agent --check`, which setup runs too. */
+/**
+ * Fails if the server has named connections, and prints the statements that remove or replace them. `rex agent --check`
+ * and setup run this.
+ */
 export async function checkConnections(query: QueryFn, engine: EngineKind): Promise<CheckFinding> {
   const connections = await readReplicationConnections(query, engine);
   const { managed, named } = connections;

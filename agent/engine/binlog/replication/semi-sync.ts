@@ -27,10 +27,14 @@ export interface SemiSyncDialect {
    */
   buildCreateStatements: (account: string, definition: string) => string[];
   /**
-   * Followed by the name of a table that does not exist, this is a statement that changes nothing but is still logged.
+   * The beginning of a statement that changes nothing but is still logged. The caller appends the name of a table that
+   * does not exist.
    */
   noOperation: string;
-  /** A query for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
+  /**
+   * A query for the sessions that copy this server, as for a clone, and may be blocked by waiting commits. Its column
+   * `sent` has the bytes that each has sent.
+   */
   copiesSql: string;
   /**
    * A query for the `id` of each login that waits for a commit. Null for an engine whose commits hold no lock that a
@@ -65,9 +69,9 @@ export type SemiSyncVariable =
 export type SemiSyncVariables = Partial<Record<SemiSyncVariable, { name: string; value: string }>>;
 
 /**
- * MySQL has two pairs of plugins, one with `master` and `slave` in its names, the other with `source` and `replica`.
- * SHOW STATUS tells which are installed. SHOW VARIABLES would too, but it blocks during an account change, which may
- * itself be waiting for a replica.
+ * Reads the semi-synchronous variables, under whichever names the server uses. MySQL has two pairs of plugins, one with
+ * `master` and `slave` in its names, the other with `source` and `replica`. SHOW STATUS tells which are installed. SHOW
+ * VARIABLES would too, but it blocks during an account change, which may itself be waiting for a replica.
  */
 export async function readSemiSyncVariables(query: QueryFn): Promise<SemiSyncVariables> {
   const [row = {}] = (await runCachedQuery(query)) ?? (await discoverAndQuery(query));
@@ -79,8 +83,8 @@ export async function readSemiSyncVariables(query: QueryFn): Promise<SemiSyncVar
 }
 
 /**
- * The last query that found the variables of both sides. It is tried first, because SHOW STATUS costs ten times as much
- * on MySQL.
+ * The last query that found the variables of both the primary's and the replica's plugin. It is tried before looking up
+ * the plugins again with SHOW STATUS, which costs ten times as much on MySQL.
  */
 let bothSidesSql: string | null = null;
 

@@ -16,10 +16,11 @@ const FIRST_REPLICA_ID = FIRST_REIGN_ID + REIGN_IDS;
 /**
  * Returns the server id that `member` uses as a replica. `server` is its configured id.
  *
- * A replica skips events that carry its own id, even if it has since lost them, so an old primary that was restored
- * from a backup would silently miss rows. Nobody writes under the id returned here. It also differs between members,
- * because a primary ends the older of two streams with the same id, and packages often configure the same id
- * everywhere.
+ * No primary writes under the returned id. That matters because a replica skips events that carry its own id, even if
+ * it has since lost them. An old primary that was restored from a backup would silently miss rows.
+ *
+ * The id also differs between members, even if packages have configured the same id everywhere. Of two streams with the
+ * same id, a primary ends the older one.
  */
 export function replicaServerId(server: number, member: string): number {
   return server >= FIRST_REPLICA_ID && server < FIRST_REPLICA_ID + REIGN_IDS
@@ -33,17 +34,20 @@ export async function setReplicaServerId(query: QueryFn, member: string): Promis
 }
 
 /**
- * Operators often derive server ids from IP addresses. This range would be multicast addresses, so it is unlikely to be
- * in use.
+ * The range of the ids that `markerServerId` returns. Operators often derive server ids from IP addresses. This range
+ * would be multicast addresses, so it is unlikely to be in use.
  */
 const FIRST_MARKER_ID = 0xe000_0000;
 
-/** The server id of the one transaction that can mark the beginning of a timeline. */
+/**
+ * Returns the server id for a timeline's marker: a transaction that changes nothing, and that a promotion may log to
+ * show where the timeline begins.
+ */
 export function markerServerId(timeline: number): number {
   return FIRST_MARKER_ID + (timeline % REIGN_IDS);
 }
 
-/** Returns the timeline whose marker has this server id, or null for any other id. */
+/** The inverse of `markerServerId`. Returns null for any other server id. */
 export function decodeMarkerTimeline(server: number): number | null {
   return decodePrimaryTimeline(server - FIRST_MARKER_ID + FIRST_REIGN_ID);
 }

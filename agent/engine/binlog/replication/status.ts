@@ -20,7 +20,7 @@ export function withMariadbColumns(row: Row): Row {
   return Object.fromEntries(renamed) as Row;
 }
 
-/** MySQL encodes any other channel name in the names of the channel's files. */
+/** The channel names that appear unchanged in the names of the channel's files. MySQL encodes any other name. */
 const PLAIN_CHANNEL = /^[a-z0-9_]+$/;
 
 /**

@@ -51,8 +51,8 @@ export async function applySyncSet(context: SyncSetContext, { k, members }: Sync
   const query: QueryFn = (sql) => runQuery(context, sql);
   updateMetadata(options.dataDirectory, { awaited: k });
   const isReplica = await isReadOnly(context);
-  // On a primary this releases the waiting commits, which is correct because with `k` = 0 nothing is guaranteed. A
-  // replica must never wait. Spec: SYNC-9
+  // Turn semi-synchronous replication off if `k` is 0, and on a replica, which must never wait. On a primary this
+  // releases the waiting commits. That is correct, because with `k` = 0 nothing is guaranteed. Spec: SYNC-9
   if (k === 0 || isReplica) await setSemiSyncVariables(query, { enabled: "0" });
   if (k === 0) return;
   await installSemiSync(context);
@@ -91,9 +91,11 @@ export async function wakeCommits(connection: ServerConnection, { noOperation }:
   await connection.query(`${noOperation} interrex.wake_${Date.now()}`, WAKE_MS);
 }
 
-// A server that waits for two acknowledgements remembers the first, even after that replica has left the sync set.
-// Together with that of a replica that joins later, it would confirm a commit that no single sync set has `k` times. So
-// while a commit may still be waiting from before a member left, only the members of that time are admitted.
+// Drops the accounts of members that have left the sync set, when commits need several acknowledgements.
+//
+// The server keeps counting a replica's acknowledgement after that replica has left. Together with one from a replica
+// that joins later, it could confirm a commit that never was on `k` members of one sync set. So the previous accounts
+// are stored in `countedWith`. Until the waiting commits have ended, `assertNewMembersSafe` admits no other member.
 
 async function dropCountedAccounts(context: SyncSetContext, members: readonly string[]): Promise<void> {
   const { dataDirectory } = context.options;

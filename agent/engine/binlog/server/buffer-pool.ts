@@ -8,7 +8,10 @@ import type { TaskContext } from "../../driver.ts";
 import { readMetadata, updateMetadata } from "./metadata.ts";
 import type { QueryFn } from "../connection/connection.ts";
 
-/** Crash recovery of this few dirty pages is faster than waiting for the page cleaner. */
+/**
+ * Flushing ends at this number of dirty pages. Crash recovery of so few pages is faster than waiting for the page
+ * cleaner.
+ */
 const FEW_PAGES = 1_000;
 const POLL_EVERY_MS = 100;
 /**
@@ -16,7 +19,10 @@ const POLL_EVERY_MS = 100;
  * fast as it flushes.
  */
 const PROGRESS_MS = 2_500;
-/** The low water mark must never exceed the first limit, so the order of changes matters. */
+/**
+ * The variables that limit dirty pages. The second must never exceed the first, so the order in which they are changed
+ * matters.
+ */
 const LIMITS = ["innodb_max_dirty_pages_pct", "innodb_max_dirty_pages_pct_lwm"];
 
 export class BufferPool {

@@ -23,17 +23,20 @@ import {
 /** How often client sessions are terminated while they may keep the server from becoming read-only. */
 const TERMINATE_EVERY_MS = 20;
 const WAKE_EVERY_MS = 5;
-/** The lock is released after this time if no command to follow or to promote arrives. */
+/** The global read lock of a demotion is released after this time if no command to follow or to promote arrives. */
 const LOCK_MS = 5_000;
-/** How long the other replicas get to disconnect, before a privileged writer could send them an errant transaction. */
+/**
+ * How long the read lock is held further if a privileged session is waiting for it. The other replicas get this time to
+ * disconnect, so that they cannot receive an errant transaction from that session.
+ */
 const REPLICAS_LEAVE_MS = 1_000;
 const QUERY_TIMEOUT_MS = 1_000;
 
 const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
 
 /**
- * Returns why the server must be stopped instead of demoted, as far as that is known while clients still write, or null
- * if no reason is known.
+ * Returns why the server must be stopped instead of demoted, or null if no reason is known. It runs while clients still
+ * write, so the demotion itself may still find a reason.
  */
 export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): Promise<string | null> {
   const [account] = (await dialect.demotion.privilegedClients?.(query)) ?? [];
@@ -42,7 +45,7 @@ export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): 
     : `the account ${account} is in use, and can write on a replica: keep its direct clients away from this server`;
 }
 
-/** Finds anything that could change the data without a new client transaction. */
+/** Returns why the data could change even without a new client transaction, or null if it cannot. */
 async function findDemotionBlocker(query: QueryFn, { engine }: Dialect): Promise<string | null> {
   // MySQL needs XA_RECOVER_ADMIN for this. If the agent's account lacks it, the server is restarted.
   if ((await query("XA RECOVER")).length > 0) return "it has prepared XA transactions";
@@ -74,12 +77,18 @@ export class Demotion {
     return this.#unlocked;
   }
 
-  /** Whether only the demotion's lock keeps a privileged client's commit from succeeding, and then being lost. */
+  /**
+   * Whether the binary log is final, and only the global read lock stops privileged clients from committing. If the
+   * lock were released, such a commit would succeed and then be lost.
+   */
   get holdsCommitsBack(): boolean {
     return this.#isLogFinal && this.#dialect.demotion.holdsLock;
   }
 
-  /** Resolves when the binary log is final. After a rejection the caller must `abandon`, and stop the server. */
+  /**
+   * Makes the primary read-only and terminates its client sessions. Resolves when nothing more can be written to the
+   * binary log. After a rejection the caller must call `abandon`, and stop the server.
+   */
   async run(control: Control): Promise<void> {
     const query: QueryFn = (sql) => runQuery(control, sql);
     await this.#holder.connect();
@@ -92,7 +101,8 @@ export class Demotion {
     // may be logged under the reign's id.
     await setReplicaServerId(query, control.options.applicationName);
     await terminateCurrentSessions(control);
-    // Disabling semi-synchronous replication, which comes next, would report success to the clients of waiting commits.
+    // Fail if a commit still waits for a replica. Disabling semi-synchronous replication, which comes next, would
+    // report success to its client.
     if ((await query(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
     this.#isLogFinal = true;
     await this.#disableSemiSync(control, session);
@@ -129,8 +139,9 @@ export class Demotion {
   }
 
   /**
-   * Disables semi-synchronous replication. That waits for the ACK receiver thread, which sleeps for a second unless one
-   * of its streams ends, so streams are terminated to wake it. Replicas reconnect at once.
+   * Disables semi-synchronous replication. The statement waits for the server's ACK receiver thread, which sleeps for a
+   * second unless a replica's stream ends. So streams are terminated to wake that thread. The replicas reconnect at
+   * once.
    */
   async #disableSemiSync(control: Control, session: number | null): Promise<void> {
     const { deadline } = control;

@@ -82,7 +82,10 @@ export class ScheduledEvents {
    * written on a server without events.
    */
   #syncedFingerprint = "[]";
-  /** The events that do not run because it is not known whether they should. */
+  /**
+   * The events that are still marked as disabled on the replica side. They do not run, because it is unknown whether
+   * they were enabled on the old primary.
+   */
   #undecided: string[] = [];
   #work: Promise<void> = Promise.resolve();
   #jobs = 0;
@@ -101,8 +104,9 @@ export class ScheduledEvents {
   }
 
   /**
-   * Call this at each probe of a writable server while no task runs. `probeQuery` runs statements that never block.
-   * `mayWrite` says whether the agent may write to this server.
+   * Every few seconds, checks whether the events have changed, and updates `interrex.events`. Call this at each probe
+   * of a writable server while no task runs. `probeQuery` runs statements that never block. `mayWrite` says whether the
+   * agent may write to this server.
    */
   watch(probeQuery: QueryFn, mayWrite: boolean): void {
     if (this.#jobs > 0 || !this.#pause.isExpired) return;
@@ -201,8 +205,8 @@ export class ScheduledEvents {
       }
     }
     const after = await query(EVENTS_SQL);
-    // ALTER EVENT has created new versions. Their rows are updated at once, because the next primary would have no
-    // valid row if this one failed now.
+    // ALTER EVENT has changed the events' timestamps, which invalidates their rows in `interrex.events`. The rows are
+    // updated at once, so that the next primary finds valid ones if this server fails now.
     for (const event of after.filter((each) => altered.has(formatKey(each)))) {
       const [time, status] = ["altered", "status"].map((column) => quoteString(columnText(event[column])));
       await query(

@@ -15,8 +15,8 @@ import { readMetadata } from "./metadata.ts";
 import { type FenceLimits, fenceProcess } from "./stop.ts";
 
 /**
- * The share of the clean shutdown's time limit that each preparatory step may take. A switch allows three seconds, and
- * MySQL waits for two of them if a session is still open.
+ * The share of the clean shutdown's time limit that each step before the signal may take. In a switch that limit is
+ * three seconds, and MySQL's shutdown alone takes two of them if a session is still open.
  */
 const PRE_STOP_SHARE = 1 / 6;
 /** The share of that limit for ending the commits in progress. */
@@ -128,7 +128,8 @@ export class Fence {
     const { dataDirectory } = options;
     const { fastMs, deadlineMs } = limits;
     const beforeStop = (isBlocked && dialect.beforeSwitchStop) || dialect.beforeStop;
-    // The server is killed, because a clean shutdown could release the lock while commits are still waiting for it.
+    // Kill the server if only the agent's global read lock holds commits back. A clean shutdown could release that lock
+    // while commits are still waiting for it.
     if (probe.commitsBypassReplicas || this.demotion.holdsCommitsBack)
       return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs }).finally(() => this.demotion.abandon());
     this.demotion.abandon();

@@ -1,6 +1,6 @@
 /**
  * The agent's metadata file in the data directory: which dataservice the server belongs to, whom it follows, and where
- * its logs are. MariaDB stores its upstream itself, but cannot store that it must not follow it for now.
+ * its logs are. MariaDB stores its upstream too, but has no way to record that replication must stay stopped for now.
  */
 import { dirname, join } from "node:path";
 import { statSync } from "node:fs";
@@ -17,8 +17,8 @@ export interface Metadata {
   /** How many replicas must acknowledge a commit when this server is the primary; 0 in an asynchronous dataservice. */
   awaited: number;
   /**
-   * The accounts whose acknowledgements the server may still be counting after one of them has left the sync set;
-   * otherwise null.
+   * The accounts that could acknowledge commits before a member left the sync set. It is set while a waiting commit may
+   * still count that member's acknowledgement, and is otherwise null.
    */
   countedWith: string[] | null;
   /** The index files of the binary log and the relay log, as the server reported them. */
@@ -29,7 +29,10 @@ export interface Metadata {
    * MariaDB.
    */
   purged: string;
-  /** What a MySQL replica has found by comparing its GTIDs with its primary's (`../../mysql/comparison.ts`). */
+  /**
+   * The result of comparing a MySQL replica's GTIDs with its primary's. See `GtidFindings` in
+   * `../../mysql/comparison.ts`.
+   */
   compared: { lacked: string; shared: string; unlogged: string };
   /**
    * The newest GTID of a MariaDB replica, if it was a local write from before the replica began to follow; otherwise

@@ -1,6 +1,7 @@
 /**
- * The session block of a switch. While it lasts, client sessions are terminated, and replication continues. It is a
- * polling loop in the agent, and leaves no state in the server.
+ * Keeps clients off the old primary during a switch. While this session block lasts, client sessions are terminated,
+ * and replication continues. Open transactions first get a drain period in which to finish. The block is a polling loop
+ * in the agent, and leaves no state in the server.
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
@@ -18,7 +19,7 @@ import { listTransactions } from "./transactions.ts";
 import { repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
-/** Once the sessions are gone, polling slows down, because the stop needs the CPU time more. */
+/** Once the sessions are gone, polling slows down, to leave the CPU to the server's shutdown. */
 const KEEP_EMPTY_EVERY_MS = 10;
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
@@ -58,9 +59,9 @@ export class SessionBlock {
   }
 
   /**
-   * Succeeds when two polls in a row find none of the original sessions. New sessions do not count, because clients
-   * that reconnect at once would delay the end forever. Fails with `sessions-left`, `stopped`, `called-off`.
-   * Spec: SWITCH-1
+   * Starts the block, and succeeds when two polls in a row find none of the sessions that existed at its start. New
+   * sessions are terminated but not waited for, because clients that reconnect at once would delay the end forever.
+   * Fails with `sessions-left`, `stopped`, `called-off`. Spec: SWITCH-1
    */
   async begin({ drainMs, deadlineMs }: BlockTask): Promise<EngineOutcome> {
     this.#request += 1;
@@ -104,7 +105,8 @@ export class SessionBlock {
     let left = 0;
     let emptyPolls = 0;
     return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
-      // This server does not know what its replicas have received, so the coordinator asks the successor itself.
+      // `hasSuccessorAll` is false, because this server does not know what its replicas have received. The coordinator
+      // asks the successor instead.
       if (emptyPolls === 2)
         return { ok: true, value: encodeBlockResult({ ended: block.ended.size, hasSuccessorAll: false }) };
       if (block.isCancelled()) return CANCELLED;
@@ -156,8 +158,8 @@ export class SessionBlock {
 
 /**
  * Selects the sessions to terminate after their current statement: those that have no transaction now, or a different
- * one than in `before`. A busy client is rarely idle at the moment when transactions are queried. Any transaction that
- * it has begun since is newer than the block, and is rolled back. Spec: SWITCH-10
+ * one than in `before`. The second case catches a busy client, which is rarely seen without a transaction. Its new
+ * transaction began after the block did, and is rolled back. Spec: SWITCH-10
  */
 export function selectLeavingSessions(
   sessions: readonly ClientSession[],

@@ -112,7 +112,8 @@ const READERS_TIMEOUT_MS = 100;
 /**
  * Returns the progress callback for a replica that is applying its relay log. The callback keeps extending the
  * deadline, because a single transaction can take minutes, and would start over after a restart. It also terminates
- * client sessions repeatedly, because readers reconnect. Spec: CHOOSE-8
+ * client sessions, whose locks could block the SQL thread. It does so repeatedly, because the clients reconnect.
+ * Spec: CHOOSE-8
  */
 export function createApplyProgressCallback(control: Control, connection = control.connection): () => Promise<void> {
   const { deadline } = control;
@@ -236,15 +237,15 @@ export class CommitLock {
       await this.#holder.query("SELECT 1", LOCK_TIMEOUT_MS);
       const { id } = this.#holder;
       if (id === null || id === this.#heldBy) return;
-      // Clients are terminated at the same time, because the lock waits for running statements, and those would be
-      // confirmed.
+      // Clients are terminated while the lock is requested. The lock waits for running statements, and those would
+      // otherwise commit without a replica's acknowledgement.
       await Promise.all([
         this.#holder.query("FLUSH TABLES WITH READ LOCK", LOCK_TIMEOUT_MS),
         killClientSessions(this.#sessions, LOCK_TIMEOUT_MS),
       ]);
       this.#heldBy = id;
-      // InnoDB relies on the binary log to complete its last commits after a crash. Without a binary log the server
-      // would not start, so the redo log is flushed.
+      // Flush the redo log. After a crash InnoDB relies on the binary log to complete its last commits, and without one
+      // the server would not start.
       await this.#holder.query("FLUSH LOCAL ENGINE LOGS", LOCK_TIMEOUT_MS);
     } finally {
       this.#sessions.connection.discard();

@@ -19,7 +19,10 @@ const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
 const REPORTED_LINES = 3;
 const ROW_EVENT_OPTION = "binlog-row-event-max-size";
-/** The default of both engines is 8 kB, which means 130 syncs of the relay log per MB of one statement instead of 4. */
+/**
+ * The maximum size of a row event. A synchronous replica syncs its relay log after each event. This size means 4 syncs
+ * for each MB that a statement changes, and the engines' default of 8 kB means 130.
+ */
 const ROW_EVENT_BYTES = 262_144;
 
 /** The server's executable, and the arguments of every start apart from its paths and port. */
@@ -118,7 +121,8 @@ function spawnServer(options: BinlogOptions, program: Program, log: number) {
   // `systemd-cat` connects the output to the journal and then executes the server, so the process id stays the same.
   const journal = options.isJournal === true ? ["systemd-cat", `--identifier=${program.name}`] : [];
   const [file = "", ...args] = [...journal, command.file, ...command.args];
-  // The working directory lets a fence find the process from its first moment.
+  // A fence finds the server's process by its working directory, so that must be the data directory from the first
+  // moment.
   return startProcess({ file, args, env }, { cwd: dataDirectory, stdio: ["ignore", log, log], rank: "server" });
 }
 

@@ -50,8 +50,9 @@ export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promis
 }
 
 /**
- * Succeeds when two scans in a row find no process, or find the same single process, which reported between them that
- * it is read-only. Fails with `writable`, `not-in-time`, `cannot-see-processes`. Spec: POLICY-5
+ * Waits until no process of the server can write. It succeeds when two scans in a row find no process. It also succeeds
+ * when both find the same single process, and the server said between them that it is read-only. Fails with `writable`,
+ * `not-in-time`, `cannot-see-processes`. Spec: POLICY-5
  */
 export function awaitOldProcess(
   dataDirectory: string,

@@ -33,8 +33,9 @@ export async function listTransactions(sessions: SessionContext, ms: number): Pr
 }
 
 /**
- * Pauses after each listing, so that the next one, or the session block that follows, finds InnoDB's cache of
- * transactions refreshed.
+ * Calls `use` with functions that list and terminate open transactions. InnoDB refreshes its cached list of
+ * transactions only after a time without reads. So each listing is followed by a pause, and the next listing, or the
+ * switch's session block, gets fresh data.
  */
 export async function withTransactions<T>(
   sessions: SessionContext,
