@@ -30,8 +30,8 @@ export interface ArchiveReport {
   /** How long ago the host observed `windows` and `gap`. */
   ageMs: number;
   /**
-   * The epoch in which the host was the primary at that time; absent if it was not the primary. The agent fills this
-   * in, not the code that watches the archive.
+   * The epoch in which the host was the primary when it observed `windows` and `gap`; absent if it was not the primary.
+   * The agent fills this in, not the code that watches the archive.
    */
   epoch?: number | undefined;
 }

@@ -4,17 +4,21 @@
 export type RebuildMethod = "refuse" | "rewind" | "clone";
 
 /**
- * Marks a `rebuild` or `provision` command that no operator requested. The data that such a command saves is eventually
- * deleted.
+ * Marks a `rebuild` or `provision` command that no operator requested. The old data that the host saves during such a
+ * rebuild is eventually deleted.
  */
 export interface AutomaticRebuild {
-  /** The data incarnation that the rebuild discards. */
+  /** The id (incarnation) of the data directory that the rebuild discards. */
   incarnation: string;
-  /** The incarnations whose lost writes no operator has acknowledged yet. The host must keep their saved data. */
+  /**
+   * The ids of earlier data directories whose lost writes no operator has acknowledged yet. The host must keep what it
+   * has saved of them.
+   */
   held: string[];
   /**
-   * The incarnations whose lost writes an operator has acknowledged. Data that was once held is released only by this
-   * list. Being absent from `held` is not enough, because a coordinator can lose state.
+   * The ids of earlier data directories whose lost writes an operator has acknowledged. Saved data that was once listed
+   * in `held` may be deleted only when it is listed here. Being absent from `held` is not enough, because a coordinator
+   * can lose state.
    */
   acknowledged: string[];
 }

@@ -9,7 +9,7 @@ import type { MemberName } from "./names.ts";
 export const BACKUP_TOOLS = ["pgbackrest", "mariadb-backup", "clone", "command"] as const;
 export type BackupTool = (typeof BACKUP_TOOLS)[number];
 
-/** Only a host whose configuration names a backup tool sends this. */
+/** What a poll reports about backups. Only a host whose configuration names a backup tool sends this. */
 export interface BackupReport {
   tool: BackupTool;
   /** Whether the tool can back up this server only while it is the primary. */
@@ -18,7 +18,7 @@ export interface BackupReport {
   canRestore: boolean;
   /** An id that changes whenever the host's timer requests a backup; absent if there was no recent request. */
   due?: string | undefined;
-  /** Protocol version 3 only: later agents send it in `Poll.jobs`. */
+  /** The host's newest backup job, in protocol version 3 only. Later agents send it in `Poll.jobs`. */
   run?: JobRun | undefined;
   /** Absent if the host does not watch an archive, or has not read it yet. Protocol version 4. */
   archive?: ArchiveReport | undefined;
@@ -41,9 +41,9 @@ export interface Backups {
    * the request came from the systemd timer rather than from cron.
    */
   round?: { wallMs: number; hosts: MemberName[]; tries: number; isByTimer?: boolean };
-  /** A persistent gap in the archive. `isAnswered` is set once a backup was ordered because of it. */
+  /** A persistent gap in the log archive. `isAnswered` is set once a backup was started because of it. */
   gap?: { detail: string; sinceWallMs: number; isAnswered: boolean } | undefined;
-  /** When the latest backups were ordered because of gaps. */
+  /** When the latest backups were started because of gaps in the archive. */
   forGapsWallMs?: number[];
   /** When a major upgrade was accepted. Earlier backups are of the old cluster. */
   upgradedWallMs?: number;

@@ -67,7 +67,10 @@ export interface CommandRow {
   summary: string;
   /** Whether the console asks for confirmation. */
   isExpert?: true;
-  /** The `kind` under which the operation is reported, for commands that clients of the first release do not know. */
+  /**
+   * The `kind` under which the API reports this command's operation. It is set for commands that clients of the first
+   * release do not know.
+   */
   listedAs?: string;
 }
 

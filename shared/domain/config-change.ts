@@ -5,7 +5,7 @@ import type { MemberName } from "./names.ts";
 import type { ConfigDocument } from "./server-config.ts";
 
 export interface ConfigState {
-  /** The document that every member should have, unless the change in progress has already reached that member. */
+  /** The configuration document that every member should have, until its turn in a change begins. */
   current: ConfigDocument;
   /** The document that `config undo` restores. */
   previous: ConfigDocument | null;
@@ -26,14 +26,14 @@ export interface ConfigChange {
   /** The epoch in which the change runs. */
   epoch: number;
   step: ConfigStep;
-  /** Increases with each step. The ids of the step's orders are derived from it. */
+  /** Increases with each step. The ids under which agents are told to try or apply the document are derived from it. */
   serial: number;
   /** When the step began: the coordinator instance, and that instance's time and nonce. */
   since: { generation: number; at: number; nonce: number };
-  /** The members that come after the current step. */
+  /** The members whose turn is still to come. */
   waiting: MemberName[];
   /**
-   * `reached` lists the members that were ordered to apply the document, and `proved` those that were seen running with
+   * `reached` lists the members that were told to apply the document, and `proved` those that were seen running with
    * it.
    */
   reached: MemberName[];
@@ -84,7 +84,10 @@ export type ConfigEvent =
   /** A restored coordinator has adopted the primary's version of the configuration. */
   | { kind: "config-adopted"; number: number; member: MemberName };
 
-/** How a change ended. `kept` means that it failed after the primary was already seen running with the new version. */
+/**
+ * How a change ended. `kept` means that it failed but was not undone, because the primary was already seen running with
+ * the new version.
+ */
 export type ConfigEnd = "completed" | "unchanged" | "undone" | "kept";
 
 /** Whether the member may have a new document with which it has not yet been seen to work. */

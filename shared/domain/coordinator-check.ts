@@ -26,7 +26,9 @@ export function parseCheckStartTime(name: DataserviceName): number {
   return isCheckDataservice(name) ? Date.parse(name.replace(NAME, "$1-$2-$3T$4:$5:$6Z")) : Number.NaN;
 }
 
-/** All points in time in these types are values of `performance.now()`. */
+/**
+ * One poll of a simulated agent. All points in time in this and the following types are values of `performance.now()`.
+ */
 export interface TimedPoll {
   member: MemberName;
   isFirst: boolean;

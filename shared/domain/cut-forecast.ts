@@ -32,8 +32,9 @@ export interface ExplainedCut extends WouldCut {
 }
 
 /**
- * Adds the explanation and the remedy. `keepsSessions` describes the host's newest connector process. Older sessions
- * stay in the process that accepted them, which may have had another setting.
+ * Adds the explanation and the remedy to an entry of the forecast. `keepsSessions` says whether the host's newest
+ * connector process has `keep_sessions`. Older sessions stay in the process that accepted them, which may have had that
+ * setting off.
  */
 export function explainCut(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
   if (cut.reason !== NOT_KEPT)
@@ -51,8 +52,8 @@ export function explainCut(cut: WouldCut, keepsSessions: boolean): ExplainedCut 
 }
 
 /**
- * Builds the samples of the gauge. Every reason always gets a sample without a target, so that its graph drops to 0
- * instead of ending.
+ * Builds the samples of the metric for sessions that a switch would cut. Every reason always gets a sample without a
+ * target, so that its graph drops to 0 instead of ending.
  */
 export function buildForecastSamples({ keepsSessions, wouldCut }: CutForecast) {
   const absent = (keepsSessions ? Object.keys(CUT_REASONS) : [NOT_KEPT]).filter(
@@ -69,9 +70,9 @@ interface RouterForecast {
 }
 
 /**
- * Describes the forecast with one sentence and remedy for each reason and target. Returns nothing if no connector keeps
- * sessions, because operators then expect a switch to end them. `mayBeTarget` filters out the readers that a particular
- * switch does not affect.
+ * Describes the forecast with one sentence and remedy for each reason and target. Returns nothing if no connector has
+ * `keep_sessions`, because operators then expect a switch to end all sessions. `mayBeTarget` filters out the readers
+ * that a particular switch does not affect.
  */
 export function describeCutForecast(
   routers: readonly RouterForecast[],

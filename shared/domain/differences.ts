@@ -101,7 +101,7 @@ function rateDifference(
     primary.version !== member.version && ![primary, member].some(({ chosen }) => chosen.includes(name));
   const isOnBoth = primaryValue !== null && memberValue !== null;
   switch (name === HBA ? HBA : (/^\w+(?=:)/.exec(name)?.[0] ?? "setting")) {
-    // The value under this name says why the rules in effect may not be those in the file.
+    // This entry is not a setting. Its value says why the rules in effect may differ from those in pg_hba.conf.
     case HBA:
       return memberValue === null ? "results" : "logins";
     case "ident":
@@ -120,8 +120,8 @@ function rateDifference(
       if (memberValue === null && primary.needed.includes(name)) return "logins";
       return isDefault ? null : "results";
     default:
-      // One server does not have the variable, because its version or plugins differ. Only PostgreSQL accepts names
-      // that it does not know (those with a dot).
+      // One server does not have the variable, because its version or plugins differ. That is ignored, except for a
+      // name with a dot on PostgreSQL, which accepts such settings without knowing them.
       if (!isOnBoth) return engine === "postgres" && name.includes(".") ? defaultEffect(engine, name) : null;
       if (LOGIN_REJECTING_SETTINGS.get(name)?.(primaryValue, memberValue) === true) return "logins";
       if (engine === "postgres" && NOT_LOWER_ON_STANDBYS.includes(name) && +memberValue < +primaryValue)
@@ -232,8 +232,8 @@ export function buildAllowance(name: string, member: MemberName | null): string 
 }
 
 /**
- * `members` are the two members being compared. An allowance for either counts, so it still applies while that member
- * is the primary.
+ * Whether `allowed_differences` (`allowed`) permits a difference in `name`. `members` are the two members being
+ * compared. An entry for either of them counts, so it still applies while that member is the primary.
  */
 export function isDifferenceAllowed(allowed: readonly string[], name: string, members: readonly MemberName[]): boolean {
   const entries = new Set([null, ...members].map((member) => buildAllowance(name, member).toLowerCase()));

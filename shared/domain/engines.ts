@@ -36,7 +36,8 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     canCopyReplica: true,
     rebuildSetting: 'rebuild = "rewind" or "clone"',
   },
-  // A backup of a replica that applies transactions in parallel does not record its exact position.
+  // `canCopyReplica` is false, because a backup of a replica that applies transactions in parallel does not record its
+  // exact position.
   mariadb: {
     title: "MariaDB",
     programs: ["mariadbd", "mysqld"],

@@ -9,7 +9,7 @@ export interface CheckResult {
   subject?: string | undefined;
   /**
    * The codes of problems or check results that report the same thing, so that it is not shown twice. They are looked
-   * up for `subject` if that is a member, and otherwise for this host.
+   * for among those of `subject` if that is a member, and otherwise among those of this host.
    */
   sameAs?: string[] | undefined;
   /** A `fail` would prevent a failover or stop the agent. A `warning` would make a failover worse. */
@@ -20,8 +20,8 @@ export interface CheckResult {
 }
 
 /**
- * This and the following lists are problem codes for `sameAs`. They include failover states because a former primary
- * stays down until it is recovered.
+ * This and the following lists are problem codes for `CheckResult.sameAs`. They include the states that a failover
+ * leaves, because a former primary's server stays down until it is recovered.
  */
 export const NO_DATA_CODES = ["needs-provision", "provisioning"];
 const SERVER_DOWN_CODES = [...NO_DATA_CODES, "dataserver-stopped", "server-stopping"];
@@ -52,7 +52,7 @@ export interface HostCheck {
    */
   basis: string;
   basisAt: number;
-  /** When checks were last held back because other work had priority. */
+  /** When the host's check was last postponed because other work had priority. */
   busyAt: number;
   /** An operator has requested a check that has not started yet. */
   isRequested: boolean;

@@ -21,7 +21,10 @@ export interface InheritedConfig {
 
 const COPY_PREFIX = "copy-";
 
-/** Builds the data incarnation of a new agent whose data directory starts as a copy of the primary. */
+/**
+ * Builds the id (incarnation) of a new agent's data directory that starts as a copy of the primary. The prefix tells
+ * the coordinator so.
+ */
 export function buildCopyIncarnation(random: string): string {
   return `${COPY_PREFIX}${random}`;
 }
@@ -33,9 +36,9 @@ export function isCopyIncarnation(incarnation: string): boolean {
 export const STREAM_TAG = /^[0-9a-f]{6}$/;
 
 /**
- * Builds the name under which a member's server streams and acknowledges commits. The old host's server may still do
- * that under the member's own name, so a replacement host adds a tag. The result is truncated so that every agent that
- * accepts the member's name also accepts it. Spec: HOSTS-3
+ * Builds the name under which a member's server streams and acknowledges commits. A replacement host adds a tag to the
+ * member's name, because the old host's server may still stream under the plain name. The result is truncated, so that
+ * every agent that accepts the member's name also accepts it. Spec: HOSTS-3
  */
 export function buildStreamName(member: MemberName, tag: string | undefined): string {
   if (tag === undefined) return member;

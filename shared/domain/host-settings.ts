@@ -67,14 +67,17 @@ const BINLOG: SettingPatterns = {
   ),
 };
 
-/** These settings match a pattern for paths or sizes, but are neither. */
+/**
+ * These settings match one of the patterns for paths or sizes above, but are neither, and must be the same on all
+ * members.
+ */
 const SHARED =
   compileNameList(`max_join_size large_files_support innodb_page_size innodb_ft_m*_token_size ngram_token_size *core_file
   aria_sync_log_dir block_size segment_size wal_block_size wal_segment_size`);
 
 const LISTS: Record<EngineName, SettingPatterns> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
 
-/** `name` may be spelled as in a configuration file. */
+/** Classifies a setting. `name` may be spelled as in a configuration file. */
 export function settingKind(engine: EngineName, name: string): SettingKind {
   const variable = toVariableName(name);
   if (SHARED.test(variable)) return "shared";

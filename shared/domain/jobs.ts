@@ -1,7 +1,7 @@
 /**
- * Jobs: work that an agent does in parallel with the current operation, and that never delays an operation. A reply
- * orders at most one job of each kind, by its id alone. The agent runs each job once, and only for as long as replies
- * keep ordering it. Its polls report the progress and the result.
+ * Jobs: host checks, backups and verifications. An agent runs them in parallel with the current operation, which they
+ * never delay. A reply names at most one job of each kind, by its id alone. The agent runs each job once, and only for
+ * as long as replies keep naming it. Its polls report the progress and the result.
  */
 import type { CheckResult } from "./host-check.ts";
 import type { HostName, MemberName } from "./names.ts";
@@ -34,7 +34,7 @@ export interface JobRun {
   detail: string;
   /** The warnings of the job's tools; absent if there are none. */
   warnings?: string[] | undefined;
-  /** The findings of a check, failures first. Requirements that are met are left out. */
+  /** The failures and warnings of a host check, failures first. Requirements that are met are left out. */
   results?: CheckResult[] | undefined;
 }
 

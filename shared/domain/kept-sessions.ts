@@ -56,8 +56,8 @@ export interface SessionMoves {
   /** The epoch in which the switch began. */
   epoch: Epoch;
   /**
-   * The switch's operation number, set once the connector has read the catalogs and saved the idle sessions. Protocol
-   * version 5.
+   * The switch's operation number, set once the connector has prepared for that switch: it has read the database's
+   * catalogs and saved the state of the idle sessions. Protocol version 5.
    */
   preparedFor?: number | undefined;
   /** Sessions that may still move, and need their old server for that. */

@@ -21,9 +21,9 @@ export interface RejectedLogin {
 }
 
 /**
- * A class of logins. Role membership, patterns and host names cannot be resolved here, so each matches only itself, and
- * `all` stands for any name that no rule mentions. `address` is a name, or a network in the form that `networkToBits`
- * returns.
+ * A class of logins. Role membership, patterns and host names cannot be resolved here, so each of them matches only the
+ * same text. `all` stands for any name that no rule mentions. `address` is a name, or a network in the form that
+ * `networkToBits` returns.
  */
 interface LoginClass {
   transport: string;
@@ -66,8 +66,9 @@ export function findRejectedLogins(
 }
 
 /**
- * Lists the intersections of old and new rules. They need their own test, because a narrow rule early in `next` may
- * catch some of the logins that a later rule would accept.
+ * Lists the logins that match both an old and a new rule, where the new one does not accept the same credentials. They
+ * need their own test, because a narrow rule early in `next` may catch some of the logins that a later rule would
+ * accept.
  */
 function listOverlaps(old: readonly ExpandedRule[], next: readonly ExpandedRule[]): LoginClass[] {
   const logins: LoginClass[] = [];

@@ -4,7 +4,7 @@ import type { LogAmount } from "./position.ts";
 import type { Epoch } from "./reign.ts";
 
 export interface Loss {
-  /** The incarnation of the data directory that had the writes. */
+  /** The id (incarnation) of the data directory that had the writes. */
   incarnation: string;
   /** Null if it is not known how much is lost, or whether anything is. */
   amount: LogAmount | null;

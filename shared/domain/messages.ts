@@ -130,13 +130,13 @@ export interface PromiseReport {
   epoch: Epoch;
   remainingMs: number;
   /**
-   * Set for a long promise, which the holder can return early. `asker` is copied from the `PromiseRequest`. Protocol
-   * version 5.
+   * Set for a long promise, which a member gives for longer than one lease while it reaches no coordinator either. The
+   * holder can return it early, which ends it. `asker` is copied from the `PromiseRequest`. Protocol version 5.
    */
   long?: { id: string; asker: string } | undefined;
 }
 
-/** Identifies a long promise, and the member that gave it (Spec: ALONE-8). */
+/** Identifies a long promise (see `PromiseReport.long`), and the member that gave it. Spec: ALONE-8 */
 export interface LongPromiseId {
   by: MemberName;
   id: string;
@@ -149,7 +149,7 @@ export interface LocalReign {
   fork: Position;
 }
 
-/** How many local reigns can follow each other without a coordinator. */
+/** How many epochs in a row a primary can start without a coordinator. */
 export const MAX_LOCAL_REIGNS = 10;
 
 /**
@@ -163,8 +163,8 @@ export interface SyncSet {
 }
 
 /**
- * The request for a promise, which a primary sends to the other members of its electorate when it cannot reach the
- * coordinator.
+ * The request for a promise not to take over. A primary that cannot reach the coordinator sends it to all other members
+ * that could be elected.
  */
 export interface PromiseRequest {
   holder: MemberName;
@@ -177,7 +177,7 @@ export interface PromiseRequest {
    */
   asker?: string | undefined;
   /**
-   * Set if the holder started `epoch` without the coordinator. It is the holder's last epoch that a coordinator
+   * Set if the holder started `epoch` without the coordinator. The value is the holder's last epoch that a coordinator
    * started. Protocol version 5.
    */
   continues?: Epoch | undefined;
@@ -243,8 +243,9 @@ export interface ServerHealth {
    */
   paddingBytes: number;
   /**
-   * Where the padding ends, if records follow it. Records between two stretches of padding are counted as following it.
-   * If absent, the padding ends at the position.
+   * Where those bytes without records (the padding) end, if records follow them. If there are two stretches of padding,
+   * the records between them count as following the padding. If this is absent, the padding ends at the server's
+   * position.
    */
   paddingEnd?: Lsn | undefined;
   /**
@@ -323,8 +324,8 @@ export interface MemberServerReport {
   latencyMs: number | null;
   receiver: Receiver;
   /**
-   * The newest nonce that the agent had when it began this observation of the server. It proves that the observation is
-   * no older than that nonce. Null before the first nonce, and from older agents.
+   * The newest nonce that the agent had when it began this probe of the server. It proves that the probe was made after
+   * the reply with that nonce. Null before the first nonce, and from older agents.
    */
   lookedAfter: string | null;
   /**
@@ -338,7 +339,7 @@ export interface MemberServerReport {
    */
   tail: LogPoint | null;
   /**
-   * The state of a switch's session block: `shut` while the agent terminates every client session. Replication
+   * Whether a switch blocks client sessions: `shut` while the agent terminates every one of them. Replication
    * continues. This is unrelated to the lease firewall (`hasLeaseDoor`).
    */
   door: "open" | "shut";
@@ -355,7 +356,10 @@ export interface MemberServerReport {
   health: ServerHealth;
 }
 
-/** The installation number of a coordinator that has taken over from another, with its signature. Spec: ONE-2 */
+/**
+ * The number that a coordinator chose when it took over from another, with its signature. Agents obey the coordinator
+ * with the highest number. Spec: ONE-2
+ */
 export interface SignedInstallation {
   number: number;
   mac: string;
@@ -424,14 +428,19 @@ export interface Poll {
   peer: Endpoint | null;
   results: CommandResult[];
   promises: PromiseReport[];
-  /** The long promises that this agent, as their holder, no longer relies on. Protocol version 5. */
+  /**
+   * The long promises (see `PromiseReport.long`) that were given to this agent, and that it no longer relies on.
+   * Protocol version 5.
+   */
   returnedPromises?: LongPromiseId[] | undefined;
   /**
    * Identifies the host like `place`, but does not change with a reboot. Absent if the host cannot be distinguished
    * from its copies. Protocol version 5.
    */
   machine?: string | undefined;
-  /** The members whose promises an operator has waived; protocol version 5. */
+  /**
+   * The members that an operator has excused from promising, with `rex agent continue --without`. Protocol version 5.
+   */
   waived?: MemberName[] | undefined;
   /**
    * The epochs that this member started without a coordinator, oldest first. They are sent until a coordinator has
@@ -439,8 +448,8 @@ export interface Poll {
    */
   localReigns?: LocalReign[] | undefined;
   /**
-   * The highest coordinator installation that this host has seen, and the electorate as the host knows it. Protocol
-   * version 3.
+   * The highest coordinator number that this host has seen, and the members that may be elected, as far as the host
+   * knows. Protocol version 3.
    */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
   /** How long no active coordinator has replied; absent if one replied to the last poll. Protocol version 3. */
@@ -451,7 +460,10 @@ export interface Poll {
   coordinatorsId?: number | undefined;
   /** The agent's progress with `Reply.secrets`. Protocol version 4. */
   secrets?: SecretsReport | undefined;
-  /** `stop` is reported until the next start or boot, and `start` until the server runs. Protocol version 3. */
+  /**
+   * What the host's service manager is doing with the server. `stop` is reported until the next start or boot, and
+   * `start` until the server runs. Protocol version 3.
+   */
   hostOrder?: HostOrder | undefined;
   /** Absent while all of the host's processes are healthy. Protocol version 5. */
   processes?: ProcessProblems | undefined;
@@ -467,7 +479,10 @@ export interface Poll {
   agentKeys?: AgentKeys | undefined;
   /** Sent by a host that has replaced another: see `buildStreamName`. Protocol version 4. */
   streamTag?: string | undefined;
-  /** Absent if the host has never had a document or an order of `rex config`. Protocol version 4. */
+  /**
+   * The host's state in `rex config`. Absent if it has never had a configuration document, nor been told to try or
+   * apply one. Protocol version 4.
+   */
   config?: ConfigReport | undefined;
   /** The results of `Reply.reach`; absent if the host cannot test connections. Protocol version 4. */
   reach?: ReachResult[] | undefined;
@@ -586,15 +601,15 @@ export type Route =
       target: Upstream | null;
       hold: boolean;
       validMs: number;
-      /** The age of the target's last poll; protocol version 3. */
+      /** How long ago the target last polled. Protocol version 3. */
       heardMsAgo?: number | undefined;
       /** The target of the switch for which new connections wait; protocol version 3. */
       switchTo?: MemberName | undefined;
       /** The switch for which the connector is to save idle sessions, while clients continue. Protocol version 5. */
       prepareFor?: SessionPreparation | undefined;
       /**
-       * The earlier epoch that handed over to this one in a switch, so that this one has all of its commits. Protocol
-       * version 3.
+       * Set if this epoch began with a switch from that earlier epoch, and so has all of its commits. Protocol version
+       * 3.
        */
       inherits?: Epoch | undefined;
     }
@@ -653,7 +668,7 @@ export interface Divergence {
  */
 export type ConnectorOrder = "online" | "drain" | "offline";
 
-/** What operators have ordered for a host's connector. */
+/** What operators have requested for a host's connector. */
 export interface ConnectorOrders {
   order: ConnectorOrder;
   /** Replicas that get no new sessions. The read-only route still lists them, so that open sessions continue. */
@@ -674,7 +689,10 @@ export interface Reply {
   policyVersion: number;
   /** Set if this reply grants or extends a lease. Null does not shorten or end the current lease. */
   lease: Lease | null;
-  /** Says that the holder's reign in this epoch is over. This is the only authoritative refusal of a lease. */
+  /**
+   * Says that the member's reign in this epoch is over. Only this field definitely refuses a lease. A null `lease` does
+   * not.
+   */
   leaseEnded: { epoch: Epoch; mac: string } | null;
   commands: Command[];
   /** The sync set for this member's server, used immediately or when it becomes the primary. Null means no change. */
@@ -690,7 +708,10 @@ export interface Reply {
   connector?: ConnectorOrders | undefined;
   /** The jobs that the agent is to run; it runs no others. Protocol version 4. */
   jobs?: JobOrders | undefined;
-  /** `check` and `backup` order jobs in protocol version 3 (`protocol/released-jobs.ts`). */
+  /**
+   * In protocol version 3, `check` and `backup` carry the ids of the jobs to run, instead of `jobs`
+   * (`protocol/released-jobs.ts`).
+   */
   check?: string | undefined;
   backup?: string | undefined;
   /** Protocol version 4. */
@@ -704,11 +725,11 @@ export interface Reply {
   reach?: ReachOrder[] | undefined;
   /** Sent only if the poll had `profile`, and while the server may be queried. Protocol version 4. */
   profile?: ProfileOrder | undefined;
-  /** The dataservice is only watched, so the reply has no orders and no routes. Protocol version 4. */
+  /** The dataservice is only watched, so the reply has no commands and no routes. Protocol version 4. */
   watched?: true | undefined;
-  /** The long promises that this host is to return; protocol version 5. */
+  /** The long promises (see `PromiseReport.long`) that this host holds, and is to give back. Protocol version 5. */
   returnPromises?: LongPromiseId[] | undefined;
-  /** The `id` of this host's long promise, once its holder has returned it; protocol version 5. */
+  /** The `id` of the long promise that this host gave, once the primary has given it back. Protocol version 5. */
   promiseReturned?: string | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
@@ -723,11 +744,15 @@ export interface Reply {
   /** The secrets that the host is to hold, until it has confirmed them; protocol version 4. */
   secrets?: SecretsOrder | undefined;
   /**
-   * Absent if the coordinator never took over from another. While `decides` is false, the coordinator is not active
-   * yet: it sends no lease, command or route, and the reply's policy and version must be ignored. Protocol version 3.
+   * The number of this coordinator, by which agents rank coordinators. Absent if it never took over from another. While
+   * `decides` is false, the coordinator is not active yet: it sends no lease, command or route, and the reply's policy
+   * and version must be ignored. Protocol version 3.
    */
   installation?: (SignedInstallation & { decides: boolean }) | undefined;
-  /** Sent only while the host has stored different addresses. Protocol version 3. */
+  /**
+   * The addresses of the active and the standby coordinator. Sent only while the host has stored different ones.
+   * Protocol version 3.
+   */
   coordinators?: Coordinators | undefined;
 }
 
@@ -745,8 +770,8 @@ export interface SessionPreparation {
   op: number;
   target: MemberName;
   /**
-   * How long readers on the target have to finish their transactions before clients are held. If absent, the hold waits
-   * for them.
+   * How long readers on the target have to finish their transactions before the connector makes new clients wait. If
+   * absent, the switch waits for those readers while clients are already waiting.
    */
   readersMs?: number | undefined;
 }

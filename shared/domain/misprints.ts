@@ -18,7 +18,10 @@ const MISPRINTS: [RegExp, Misprint][] = [
   ],
 ];
 
-/** The result never quotes the line, because it may contain a secret. */
+/**
+ * Returns the first kind of damage found in the line, if any. The result never quotes the line, because it may contain
+ * a secret.
+ */
 export function findMisprint(line: string): Misprint | undefined {
   return MISPRINTS.find(([pattern]) => pattern.test(line))?.[1];
 }

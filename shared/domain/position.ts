@@ -98,8 +98,8 @@ export function coversPosition(a: Position, b: Position): boolean {
 
 /**
  * Whether a log that now ends at `position` still has everything that it had when it ended at `mark`. A log on a later
- * timeline always passes, because the table of reigns decides whether that branch is missing anything. Transactions
- * written directly on a replica (`own`) are ignored.
+ * timeline always passes: whether that branch is missing anything is decided elsewhere, from the list of reigns.
+ * Transactions written directly on a replica (`own`) are ignored.
  */
 export function hasReached(position: Position, mark: Position): boolean {
   return position.timeline > mark.timeline || coversPosition(withoutLocalWrites(position), withoutLocalWrites(mark));
@@ -258,10 +258,10 @@ export function haveForked(a: Position, b: Position): boolean {
 }
 
 /**
- * Whether the recorded end of this timeline may differ between two logs that really agree. MariaDB knows only the last
- * transaction of each server id, and all ids that belong to no reign count as timeline 1. So the end of that timeline
- * moves when a later primary logs under such an id. Two logs that went from timeline 1 to the same next timeline did so
- * at the same point.
+ * Whether the recorded end of this timeline may differ between two logs that really agree. That happens only for
+ * timeline 1 on MariaDB. MariaDB knows only the last transaction of each server id, and all ids that belong to no reign
+ * count as timeline 1. So the end of that timeline moves when a later primary logs under such an id. If both logs went
+ * from timeline 1 to the same next timeline, they did so at the same point.
  */
 function isTimelineEndImprecise(a: Position, b: Position, timeline: number): boolean {
   const [nextOfA, nextOfB] = [listTimelineEnds(a)[1]?.timeline, listTimelineEnds(b)[1]?.timeline];

@@ -11,7 +11,7 @@
 // - Agents run the commands `provision`, `restart` and `cancel`.
 // - Names may be longer, and may contain dots.
 
-/** Agents accept an operator's orders for their connector (`ConnectorOrders`). */
+/** Agents take their connector offline, or drain it, when an operator asks for that (`ConnectorOrders`). */
 export const KNOWS_ORDERS = 2;
 /** Agents run the commands `provision`, `restart` and `cancel`. */
 export const KNOWS_NEWER_COMMANDS = 2;
@@ -43,7 +43,7 @@ export const KNOWS_OWN_DATASOURCE = 2;
 
 /** Agents check their host when a reply asks for it. */
 export const KNOWS_CHECKS = 3;
-/** Agents store the number of the coordinator's installation (`SignedInstallation`). */
+/** Agents store the number by which coordinators are ranked after a takeover (`SignedInstallation`). */
 export const KNOWS_INSTALLATIONS = 3;
 /** Polls say for how long no coordinator has replied (`unansweredMs`). */
 export const KNOWS_UNANSWERED = 3;
@@ -55,7 +55,7 @@ export const KNOWS_SITES = 3;
 export const KNOWS_ERRANT = 3;
 /** Agents keep their lease firewall working under a short lease. */
 export const KNOWS_SHORT_LEASES = 3;
-/** Agents compare their server's settings with the conditions of the guarantees. */
+/** Agents check whether their server's settings meet the conditions on which the guarantees depend. */
 export const KNOWS_DURABILITY_CONDITIONS = 3;
 /** Agents can make MySQL's commits wait for a replica. */
 export const KNOWS_MYSQL_WAITS = 3;
@@ -66,7 +66,7 @@ export const KNOWS_MYSQL_WAITS = 3;
 //   server's start (`start`).
 // - Polls say that the lease firewall is not yet in MAINTENANCE (`awaitsFirewall`).
 // - Polls say which sessions a switch would cut (`CutForecast`).
-// - Replies name servers to connect to (`ReachOrder`), and polls report the results (`Reach`).
+// - Replies name servers to connect to (`ReachOrder`), and polls report the results (`ReachResult`).
 // - Replies list the hosts that are shut out (`barred`).
 // - Polls report the highest timeline in the WAL archive (`archivedTimeline`), and which points in time can be
 //   recovered (`ArchiveReport`).
@@ -107,7 +107,7 @@ export const KNOWS_WATCH = 4;
 // - Routes order idle sessions to be saved before a switch holds clients (`prepareFor`), and polls confirm that
 //   (`preparedFor`).
 
-/** Agents give, hold and return long promises (`LongPromiseId`). */
+/** Agents give, hold and return long promises, which last longer than one lease (`LongPromiseId`). */
 export const KNOWS_LONG_PROMISES = 5;
 /** A switch may let the old primary continue as a replica (`mayDemote`). */
 export const KNOWS_DEMOTION = 5;

@@ -3,7 +3,8 @@ import type { EngineName } from "./position.ts";
 import { formatUtcDateTime } from "./utc.ts";
 
 /**
- * A time includes exactly the transactions that committed before it. It is in milliseconds, and may have a fraction.
+ * The point to recover to. A recovery to a time includes exactly the transactions that committed before it. The time is
+ * in milliseconds, and may have a fraction.
  */
 export type RecoveryTarget = number | "latest";
 

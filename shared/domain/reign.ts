@@ -1,8 +1,9 @@
 /**
- * Reigns: which member was primary in which epoch, and whose log it continued.
+ * Reigns: which member was primary in which epoch, and whose log it continued. A reign and its ancestors form a
+ * lineage.
  *
- * Timeline numbers cannot distinguish two promotions from the same position, but the table of reigns can. A member's
- * log belongs to the current primary's lineage only if the last epoch in which the member itself may have written is an
+ * Timeline numbers cannot distinguish two promotions from the same position, but the list of reigns can. A member's log
+ * belongs to the current primary's lineage only if the last epoch in which the member itself may have written is an
  * ancestor of the current epoch.
  */
 import type { MemberName } from "./names.ts";
@@ -11,7 +12,10 @@ import { comparePositions, haveForked, type Position, includesTimeline, withoutE
 /** The number of a primary's reign; 0 if there was none yet. */
 export type Epoch = number;
 
-/** The proof that allowed epoch e+1 to follow epoch e. */
+/**
+ * The proof that the primary of the previous epoch could acknowledge no more writes, which allowed the next epoch to
+ * start. `founded` is for the first epoch.
+ */
 export type ProofKind = "founded" | "released" | "expired" | "revoked" | "asserted";
 
 export interface Reign {
@@ -65,9 +69,12 @@ export interface MemberLog {
 }
 
 /**
- * Whether a member's log belongs to the lineage that ends in `epoch`. It does if it continues in the newest reign, or
- * if it ends no later than that reign's fork and holds no writes of an epoch outside the lineage. Earlier forks need no
- * check, because the newest reign has everything in a log that ends before the newest fork.
+ * Whether a member's log is part of the history that leads to `epoch`, and so has not diverged. Below, the newest reign
+ * is that of `epoch`, and its fork is where its log branched off from its parent's.
+ *
+ * The log belongs to that history if it continues in the newest reign. It also does if it ends no later than that
+ * reign's fork, and holds no writes of an epoch outside the history. Earlier forks need no check, because the newest
+ * reign has everything in a log that ends before the newest fork.
  *
  * A log that left the newest reign's timeline for one that belongs to no reign was promoted manually, and no other
  * member has what it wrote from there on. The same holds for transactions written directly on a replica
@@ -111,8 +118,9 @@ function hasLeftLineage(
 }
 
 /**
- * Whether a log may hold writes of the member's own epoch. A promotion starts a timeline with its reign's number or a
- * higher one. So a log that ends on a lower timeline holds none, even if the member attempted to open in that epoch.
+ * Whether a member's log may hold writes that it made as the primary of `ownEpoch`. A promotion starts the timeline
+ * that is assigned to its reign, or a higher one. So a log that ends on a lower timeline holds no such writes, even if
+ * the member attempted to open in that epoch.
  */
 function mayHoldOwnWrites(reigns: readonly Reign[], { ownEpoch, position, isWhole = false }: MemberLog): boolean {
   if (ownEpoch === 0) return false;
@@ -132,8 +140,8 @@ export function lastOpenedEpoch(reigns: readonly Reign[], epoch: Epoch): Epoch {
 }
 
 /**
- * Lists the epochs in the lineage of `epoch` that started after the last opened one, and were never seen open. A member
- * may have opened in any of them without the coordinator seeing it, and its log then continues in that epoch.
+ * Lists `epoch` and its ancestors back to the last one that was seen open, which is left out. A member may have opened
+ * in any of the listed epochs without the coordinator seeing it, and its log then continues in that epoch.
  */
 export function listUnopenedEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
   const lineage = listAncestry(reigns, epoch);
@@ -142,9 +150,9 @@ export function listUnopenedEpochs(reigns: readonly Reign[], epoch: Epoch): Epoc
 }
 
 /**
- * How far a server's timeline number may be above all assigned numbers. A promotion needs one file for each number that
- * it skips. Manual promotions cannot explain a larger gap, so such a report is false, and trusting it would make every
- * later promotion take far too long.
+ * How far a reported timeline number may be above all numbers that the coordinator has assigned. Manual promotions
+ * cannot explain a larger gap, so such a report is false. Trusting it would make every later promotion take far too
+ * long, because a promotion needs one file for each timeline number that it skips.
  */
 export const TIMELINE_LEEWAY = 100;
 

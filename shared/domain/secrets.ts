@@ -35,7 +35,7 @@ export interface PasswordOrder {
 
 /** The secrets that a host is to store. */
 export interface SecretsOrder {
-  /** Identifies this order. */
+  /** Identifies this set of secrets. The agent returns it in `SecretsReport`. */
   revision: string;
   /** Replaces the token with which the host has polled. */
   token?: string | undefined;
@@ -50,7 +50,7 @@ export interface SecretsOrder {
 export const MAX_SECRETS_WAIT_CHARS = 300;
 
 export interface SecretsReport {
-  /** The revision of the last order. */
+  /** The revision of the last `SecretsOrder` that the agent has received. */
   revision: string;
   /** What is not done yet, for people. */
   waits?: string | undefined;

@@ -60,7 +60,10 @@ export type ConfigOutcome =
   /** The host keeps its previous document. */
   | { ok: false; code: string; detail: string };
 
-/** An agent runs each order once, and only for as long as replies keep sending it. */
+/**
+ * Tells an agent to try, apply or send a configuration document. The agent carries out each id once, and only for as
+ * long as replies keep sending it.
+ */
 export interface ConfigOrder {
   id: string;
   /** `tell` asks the agent to send the host's current document with its next poll. */
@@ -70,7 +73,7 @@ export interface ConfigOrder {
 }
 
 export interface ConfigReport extends ConfigVersion {
-  /** The newest order. It has no `outcome` while it is still running. */
+  /** The newest `ConfigOrder` that the agent has received. It has no `outcome` while it is still running. */
   run?: { id: string; outcome?: ConfigOutcome | undefined } | undefined;
   /** Sent only in response to `tell`. */
   document?: ConfigDocument | undefined;

@@ -50,7 +50,10 @@ export interface ProfileOrder {
 }
 
 export interface ProfileReport {
-  /** The id of the newest order when the agent last began to read the profile; 0 before the first. */
+  /**
+   * The id of the newest request (`ProfileOrder`) that the agent had when it last began to read the profile; 0 before
+   * the first.
+   */
   id: number;
   /** Empty if the profile has never been read successfully. */
   digest: string;
@@ -59,7 +62,8 @@ export interface ProfileReport {
   /** How many clients were connected, on MariaDB and MySQL. */
   sessions?: number | undefined;
   /**
-   * Sent with every poll, so that a restarted coordinator routes no reader to an affected member. Protocol version 6.
+   * The collations whose version may not match their indexes. They are sent with every poll, so that a restarted
+   * coordinator routes no reader to an affected member. Protocol version 6.
    */
   collations?: IndexCollation[] | undefined;
   profile?: ServerProfile | undefined;
@@ -82,11 +86,12 @@ export interface IndexCollation {
  * What the coordinator knows about the members' profiles. It is not stored: a new instance requests the profiles again.
  */
 export interface Profiles {
-  /** The id of the newest order, and when it was given, on the coordinator's `at` clock. */
+  /** The id of the newest request for profiles, and when it was made, on the coordinator's `at` clock. */
   asked: number;
   askedAt: number;
   /**
-   * `requested` is the order id that an operator waits for, and `forSwitch` the one that the running switch waits for.
+   * `requested` is the id of the request that an operator waits for, and `forSwitch` that of the request that the
+   * running switch waits for.
    */
   requested: number;
   forSwitch: number;
@@ -96,12 +101,12 @@ export interface Profiles {
 }
 
 export interface KnownProfile {
-  /** The id of the newest order to which the member has responded, with a profile or with `failure`. */
+  /** The id of the newest request to which the member has responded, with a profile or with `failure`. */
   answered: number;
   failure: string | null;
   /**
-   * The id of the order that was given because this profile was new, or because `basis` changed. `basis` summarizes the
-   * facts of the member's poll that the profile depends on.
+   * The id of the request that was made because this profile was new, or because `basis` changed. `basis` summarizes
+   * the facts of the member's poll that the profile depends on.
    */
   changed: number;
   basis: string;
@@ -111,7 +116,7 @@ export interface KnownProfile {
 }
 
 export function initialProfiles(wallMs: number): Profiles {
-  // Order ids start at the wall time, so that an agent cannot mistake a new instance's order for one that it has
+  // Request ids start at the wall time, so that an agent cannot mistake a new instance's request for one that it has
   // already handled.
   const asked = Math.floor(wallMs) + 1;
   return { asked, askedAt: 0, requested: 0, forSwitch: asked, comparedOp: 0, members: {} };

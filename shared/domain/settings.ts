@@ -274,8 +274,8 @@ export function checkSettings(settings: Settings): SettingProblem[] {
 }
 
 /**
- * Finds combinations of settings with which a healthy dataservice would appear to fail. The first release can create
- * such dataservices, so these conflicts are rejected only when settings are changed. Spec: SETTING-1
+ * Finds combinations of settings with which a healthy dataservice would appear to fail. These conflicts are rejected
+ * only when settings are changed, because the first release can create dataservices that have them. Spec: SETTING-1
  */
 export function findConflicts(settings: Settings): SettingProblem[] {
   const { pollMs, pollTimeoutMs, collectMs } = settings;

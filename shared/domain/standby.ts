@@ -12,7 +12,10 @@ export interface StandbyPair {
   id: number;
   own: CoordinatorAddress;
   other: CoordinatorAddress;
-  /** Neither coordinator takes over automatically any more. A superseded one still refers agents to the other. */
+  /**
+   * The pair was ended, so neither coordinator takes over automatically any more. The one that is not active still
+   * refers agents to the other.
+   */
   isEnded: boolean;
 }
 
@@ -30,8 +33,8 @@ export function mirrorPair(pair: StandbyPair): StandbyPair {
 export interface PairStatus {
   role: "deciding" | "taking-over" | "superseded";
   /**
-   * The number of its own installation, or of the installation whose state it has copied, and the version of that
-   * state.
+   * The coordinator's number, which grows with each takeover, and the version of its state. A standby reports the
+   * number of the coordinator whose state it has copied.
    */
   number: number;
   version: number;

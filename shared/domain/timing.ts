@@ -1,8 +1,8 @@
 /**
- * Timings: the tested presets for the settings that decide how soon a silent primary is replaced. Spec: SETTING-5
+ * Timings: the tested presets for the settings that decide how soon a silent primary is replaced.
  *
- * A timing is not stored. The console sends its settings in one change and recognizes it by them, so the name cannot
- * contradict the values.
+ * The name of a timing is not stored. The console sends a preset's settings in one change, and later recognizes the
+ * preset by their values. So the name cannot contradict the values. Spec: SETTING-5
  */
 import type { Durability } from "./datasource.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
@@ -39,8 +39,8 @@ export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
 export const MEDIUM_SETTINGS: Settings = { ...DEFAULT_SETTINGS, ...MEDIUM, takeoverMs: 10_000, promoteMs: 10_000 };
 
 /**
- * The longest disturbance that is harmless no matter when it begins. It leaves time for one poll on a new connection
- * afterwards. Spec: CALM-1
+ * The longest disturbance, such as a network outage or a paused host, that this timing tolerates no matter when it
+ * begins. It leaves time for one poll on a new connection afterwards. Spec: CALM-1
  */
 export function toleranceMs(timing: Timing, durability: Durability): number {
   const { silentMs, suspicionMs, pollMs, pollTimeoutMs } = timing;
@@ -57,7 +57,10 @@ export function lostHostWaitMs(timing: Timing, durability: Durability): number {
   return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? timing.suspicionMs : Infinity);
 }
 
-/** By how much these timeouts must exceed the tolerance, or a disturbance would end a promotion or start a takeover. */
+/**
+ * By how much these timeouts must exceed `toleranceMs`. Otherwise a tolerated disturbance would make a promotion time
+ * out, or make the standby coordinator take over.
+ */
 const BEYOND_TOLERANCE_MS = [
   ["promoteMs", 10_000],
   ["takeoverMs", 5_000],
@@ -76,5 +79,8 @@ export function findTimingName(settings: Timing): TimingName | null {
   return TIMING_NAMES.find((name) => KEYS.every((key) => settings[key] === TIMINGS[name][key])) ?? null;
 }
 
-/** While both agents respond, a step of fetching a tail may take this many times `salvageMs`. Spec: CHOOSE-10 */
+/**
+ * While both agents respond, each step of fetching the end of a dead primary's log may take this many times
+ * `salvageMs`. Spec: CHOOSE-10
+ */
 export const TAIL_TIMEOUT_FACTOR = 5;

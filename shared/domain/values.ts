@@ -41,7 +41,7 @@ function parseAmount(text: string, units: Readonly<Record<string, number>>, defa
   const factor = unit === "" ? defaultFactor : lookUp(units, unit);
   if (digits === undefined || factor === null) return null;
   const amount = Number(digits) * factor;
-  // Rounding would turn a forgotten unit, as in `0.5`, into 0 or 1.
+  // Reject a fraction in the smallest unit. Rounding would turn `0.5`, where the unit was forgotten, into 0 or 1.
   if (factor === 1 && !Number.isInteger(amount)) return null;
   // In a unit without fractions, `1.000` more likely means a thousand than 1, so it is rejected.
   if (factor === 1 && hasThousandsSeparators(digits)) return null;

@@ -16,8 +16,8 @@ export interface Exclusion {
 
 export interface Voucher {
   /**
-   * The installation that signed the voucher; 0 for one that never took over. Each installation counts versions
-   * separately.
+   * The number of the coordinator that signed the voucher; 0 for one that never took over from another. Each
+   * coordinator number has its own count of state versions.
    */
   installation: number;
   version: number;

@@ -39,7 +39,7 @@ export interface WatchState {
   primary: MemberName | null;
   /** The ongoing loss of that primary; set while no server accepts writes. */
   loss: OpenLoss | null;
-  /** How many losses of the primary have ended. */
+  /** How many times the primary was lost, and a server then accepted writes again. */
   losses: number;
   /** Since when each member has been observed in its present role and state, which `as` names. */
   since: Record<MemberName, { as: string; wallMs: number }>;

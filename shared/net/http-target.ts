@@ -91,7 +91,10 @@ export interface FetchOptions {
   signal: AbortSignal;
 }
 
-/** This is shorter than the callers' own timeouts, so that the error names a proxy that does not respond. */
+/**
+ * The connection timeout when there is a proxy. It is shorter than the callers' own timeouts, so that the error can
+ * name a proxy that does not respond.
+ */
 const CONNECT_TIMEOUT_MS = 2_500;
 const WITHOUT_BODY = new Set([204, 205, 304]);
 

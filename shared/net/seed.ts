@@ -42,8 +42,8 @@ export function buildSeedFiles(
   const isTokenKept =
     isRetired(adminToken, read) ||
     [secret, adminToken].every((text) => read(SECRETS_FILE)?.includes(JSON.stringify(text)));
-  // A standby that was down during a rotation still has the old CA, so it takes the seed's CA unless that one is
-  // retired.
+  // Take the seed's CA if the folder has none. A standby also takes it unless a rotation in this folder has replaced
+  // that CA, because a standby that was down during a rotation still has the old one.
   const isCaTaken = authority !== null && (read(AUTHORITY_FILE) === null || (standby && !isRetired(authority, read)));
   return { ...(!isTokenKept && { [SECRETS_FILE]: secrets }), ...(isCaTaken && { [AUTHORITY_FILE]: authority }) };
 }

@@ -4,7 +4,10 @@ import { encodeSignature, issueAuthority, createIssuer, type Issuer } from "./is
 
 /** The order of P-256's group. */
 const ORDER = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551n;
-/** A change of these dates, or of the derivation, changes the certificate that clients hold. */
+/**
+ * The fixed validity of every derived CA. Changing these dates, or the derivation, changes the certificate that clients
+ * already hold.
+ */
 const VALIDITY = { fromMs: Date.UTC(2020, 0), untilMs: Date.UTC(2100, 0) };
 
 export function derivedIssuer(seed: string, title: string): Issuer {

@@ -1,6 +1,7 @@
 /**
- * Tracks the health of the log archive from the agents' reports. Only a gap is stored, so that a failover or a restart
- * of the coordinator neither clears it nor triggers a second backup for it. Spec: WINDOW-1, WINDOW-2
+ * Tracks the health of the log archive (WAL or binary log) from the agents' reports. Most of this is kept only in
+ * memory. A gap in the archive is stored, so that a failover or a restart of the coordinator neither clears it nor
+ * triggers a second backup for it. Spec: WINDOW-1, WINDOW-2
  */
 import type { ArchiveReport, ArchiveSummary, ArchiveWatch } from "../../domain/archive.ts";
 import { formatDuration } from "../../domain/durations.ts";
@@ -38,8 +39,8 @@ function findFailure({ failing, ageMs }: ArchiveReport, isPrimary: boolean): Arc
 }
 
 /**
- * Records or clears a host's archive failure. A known failure does not have to last `FAILING_MS` again, because a
- * restarted agent counts from zero.
+ * Records or clears a host's archive failure. A new failure is recorded once it has lasted `FAILING_MS`. One that is
+ * already recorded stays without that wait, because a restarted agent counts the failure's duration from zero again.
  */
 function recordFailure(ctx: StepContext, host: MemberName, failure: ArchiveReport["failing"]): void {
   const { [host]: known, ...others } = ctx.live.archive.failures;
@@ -56,7 +57,8 @@ function recordObservation(
 ): void {
   const { at, wallMs, archive } = ctx.live;
   const { epoch } = ctx.durable;
-  // If the agent's clock is ahead, its recovery windows must not claim that a future time can be recovered.
+  // A recovery window is a period to which a point-in-time recovery is possible. The windows are cut off at the
+  // present, because the agent's clock may be ahead.
   const past = windows
     .filter(({ fromWallMs }) => fromWallMs <= wallMs)
     .map(({ fromWallMs, toWallMs }) => ({ fromWallMs, toWallMs: Math.min(toWallMs, Math.floor(wallMs)) }));
@@ -120,7 +122,10 @@ export function archiveGap(state: ClusterState): string | null {
   return gap ? (state.live.archive.seen?.gap ?? gap).detail : null;
 }
 
-/** Returns undefined until a primary has reported on its archive to this instance of the coordinator. */
+/**
+ * Builds the `archive` field of the backup summary. Returns undefined until a primary has reported on its archive to
+ * this instance of the coordinator.
+ */
 export function archiveSummary(state: ClusterState): { archive: ArchiveSummary } | undefined {
   const { at, archive } = state.live;
   if (!archive.seen) return undefined;

@@ -8,16 +8,22 @@ import type { ClusterState } from "./state.ts";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
-/** A scheduled request counts as a schedule for this long, which covers a weekly cron job. */
+/**
+ * After something like cron has requested a scheduled backup, backups count as scheduled for this long. That covers a
+ * weekly job.
+ */
 const SCHEDULE_LASTS_MS = 8 * DAY_MS;
-/** How long agents get to close a gap, and the primary gets to see a new backup. */
+/**
+ * How long a gap in the archive must last before it triggers a backup, so that agents can first archive the missing
+ * log. The same pause follows each backup, so that the primary can notice it.
+ */
 const GAP_GRACE_MS = 60_000;
 /** An archive that keeps losing log must not keep the members busy with backups. */
 const MAX_GAP_BACKUPS_PER_DAY = 3;
 
 /**
- * Whether each member with a backup tool has a timer, according to its last poll. An entry is undefined if the host
- * cannot tell.
+ * For each member with a backup tool, whether its systemd backup timer runs, according to its last poll. An entry is
+ * undefined if the host cannot tell.
  */
 function listTimers({ durable, live }: ClusterState): (boolean | undefined)[] {
   return Object.keys(durable.members)
@@ -25,7 +31,10 @@ function listTimers({ durable, live }: ClusterState): (boolean | undefined)[] {
     .map(({ hasTimer }) => hasTimer);
 }
 
-/** Whether a timer runs, or something else, such as cron, has recently requested a scheduled backup. */
+/**
+ * Whether backups are scheduled: a member's systemd timer runs, or something else, such as cron, has recently requested
+ * a scheduled backup.
+ */
 function isScheduled(state: ClusterState): boolean {
   if (listTimers(state).includes(true)) return true;
   const { round } = getBackups(state);
@@ -33,7 +42,10 @@ function isScheduled(state: ClusterState): boolean {
   return state.live.wallMs - round.wallMs <= Math.max(SCHEDULE_LASTS_MS, state.durable.settings.maxBackupAgeMs);
 }
 
-/** Whether every member's timer is known to be off, and no other schedule is evident. */
+/**
+ * Whether to warn that no backups are scheduled: every member's backup timer is known to be off, and there is no sign
+ * of another schedule.
+ */
 export function isUnscheduled(state: ClusterState): boolean {
   const { maxBackupAgeMs, pollMs } = state.durable.settings;
   const timers = listTimers(state);
@@ -48,20 +60,20 @@ export function isUnscheduled(state: ClusterState): boolean {
   return newest > maxBackupAgeMs || !isRegular;
 }
 
-/** When backups were ordered for gaps within the last day. */
+/** The times, within the last day, at which a backup was started because of a gap in the archive. */
 export function recentGapBackups(state: ClusterState): number[] {
   return (getBackups(state).forGapsWallMs ?? []).filter((wallMs) => state.live.wallMs - wallMs < DAY_MS);
 }
 
-/** Whether the gap will still trigger an automatic backup. */
+/** Whether the current gap in the archive has not triggered its automatic backup yet, and will do so. */
 export function willGapTriggerBackup(state: ClusterState): boolean {
   if (getBackups(state).gap?.isAnswered !== false) return false;
   return isScheduled(state) && recentGapBackups(state).length < MAX_GAP_BACKUPS_PER_DAY;
 }
 
 /**
- * Whether to start the backup for a gap now. It waits while the primary cannot archive, because no log would follow the
- * new backup either.
+ * Whether to start a backup now because of a gap in the archive. The backup is put off while the primary cannot
+ * archive, because the log after the new backup would be missing too.
  */
 export function isGapBackupDue(state: ClusterState, primary: string): boolean {
   const { gap } = getBackups(state);

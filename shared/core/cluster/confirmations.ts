@@ -1,7 +1,9 @@
 /**
- * Waits for hosts to confirm requests that the coordinator stores at once, but that take effect only with each host's
- * next poll. The wait is bounded. Hosts that have not confirmed by then are named, and the request succeeds anyway,
- * because it must be possible to enter MAINTENANCE with a dead primary. The wait blocks no other operation.
+ * Waits for hosts to confirm an operator's request. The coordinator stores such a request at once, but it takes effect
+ * on a host only with that host's next poll.
+ *
+ * The wait has a timeout, and blocks no other operation. After the timeout the request succeeds anyway, and its result
+ * names the hosts that have not confirmed. Otherwise an operator could not enter MAINTENANCE while the primary is dead.
  * Spec: COMMAND-2
  */
 import type { AwaitedConfirmation } from "../../domain/commands.ts";
@@ -22,9 +24,14 @@ import { silentSince } from "./silence.ts";
 import { isRestoring } from "./voucher.ts";
 import { isElectable } from "./lease/electorate.ts";
 
-/** Extra time on top of two polls, for an agent that is starting or whose host is busy. */
+/**
+ * Added to the two poll intervals that a host gets to confirm a request, in case its agent is starting or the host is
+ * busy.
+ */
 const SLACK_MS = 1_000;
-/** Extra time for an adoption: the replicas must reconnect, and the primary must learn which of them can succeed it. */
+/**
+ * Extra time to confirm `adopt`: the replicas must reconnect, and the primary must learn which of them can succeed it.
+ */
 const ADOPTION_TIMEOUT_MS = 30_000;
 
 export type ConfirmationWait = Pick<Confirmation, "awaited" | "version">;
@@ -42,14 +49,17 @@ export function setAndConfirm(
   return { kind: "accepted", op: operation.op };
 }
 
-/** Starts the wait for a request that has no operation, if hosts must confirm it. */
+/**
+ * Starts to wait for the hosts' confirmation of a request that is not an operation, such as a change of settings. Does
+ * nothing if the request needs no confirmation.
+ */
 export function startWaitingForRequest(ctx: StepContext, request: ClusterRequest): void {
   const awaited = requiredConfirmation(ctx, request);
   if (awaited) startWaitingForHosts(ctx, awaited, null);
 }
 
 /**
- * Returns what the hosts must confirm for a request that has no operation, or null if nothing. `state` is the state
+ * Returns what the hosts must confirm for a request that is not an operation, or null if nothing. `state` is the state
  * after the request.
  */
 export function requiredConfirmation(state: ClusterState, request: ClusterRequest): AwaitedConfirmation | null {
@@ -79,7 +89,10 @@ export function startWaitingForHosts(
   ctx.durable = { ...ctx.durable, confirmations: [...confirmations, added] };
 }
 
-/** Ends the waits that are confirmed or have timed out. A superseded coordinator leaves them to its successor. */
+/**
+ * Ends the waits that are confirmed or have timed out. If another coordinator has taken over from this one, the waits
+ * are left to that one.
+ */
 export function advanceConfirmations(ctx: StepContext): void {
   const { confirmations, ...durable } = ctx.durable;
   if (!confirmations || durable.installation.supersededBy !== null) return;
@@ -93,8 +106,8 @@ export function advanceConfirmations(ctx: StepContext): void {
 }
 
 /**
- * Whether a wait has become pointless: a coordinator with an outdated state rebuilds it from the members, regardless of
- * earlier requests.
+ * Whether a wait has become pointless, because the coordinator has found its state outdated. It then reconstructs the
+ * state from the members' reports, regardless of earlier requests.
  */
 function isObsolete(state: ClusterState, { awaited }: Confirmation): boolean {
   return awaited.kind !== "takeover" && isRestoring(state);
@@ -186,8 +199,8 @@ function mustConfirm(state: ClusterState, host: HostName, { awaited, version }: 
 }
 
 /**
- * Whether a member has completed its part of an adoption. The primary must be writable under its lease, with the
- * promised durability. A replica must stream from it, and be electable unless it is `neverPrimary`. Spec: TRIAL-5
+ * Whether a member has completed its part of `adopt`. The primary must be writable under its lease, with the configured
+ * durability. A replica must stream from the primary, and be electable unless it is `neverPrimary`. Spec: TRIAL-5
  */
 function isAdopted(state: ClusterState, name: HostName, primary: HostName): boolean {
   const { members, durability, syncTold } = state.durable;
@@ -199,7 +212,7 @@ function isAdopted(state: ClusterState, name: HostName, primary: HostName): bool
   return server?.phase === "open" && (leaseRemainingMs ?? 0) > 0 && hasPromisedDurability;
 }
 
-/** Whether an adoption waits for the replicas. */
+/** Whether an `adopt` command is still waiting for the replicas. */
 export function isAdopting({ durable }: ClusterState): boolean {
   return durable.confirmations?.some(({ awaited }) => awaited.kind === "adoption") === true;
 }
@@ -220,8 +233,8 @@ function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: 
 }
 
 /**
- * Whether the sync set names only replicas in the right sites. This can take time: a primary keeps its old set while
- * too few of those replicas stream. Spec: SITE-4
+ * Whether the primary's sync set names only replicas in the sites that `sync_site` asks for. This can take time: a
+ * primary keeps its old set while too few of those replicas stream. Spec: SITE-4
  */
 function isSyncSetPlaced(state: ClusterState, primary: HostName): boolean {
   const wanted = possibleAcknowledgers(state, primary);

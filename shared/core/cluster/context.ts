@@ -45,8 +45,9 @@ export function identity(ctx: StepContext, host: HostName): Identity {
 }
 
 /**
- * Logs an event. With `op`, the event also goes into the transcript of the running operation, or of operation `op` if
- * none runs. (An operation keeps its first number, while its later attempts have higher ones.)
+ * Logs an event. If `op` is given, the event also goes into a transcript: that of the running operation, or that of
+ * operation `op` if none runs. The two numbers can differ, because each retry within an operation gets a higher number,
+ * while the operation keeps its first one.
  */
 export function emit(ctx: StepContext, event: LogEvent, op?: number): void {
   ctx.events.push(event);
@@ -168,8 +169,9 @@ export function setStep(ctx: StepContext, plan: Plan): void {
 }
 
 /**
- * Ends the plan and its operation. Members refuse commands with a lower operation number than they have seen, so the
- * phase takes over the plan's number. `serving` is the primary that was seen writable after a failed switch.
+ * Ends the plan and its operation. The phase takes over the plan's operation number if that is higher, because members
+ * refuse commands with a lower number than they have seen. `serving` is the primary that was seen writable after a
+ * failed switch.
  */
 export function endPlan(ctx: StepContext, code: OperationCode, serving: MemberName | null = null): void {
   const { plan, phase } = ctx.durable;
@@ -199,8 +201,9 @@ export function endOperation(ctx: StepContext, code: OperationCode): void {
   ctx.effects.push({ kind: "operation", record });
 }
 
-// The events below describe steps that Interrex does not need. Tungsten's console prints them, and operators' scripts
-// wait for those lines. shared/protocol/transcript.ts has their text.
+// The events below describe steps that Interrex does not need. They are logged for compatibility with Tungsten Cluster,
+// whose console prints these steps, because operators' scripts wait for those lines. shared/protocol/transcript.ts has
+// their text.
 
 /** Logs Tungsten's savepoint line. No savepoint exists: an operation undoes its changes by steps of its own. */
 export function emitSavepoint(ctx: StepContext, op: number, operation: "switch" | "failover"): void {

@@ -26,7 +26,7 @@ export function observeDatasources(ctx: StepContext): void {
   }
 }
 
-/** Records each member's address and replication progress, without changing any member's state. */
+/** Records each member's address and replication progress. No member becomes ONLINE, FAILED and so on here. */
 export function recordReports(ctx: StepContext): void {
   const primary = activePrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
@@ -81,8 +81,8 @@ export function isNoMemberReporting(state: ClusterState): boolean {
 }
 
 /**
- * For how long polls of members have been arriving without a break. Only a silence within that time is certainly the
- * member's own fault.
+ * For how long polls of members have been arriving without a break, which shows that the coordinator was reachable. If
+ * one member was silent during that time, the fault is certainly not the coordinator's.
  */
 export function reachableForMs(state: ClusterState): number {
   return isNoMemberReporting(state) ? 0 : state.live.at - (state.live.unheardUntil ?? 0);
@@ -107,22 +107,22 @@ export function isUsableReplica(state: ClusterState, name: MemberName, primary: 
 }
 
 /**
- * Whether a replica is ONLINE and may become the primary. Only such a replica acknowledges commits, or can be a
- * switch's target.
+ * Whether a replica is ONLINE, may become the primary, and has no `replicator` command in effect. Only such a replica
+ * acknowledges commits, or can be a switch's target.
  */
 export function isPossibleSuccessor(state: Pick<ClusterState, "durable">, name: MemberName): boolean {
   if (state.durable.members[name]?.replicator !== undefined) return false;
   return isOnline(state, name) && state.durable.members[name]?.neverPrimary !== true;
 }
 
-/** Whether a member has stopped receiving, and no `follow` is on its way to it. */
+/** Whether a member has stopped receiving log, and has no `follow` command that would make it receive again. */
 export function staysFrozen({ durable, live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.server?.receiver.state === "frozen" && durable.commands[name]?.kind !== "follow";
 }
 
 /**
- * Whether a replica streams, and is either up to date or catching up. Streaming alone proves less: a receiver also
- * streams for a moment before it learns that the log that it needs is gone.
+ * Whether a replica streams, and is either up to date or catching up. The state `streaming` alone is not enough: a
+ * replica also reports it for a moment before it learns that the primary has removed the log that it needs.
  */
 export function isReplicating(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   return streamsFrom(state, name, primary) && isAdvancing(state, name);
@@ -153,8 +153,8 @@ function recordStall(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Clears an operator's `replicator online` once it is carried out or has become impossible. A primary has no such
- * setting at all. Spec: REPLICATOR-2
+ * Clears the pending state of an operator's `replicator online` once the agent has carried it out, or once it has
+ * become impossible. If the member is now the primary, its `replicator offline` is cleared too. Spec: REPLICATOR-2
  */
 function observeReplicator(ctx: StepContext, name: MemberName): void {
   const { replicator, role } = member(ctx, name);
@@ -167,7 +167,8 @@ function observeReplicator(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Updates one member's state, unless an operator, the policy or the phase is responsible for it. Spec: STATE-1, STATE-2
+ * Updates one member's state (ONLINE, FAILED and so on) from its reports. The checks at the top skip the cases in which
+ * something else sets that state: an operator, MAINTENANCE, or a failover. Spec: STATE-1, STATE-2
  */
 function observeMember(ctx: StepContext, name: MemberName): void {
   const record = member(ctx, name);
@@ -182,7 +183,8 @@ function observeMember(ctx: StepContext, name: MemberName): void {
   if (name === primary) return;
   if (isRebuiltSince(ctx, record)) return becomeReplica(ctx, name);
   if (record.role === "primary") return;
-  // A SHUNNED member stays so until `welcome` or `recover`. If silence made it FAILED, it could come back by itself.
+  // A SHUNNED member stays SHUNNED until `welcome` or `recover`. It must not become FAILED when it is silent, because a
+  // FAILED member can come back ONLINE by itself.
   if (record.state === "shunned") return;
   // A member that was just added has not failed merely because its agent has not started yet.
   if (!hasReported(ctx, name)) return;
@@ -193,8 +195,8 @@ function observeMember(ctx: StepContext, name: MemberName): void {
 }
 
 /**
- * Marks a silent member as FAILED. If the coordinator itself was just cut off, that is noted, so that readers can stay
- * on it. Spec: READ-1
+ * Marks a silent member as FAILED. If the coordinator itself was unreachable a moment ago, the member may be healthy.
+ * `isMissedInOutage` records that, so that readers can stay on the member. Spec: READ-1
  */
 function markSilent(ctx: StepContext, { name, state }: MemberRecord): void {
   setState(ctx, name, "failed", { kind: "manager-stopped" });
@@ -205,7 +207,10 @@ function isOutageRecent(state: ClusterState): boolean {
   return reachableForMs(state) < state.durable.settings.silentMs;
 }
 
-/** Whether a rebuild has succeeded after its recovery had given up on it. */
+/**
+ * Whether a member that is marked as needing a new copy has intact data after all. That happens if its rebuild finished
+ * after the recovery had given up waiting.
+ */
 function isRebuiltSince(ctx: StepContext, { name, reason }: MemberRecord): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   const isIntact = server !== undefined && server !== null && !server.isDamaged;
@@ -252,8 +257,8 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
 }
 
 /**
- * Whether a stalled replication should change this member's state. An OFFLINE member first gets time to follow, and a
- * FAILED one may already have a more specific reason.
+ * Whether stalled replication should mark this member as FAILED with the reason `not-replicating`. An OFFLINE member
+ * first gets `silentMs` to start replicating. A FAILED one may already have a more specific reason, which then stays.
  */
 function isExpectedToReplicate(
   { durable, live }: StepContext,
@@ -273,7 +278,10 @@ function isPartOfPlan({ durable: { plan } }: StepContext, name: MemberName): boo
   return plan.kind === "recover" ? plan.member === name : plan.primary === name || plan.target === name;
 }
 
-/** Whether an operator's restart or provision stops the member's server, and starts it again. */
+/**
+ * Whether an operator's restart, provision or restore is under way for this member. Its server is then stopped on
+ * purpose, and will be started again.
+ */
 function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: MemberName): boolean {
   if (plan?.kind !== "recover" || plan.member !== name) return false;
   return (
@@ -282,8 +290,9 @@ function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: M
 }
 
 /**
- * Only AUTOMATIC brings a member back ONLINE by itself. One that an operator has taken offline first stays OFFLINE for
- * a poll interval, and until the connectors know it. Spec: STATE-3
+ * Whether a member may become ONLINE again without an operator. That requires the policy AUTOMATIC. A member that an
+ * operator has taken offline first stays OFFLINE for one poll interval, and until the connectors have confirmed that
+ * state. Spec: STATE-3
  */
 function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
   if (durable.policy !== "automatic") return false;
@@ -293,8 +302,8 @@ function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs 
 }
 
 /**
- * Whether a replica's log certainly has left the current reign's history. It could stream, but would never catch up.
- * Spec: ID-15, CHOOSE-9
+ * Whether a replica's log has certainly diverged from the history of the current reign. Such a replica could stream,
+ * but would never catch up. Spec: ID-15, CHOOSE-9
  */
 export function hasDiverged(state: ClusterState, name: MemberName): boolean {
   if (!state.live.hosts[name]?.poll.server?.position) return false;
@@ -304,8 +313,9 @@ export function hasDiverged(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * A member is told to follow only after its complete log was found to belong to the reign. Until its replay has passed
- * the fork it cannot report the end of its log again, and that must not make it look diverged. Spec: CHOOSE-2
+ * Whether the member was told to follow the current primary. That command is given only after the member's complete log
+ * was found not to have diverged. Until its replay has passed the point where the new timeline begins, the member
+ * cannot report the end of its log again. That must not make it look diverged. Spec: CHOOSE-2
  */
 function wasSentFollow(state: ClusterState, name: MemberName): boolean {
   const { commands, epoch } = state.durable;
@@ -314,8 +324,8 @@ function wasSentFollow(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * Whether the member only looks diverged because its log is not completely read yet. It attempted an epoch, but may
- * have written nothing in it.
+ * Whether the member may only look diverged, because its server has not read all of its log yet. It once began a
+ * promotion, but may have written nothing in that epoch.
  */
 function isDivergenceUndecided(state: ClusterState, name: MemberName): boolean {
   const { identities, epoch } = state.durable;
@@ -324,8 +334,9 @@ function isDivergenceUndecided(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * Returns a position without the partial WAL record at its end, if a later timeline exists. A promotion forks after the
- * last complete record, and a server discards the partial one when it follows. Spec: CHOOSE-9
+ * Returns the position to use for comparisons. If a reign has a later timeline, a partial WAL record at the end is left
+ * out. A promotion starts its timeline after the last complete record, and a replica discards the partial one when it
+ * follows. Spec: CHOOSE-9
  */
 export function comparablePosition(
   { durable }: ClusterState,
@@ -349,8 +360,9 @@ export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch,
   const position = comparablePosition(state, server.position, server);
   const isWhole = server.isWhole || asIfWhole;
   const ownEpoch = findOwnEpoch(state, name);
-  // Writes made outside any reign can have the same positions as that history, so positions prove nothing then. The
-  // primary of `epoch` is the exception, because its log defines the history.
+  // Writes that a server accepted outside any reign, as after a manual promotion, can have the same positions as the
+  // history of `epoch`. So such a log counts as diverged, whatever its position. The primary of `epoch` is the
+  // exception, because its log defines that history.
   if (wroteOutsideReign && ownEpoch !== epoch) return false;
   return belongsToLineage(reigns, epoch, { ownEpoch, position, isWhole }, primary);
 }

@@ -1,7 +1,7 @@
 /**
- * Lists a member's known defects: findings of `ls` or `validate` that would hurt its clients. Elections, switches and
- * the readers' routes all use this list, so they agree. A defect never makes a member ineligible, and never outweighs
- * having more log. Spec: DEFECT-1
+ * Lists a member's known defects: those problems in `ls` or `validate` that would hurt the member's clients. Elections,
+ * switches and the routing of readers all use this list, so they agree. A defect never makes a member ineligible, and
+ * in an election it never outweighs having more log. Spec: DEFECT-1
  */
 import { type Difference, formatDifference } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
@@ -31,7 +31,8 @@ const HARMS = {
   "may-lack-rows": { grade: "grave", switch: "needs-force", readers: "avoid" },
   "fails-as-primary": { grade: "grave", switch: "needs-force", readers: "allowed" },
   "refuses-logins": { grade: "noticeable", switch: "needs-force", readers: "avoid" },
-  // These defects end with a promotion, which cuts the readers' sessions and starts the SQL thread.
+  // This harm ends with a promotion, which cuts the readers' sessions and starts the SQL thread. So a switch is
+  // allowed.
   "fails-as-replica": { grade: "noticeable", switch: "allowed", readers: "avoid" },
   "other-settings": { grade: "noticeable", switch: "allowed", readers: "allowed" },
   "may-fail-later": { grade: "slight", switch: "allowed", readers: "allowed" },
@@ -80,7 +81,10 @@ const REPORTED: ReadonlyMap<string, DefectKind> = new Map([
   ["innodb-flush-log-at-trx-commit", UNSAFE],
 ]);
 
-/** The defect for each requirement that a host's last check may have failed. */
+/**
+ * The defect for each requirement of the host check (`rex agent --check`). It applies if the host's last check has
+ * failed that requirement.
+ */
 const CHECKED: ReadonlyMap<string, DefectKind> = new Map([
   ["streaming-to", NO_STREAMS],
   ["max-wal-senders", NO_STREAMS],
@@ -136,7 +140,8 @@ function classifyReport(state: ClusterState, member: MemberName, report: Problem
   if (isOwnDurability(report) && !waitsForNobody(state, member)) return undefined;
   if (code === "certificate-ends" && names?.includes("expired"))
     return ["refuses-logins", "has an expired certificate"];
-  // MariaDB and MySQL can be promoted with a stopped SQL thread, so a switch works while there is nothing to apply.
+  // On MariaDB and MySQL a stopped SQL thread is a milder defect while there is nothing to apply. Such a replica can
+  // still be promoted, so a switch to it works.
   const hasAppliedAll =
     getMemberEngine(state, member) !== "postgres" && state.live.hosts[member]?.poll.server?.latencyMs === 0;
   if (code === "replay-paused" && hasAppliedAll) return ["fails-as-replica", "has a stopped SQL thread"];
@@ -162,8 +167,8 @@ function checkDefects({ durable, live }: ClusterState, member: MemberName): Defe
   return failures.flatMap(({ code, name, found: finding, remedy }, index) => {
     const [kind, same] = [CHECKED.get(code), failures.filter((other) => other.code === code)];
     if (!kind || same[0] !== failures[index]) return [];
-    // This requirement has one result for each other member. If some of them can stream, that may be enough for
-    // clients.
+    // `streaming-to` has one result for each other member. If only some of them could not stream from this one, clients
+    // may still be served, so the defect is milder.
     const isPartial = code === "streaming-to" && same.length < Object.keys(durable.members).length - 1;
     const advice = `The last check of ${member} has failed at '${name}': ${finding}: ${remedy}. \`validate\` checks again.`;
     const found = createDefect(
@@ -177,8 +182,8 @@ function checkDefects({ durable, live }: ClusterState, member: MemberName): Defe
 }
 
 /**
- * The defects that follow from settings that differ from the last primary's, because clients would meet those after a
- * promotion. Spec: ALIKE-4
+ * Returns the defects that follow from server settings that differ from the last primary's. Clients would notice those
+ * differences if this member were promoted. Spec: ALIKE-4
  */
 function settingDefects(state: ClusterState, member: MemberName): Defect[] {
   const summary = "is not configured like the primary";

@@ -18,8 +18,8 @@ export function getMaxAcknowledgements(state: Pick<ClusterState, "live">, member
 }
 
 /**
- * If the member has not reported its server, it is assumed to run the same engine as the others, or PostgreSQL if none
- * has reported.
+ * Returns the engine of the member's server. If the member has not reported one, it is assumed to run the same engine
+ * as the others, or PostgreSQL if none has reported.
  */
 export function getMemberEngine({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
   const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
@@ -27,8 +27,8 @@ export function getMemberEngine({ live }: Pick<ClusterState, "live">, member: Me
 }
 
 /**
- * Fills in `names` for agents of protocol versions 1 and 2, which do not send it. This is the only place that parses
- * facts out of a message.
+ * Adds `names` (the settings, standbys or slots concerned) to a problem report. Agents of protocol versions 1 and 2 do
+ * not send that field, so it is extracted from the text. This is the only place that parses facts out of a message.
  */
 export function withNames(report: ProblemReport): ProblemReport & { names: string[] } {
   const { code, detail, names } = report;

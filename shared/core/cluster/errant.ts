@@ -27,8 +27,8 @@ export function buildDivergence(
   const endpoint = state.durable.members[member]?.endpoint;
   if (!endpoint) return undefined;
   const logStart = state.live.hosts[member]?.poll.server?.health.logStart ?? "0/0";
-  // On such a member the same GTID may stand for another transaction than on the primary, so a repair by GTIDs is
-  // unsafe.
+  // In these cases the same GTID may stand for different transactions on the member and on the primary. A repair that
+  // relies on GTIDs would then be unsafe.
   const isInDoubt = state.durable.identities[host]?.isStray === true || server.wroteOutsideReign || server.isDamaged;
   const mayRepair = !isInDoubt && Number(parseLsn(logStart)) <= (server.applied ?? Infinity);
   return { diverged: { primary: { member, ...endpoint }, mayRepair } };

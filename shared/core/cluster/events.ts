@@ -47,9 +47,12 @@ export type FailoverCause =
   | "retry";
 
 /**
- * What revealed that two agents use one identity. A newer poll returned an older nonce (`nonce`), contradicted the
- * order of the clocks (`clock`), knew less than before (`state`) or came from another location (`place`). Or an agent
- * process that had been replaced was still polling (`start`).
+ * What revealed that two agents use one host's identity.
+ * - `nonce`: a newer poll returned an older nonce than an earlier poll did.
+ * - `clock`: the clocks of two polls contradict their order.
+ * - `state`: a newer poll knew less than an earlier one.
+ * - `place`: a poll came from another machine, boot or state directory.
+ * - `start`: an agent process was still polling after a later one had replaced it.
  */
 export type DuplicateEvidence = "nonce" | "clock" | "state" | "place" | "start";
 
@@ -101,7 +104,7 @@ export type SwitchFailure =
   | "target-incomplete"
   | "cancelled";
 
-/** Why a change of durability did not finish. */
+/** Why a change between synchronous and asynchronous durability, or of its parameters, did not finish. */
 export type DurabilityFailure =
   | "primary-lost"
   | "too-few-replicas"
@@ -142,23 +145,26 @@ export type LogEvent =
   | WatchEvent
   | AdoptionEvent
   | { kind: "coordinator-started"; generation: number }
-  /** This coordinator has taken a new installation number, and waits for the members to confirm it. */
+  /**
+   * This coordinator has begun to take over from another copy of itself. It has chosen a higher `installation` number,
+   * by which agents rank coordinators, and waits for the members to confirm it.
+   */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }
   /**
-   * This coordinator makes the decisions from now on. `waived` are the members without whose confirmation an operator
-   * went ahead.
+   * This coordinator makes the decisions from now on. `waived` lists the members that had not confirmed the takeover
+   * when an operator forced it.
    */
   | { kind: "coordinator-took-over"; installation: number; waived: MemberName[] }
   /**
-   * A coordinator with this higher installation number exists, so this one no longer decides. `host` has reported that;
-   * it is null if the other coordinator said so itself.
+   * Another coordinator has taken over, so this one no longer decides. `installation` is the other one's number, which
+   * is higher. `host` is the host that reported this, or null if the other coordinator did so itself.
    */
   | { kind: "coordinator-superseded"; installation: number; host: HostName | null }
   | { kind: "standby-changed"; url: string; to: "current" | "missing" | "removed" }
   | { kind: "coordinator-behind-members"; host: HostName; epochSeen: Epoch; opSeen: number; version: number }
   /**
-   * The state was rebuilt from the members' reports. `waived` are the members without whose report an operator went
-   * ahead.
+   * The coordinator's outdated state was reconstructed from the members' reports. `waived` lists the members that had
+   * not reported when an operator ended the wait.
    */
   | {
       kind: "coordinator-restated";
@@ -170,11 +176,11 @@ export type LogEvent =
       waived: MemberName[];
     }
   /**
-   * A member's log comes from a history that the coordinator has lost, in which an epoch had the same number as a known
-   * one. The two cannot be told apart.
+   * A member's log comes from a reign that the coordinator has forgotten, and whose epoch number was then used again.
+   * Positions cannot tell the logs of the two reigns apart.
    */
   | { kind: "member-strayed"; member: MemberName; epoch: Epoch }
-  /** An operator has accepted an agent for this host although it has lost its state. */
+  /** An operator has let this host's agent back in, although the agent has lost its stored state. */
   | { kind: "agent-readmitted"; host: HostName; startCount: number; assumedEpoch: Epoch }
   | { kind: "agent-started"; host: HostName; startCount: number }
   /**
@@ -188,15 +194,15 @@ export type LogEvent =
    * count.
    */
   | { kind: "log-lost"; member: MemberName; had: LogPoint; has: LogPoint }
-  /** The log has reached `had` again, or continues on a later timeline. */
+  /** After `log-lost`, the member's log has reached `had` again, or continues on a later timeline. */
   | { kind: "log-regained"; member: MemberName; had: LogPoint; has: LogPoint }
   | { kind: "founding-blocked"; why: BootstrapBlocker; members: MemberName[] }
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "epoch-minted"; epoch: Epoch; member: MemberName; parent: Epoch; proof: ProofKind; op: number }
   | { kind: "primary-opened"; epoch: Epoch; member: MemberName; op: number }
   /**
-   * `silentMs` is how long the primary's agent had been silent. It is unknown for how much of that time clients could
-   * write.
+   * `silentMs` is how long the primary's agent had been silent when the reign ended. It is unknown for how much of that
+   * time clients could write.
    */
   | { kind: "reign-ended"; epoch: Epoch; member: MemberName; proof: ProofKind; cause: ReleaseCause; silentMs?: number }
   /**
@@ -266,13 +272,13 @@ export type LogEvent =
   | { kind: "durability-broken"; member: MemberName; code: string; detail: string }
   | { kind: "durability-regained"; member: MemberName }
   /**
-   * The winner may lack commits that the old primary acknowledged during such a gap. `op` is absent if this became
-   * known after the election.
+   * The winner may lack commits that the old primary acknowledged while its commits did not wait for replicas
+   * (`durability-broken`). `op` is absent if this became known after the election.
    */
   | { kind: "commits-unprotected"; op?: number; member: MemberName; deposed: MemberName }
   /**
-   * The old primary's server did not answer its agent for its last `forMs`, so a gap in durability during that time
-   * would have gone unnoticed.
+   * The old primary's server did not answer its agent during the last `forMs` of its reign. If its commits did not wait
+   * for replicas in that time, nobody would have noticed.
    */
   | { kind: "durability-unobserved"; op: number; member: MemberName; deposed: MemberName; forMs: number }
   /** The durability is being changed. `k` members are to acknowledge each commit. */
@@ -287,7 +293,7 @@ export type LogEvent =
       dropsDegrade?: true;
     }
   | { kind: "durability-changed"; op: number; to: Durability; mayDegrade?: true }
-  /** The change failed before the new durability was promised. */
+  /** The change of durability failed before the new durability was guaranteed. */
   | { kind: "durability-unchanged"; op: number; code: DurabilityFailure }
   /**
    * The requested durability is stored, but was not yet seen in force everywhere. That will follow without an operator.
@@ -297,10 +303,13 @@ export type LogEvent =
   | { kind: "suspicion-over"; op: number; epoch: Epoch; member: MemberName }
   | { kind: "read-quorum-awaited"; op: number; sets: number[]; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; op: number; member: MemberName; missing: MemberName[] }
-  /** The dead primary's log is ahead of the winner's, so the winner fetches the rest from the old primary's agent. */
+  /**
+   * The dead primary's disk has log that the winner has not received. The winner fetches this end of the log (the tail)
+   * from the old primary's agent.
+   */
   | ({ kind: "tail-fetching"; op: number; member: MemberName; from: HostName } & LogAmount)
   | ({ kind: "tail-salvaged"; op: number; member: MemberName; from: HostName } & LogAmount)
-  /** The winner continues without this part of the log; `code` says why. */
+  /** The winner continues without the end of the old primary's log. `code` says why. */
   | ({ kind: "tail-lost"; op: number; member: MemberName; from: HostName; code: string } & LogAmount)
   /** The limit on repeated failovers delays this one for `forMs`, unless the old primary returns first. */
   | { kind: "failover-held-back"; op: number; forMs: number }
@@ -330,8 +339,9 @@ export type LogEvent =
    */
   | { kind: "electorate-empty"; epoch: Epoch; member: MemberName }
   /**
-   * A request has ended without the confirmation of these hosts. With `work`, they may still be working on a cancelled
-   * operation. With `start`, they have stopped their own servers, which a recovery does not start.
+   * A request has ended without the confirmation of these hosts. `awaited` says what was missing. `work` means that the
+   * hosts may still be working on a cancelled operation. `start` means that their servers were stopped on the hosts
+   * themselves, and a recovery does not start such servers.
    */
   | {
       kind: "hosts-unconfirmed";
@@ -353,13 +363,13 @@ export type LogEvent =
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
   | { kind: "sessions-purging"; op: number; member: MemberName }
   | { kind: "sessions-purged"; op: number; member: MemberName; count: number }
-  /** The connectors are about to cut `count` readers' sessions on the target of a switch. */
+  /** The connectors are about to cut `count` read-only sessions that are open on the target of a switch. */
   | { kind: "readers-cut"; op: number; member: MemberName; count: number }
-  /** A promotion has terminated these sessions on its own server. */
+  /** During its promotion, the member has terminated these readers' sessions on its own server. */
   | ({ kind: "readers-terminated"; op: number; member: MemberName } & Transactions)
   /**
-   * The totals of all connectors with `keep_sessions`. `parked` sessions had not reached the new primary when the
-   * switch ended.
+   * How many sessions the connectors with `keep_sessions` have moved to the new primary in a switch, and how many they
+   * have cut. `parked` sessions had not reached the new primary when the switch ended.
    */
   | { kind: "sessions-moved"; op: number; moved: number; parked: number; cut: CutCount[] }
   | { kind: "transactions-flushing"; op: number; member: MemberName }
@@ -422,7 +432,10 @@ export type LogEvent =
   /** A rolling restart skips this member, because it is not ONLINE. */
   | { kind: "restart-left-out"; op: number; member: MemberName; state: State }
   | { kind: "operation-cancelled"; op: number; by: string }
-  /** An operator has vouched that this cluster is the dataservice's, after `pg_upgrade`. */
+  /**
+   * After `pg_upgrade`, an operator has confirmed that the cluster with this new system identifier belongs to the
+   * dataservice.
+   */
   | { kind: "system-accepted"; op: number; member: MemberName; systemId: string }
   | { kind: "recovery-using"; op: number; member: MemberName; primary: MemberName }
   | { kind: "role-changed"; op: number; member: MemberName; from: Role; to: Role }

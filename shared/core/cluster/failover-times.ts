@@ -7,12 +7,13 @@ import type { ClusterState, LiveState } from "./state.ts";
 import { type FailoverStep, type StepTimes, type FailoverTimes, ZERO_STEP_TIMES } from "../../domain/failover-times.ts";
 
 /**
- * Returns the times after the events of one step. If nothing changes it returns the same object, so that nothing is
- * written.
+ * Returns the failover statistics, updated with the events of one step of the state machine. If nothing changes it
+ * returns the same object, so that nothing is written.
  */
 export function failoverTimesAfter({ durable, live }: ClusterState, events: readonly LogEvent[]): FailoverTimes {
   const after = events.reduce((times, event) => applyEvent(times, event, live), durable.failoverTimes);
-  // Timing ends whenever a primary opens, also if it is the old primary again or an operator has moved it.
+  // Stop timing the current failover whenever a primary opens. That includes the old primary opening again, and a move
+  // by an operator.
   const isOpen = events.some(({ kind }) => kind === "primary-opened");
   return isOpen && after.current ? { ...after, current: null } : after;
 }

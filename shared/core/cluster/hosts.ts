@@ -1,9 +1,9 @@
 /**
  * Adds, changes, replaces and removes hosts while a dataservice runs.
  *
- * A new member has no lease, no promise and no vote until its agent has reported. It becomes ONLINE like any replica,
- * and can be elected once the primary has confirmed an electorate that includes it. A removed member is forgotten: its
- * agent is refused, and its server stays read-only.
+ * A new member takes no part in leases, promises or elections until its agent has reported. It becomes ONLINE like any
+ * replica. It can be elected once the primary has confirmed a new electorate (the list of electable members) that
+ * includes it. A removed member is forgotten: its agent is refused, and its server stays read-only.
  */
 import type { Loss } from "../../domain/loss.ts";
 import { isProtocol1Name, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
@@ -36,7 +36,8 @@ const DONE: ClusterResponse = { kind: "none" };
 
 /** Makes the change, or refuses it. Spec: HOSTS-1 */
 export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): ClusterResponse {
-  // Taking a connector offline and barring a host are allowed at any time, even during an operation.
+  // Two changes are allowed at any time, even during an operation: taking a connector offline or online, and shutting
+  // out (barring) a host whose last token was revoked.
   if (change.kind === "order-connector") return orderConnector(ctx, change, by);
   if (change.kind === "bar-host") {
     barHost(ctx, change.name);
@@ -80,8 +81,8 @@ function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostNa
 }
 
 /**
- * Refuses to change a member's site while there is no primary. Moving it into the active site would let it take over
- * without consent to the loss. Spec: SITE-3
+ * Refuses to change a member's site while there is no primary. A member that is moved into the last primary's site
+ * could take over automatically, although no operator has accepted the loss of writes. Spec: SITE-3
  */
 function refuseSiteChange({ durable }: StepContext): ClusterResponse | null {
   if (durable.phase.kind !== "vacant") return null;
@@ -134,8 +135,9 @@ function addMember(
 }
 
 /**
- * If the name was once a primary's, the host's log is assumed to hold writes of its own until it is seen not to. The
- * identity gets the other members' system identifier, so that no server of another cluster can join.
+ * Creates the stored identity of a new member. If a primary once had this name, the new host's log is assumed to hold
+ * writes of that reign, until its reports show otherwise. The identity gets the other members' system identifier, so
+ * that no server of another cluster can join.
  */
 function addIdentity(ctx: StepContext, name: HostName): void {
   const { identities } = ctx.durable;
@@ -215,8 +217,8 @@ function refuseReplacement(
 }
 
 /**
- * Lets a new host take over a name. The name keeps its priority, its site and its recorded losses. Everything else is
- * as for a newly added host. Spec: HOSTS-3
+ * Lets a new host take over the name of a member or router. The name keeps its priority, its site and its records of
+ * lost writes. Everything else is as for a newly added host. Spec: HOSTS-3
  */
 function replaceHost(ctx: StepContext, name: HostName, by: string): ClusterResponse {
   const { identities, members, phase } = ctx.durable;
@@ -237,7 +239,10 @@ function replaceHost(ctx: StepContext, name: HostName, by: string): ClusterRespo
   return DONE;
 }
 
-/** Marks a loss as one whose writes no rebuild can save any more, because the old host is gone. */
+/**
+ * Marks a record of lost writes as found by an operator. The old host is gone, so no rebuild can save those writes any
+ * more.
+ */
 function asUnsaved(loss: Loss): Loss {
   return { ...loss, foundBy: "operator" };
 }
@@ -266,8 +271,9 @@ function refuseAsMaybeWriting({ durable: { dataservice } }: StepContext, name: M
 }
 
 /**
- * Whether only an operator's assertion ended the member's last reign. Its server may then still be writable, because a
- * lease from MAINTENANCE does not expire.
+ * Whether the member's server may still accept writes, because its last reign ended only by an operator's assertion,
+ * and its agent has not reported a release since. A lease from MAINTENANCE does not expire, so waiting does not rule
+ * this out.
  */
 function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
   const { reigns } = ctx.durable;
@@ -329,8 +335,8 @@ function removeRouter(ctx: StepContext, name: HostName, by: string): ClusterResp
 }
 
 /**
- * Stores an operator's order for a connector: online, draining or offline. The host gets it with its next reply.
- * Spec: ROUTER-1
+ * Stores the state that an operator has requested for a connector: online, draining or offline. The host learns it from
+ * the reply to its next poll. Spec: ROUTER-1
  */
 function orderConnector(
   ctx: StepContext,

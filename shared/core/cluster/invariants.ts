@@ -15,8 +15,8 @@ export function assertClusterInvariants(before: ClusterState, after: ClusterStat
 }
 
 /**
- * Throws if a reply for a watched dataservice contains a route, or any order but an operator's adoption or a check.
- * Another manager is in charge of those servers. Spec: TRIAL-1
+ * Throws if a reply for a watched dataservice contains a route, or tells the agent to do anything except run a host
+ * check or carry out an operator's `adopt`. Another manager is in charge of those servers. Spec: TRIAL-1
  */
 export function assertReplyInvariants(state: ClusterState, reply: ReplyBody): void {
   if (!isWatched(state)) return;
@@ -28,7 +28,9 @@ export function assertReplyInvariants(state: ClusterState, reply: ReplyBody): vo
     throw new Error("invariant broken: a watched dataservice orders nothing and gives no route");
 }
 
-/** Whether the state is being rebuilt from the members' reports, before or after this step. */
+/**
+ * Whether the coordinator is reconstructing its outdated state from the members' reports, before or after this step.
+ */
 function isRebuiltFromMembers(a: DurableState, b: DurableState): boolean {
   return a.restoration?.kind === "reporting" || b.restoration?.kind === "reporting";
 }
@@ -48,8 +50,8 @@ const clusterInvariants: Record<string, Invariant> = {
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
     a === b ||
     b.version === a.version + 1 ||
-    // Members may report a higher version, from a history that the coordinator has lost or from an earlier
-    // installation.
+    // The version may jump when members report a higher one. They got it from a state that the coordinator has lost, or
+    // from the coordinator that this one has taken over from.
     ((isRebuiltFromMembers(a, b) || a.installation.past.length > 0) && b.version > a.version),
   "the newest reign is the newest epoch's": (_, { durable }) => (durable.reigns.at(-1)?.epoch ?? 0) === durable.epoch,
   "every epoch has one reign": (_, { durable }) => durable.reigns.every((reign, index) => reign.epoch === index + 1),
@@ -75,7 +77,8 @@ const clusterInvariants: Record<string, Invariant> = {
     if (isRebuiltFromMembers(before.durable, after.durable)) return true;
     const { phase } = before.durable;
     const proof = after.durable.reigns.at(-1)?.proof;
-    // A withdrawn adoption leaves an epoch that no member has attempted, so there is no reign to end.
+    // If `adopt` was called off, it leaves an epoch in which no member began to open. So there is no reign whose end
+    // must be proved.
     if (before.durable.epoch === 0 || phase.kind === "founding")
       return phase.kind === "founding" && proof === "founded";
     return proof === "released" || proof === "expired" || proof === "revoked" || proof === "asserted";
@@ -84,19 +87,21 @@ const clusterInvariants: Record<string, Invariant> = {
   // Otherwise two servers could be writable in one epoch. Spec: LEASE-8
   "a lease is granted to nobody but its epoch's member": (_, { durable, lease }) =>
     !lease || durable.reigns.some((reign) => reign.epoch === lease.epoch && reign.member === lease.member),
-  // The serial identifies a grant. If it went back, evidence that an older grant has expired could be taken for the
-  // newest one. Spec: LEASE-8
+  // The serial number identifies each grant of the lease. If it went back, evidence that an older grant has expired
+  // could be mistaken for evidence about the newest one. Spec: LEASE-8
   "the lease's serial only grows": ({ lease: a }, { lease: b }) => !a || (b !== null && b.serial >= a.serial),
   // Otherwise the wait for the lease to expire would never end, or would end too early. Spec: LEASE-8
   "no lease is granted while its reign is being ended": (before, after) =>
     after.lease?.serial === before.lease?.serial ||
     after.durable.phase.kind === "reigning" ||
-    // The step that ended the reign may first have restarted the wait for its lease.
+    // The step that ended the reign may first have restarted the wait for the lease to expire, which also raises the
+    // serial.
     before.durable.phase.kind === "reigning" ||
-    // A member has reported an epoch that it started without the coordinator, and that is over already.
+    // A member has reported an epoch that it started without the coordinator, and that has already ended. The lease
+    // record only catches up with that.
     (after.lease !== null &&
       after.durable.reigns[after.lease.epoch - 1]?.isLocal !== before.durable.reigns[after.lease.epoch - 1]?.isLocal) ||
-    // A lease without an expiry gets one, which grants nothing new.
+    // A lease from MAINTENANCE, which had no expiry, now gets one. That grants nothing new.
     (hasNoExpiry(before) && (!hasNoExpiry(after) || isRebuiltFromMembers(before.durable, after.durable))),
   "what was released stays released": ({ durable: a }, { durable: b }) =>
     Object.entries(a.identities).every(
@@ -108,7 +113,8 @@ const clusterInvariants: Record<string, Invariant> = {
       if (!isSetByOperator(earlier.reason) || !later || isSetByOperator(later.reason)) return true;
       // A failed primary becomes SHUNNED once another has taken over, so it stays excluded.
       if (earlier.state === "failed" && later.state === "shunned") return true;
-      // The members may remember a later decision than the restored state has.
+      // After a restore of the coordinator, the members may report a later decision of an operator than the restored
+      // state has.
       if (isRebuiltFromMembers(a, b)) return true;
       // An operator's new request has a new operation number, and may undo the decision. A recovery is such a request.
       return b.op > a.op || isRecovering(a, earlier.name) || isRecovering(b, earlier.name);
@@ -130,7 +136,7 @@ const clusterInvariants: Record<string, Invariant> = {
     durabilityChange === null || operation?.op === durabilityChange.op,
   "synchronous durability is promised only when a set of this reign is in force": ({ durable: a }, { durable: b }) => {
     if (a.durability === "sync" || b.durability === "async" || isRebuiltFromMembers(a, b)) return true;
-    // A dataservice that is watched, or not bootstrapped, promises nothing yet.
+    // A dataservice that is only watched, or not bootstrapped, guarantees no durability yet.
     if (b.watch || (a.phase.kind === "founding" && a.epoch === 0)) return true;
     const { phase, syncSets } = b;
     const isReigning = phase.kind === "reigning" && phase.opened && syncSets[0] !== undefined;

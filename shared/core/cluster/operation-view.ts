@@ -41,7 +41,10 @@ export function operationView(state: ClusterState): OperationView | null {
   };
 }
 
-/** Returns an empty object if no copy is being made, or if the agent has not reported any progress yet. */
+/**
+ * Builds the `copy` field, which shows the progress of a recovery's clone. Returns an empty object if no copy is being
+ * made, or if the agent has not reported any progress yet.
+ */
 export function copyView(state: ClusterState): { copy?: CopyView } {
   const { plan } = state.durable;
   if (plan?.kind !== "recover") return {};

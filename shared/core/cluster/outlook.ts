@@ -77,8 +77,8 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
   const reign: EndingReign = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
   const search = isOver ? phase : reign;
   const candidates = currentCandidates(state, search, reign);
-  // A member that may win first fetches any further log from members in other sites, so those need not be compared
-  // here.
+  // Compare only the candidates whose site allows them to win. If a member in another site has more log, the winner
+  // first fetches it from there.
   const allowed = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
   // An unreachable candidate is still elected if there is no other. Spec: REACH-2
   const reachable = filterReachable(allowed);
@@ -108,8 +108,9 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
 }
 
 /**
- * Members report at different moments while the primary keeps writing, so their positions differ by chance. All that
- * were up to date at their last poll therefore count as equally advanced.
+ * Returns the members that could be elected now, with their positions. Members report at different moments while the
+ * primary keeps writing, so their positions differ by chance. All that were up to date at their last poll therefore get
+ * the same position.
  */
 function currentCandidates(
   state: ClusterState,
@@ -227,8 +228,8 @@ function describeAdvantage(winner: Candidate, other: Candidate): string {
 }
 
 /**
- * Explains why a member cannot take over. Its own problem is preferred to the election's reason, which may be only a
- * consequence of that problem.
+ * Explains why a member cannot take over. If the member has a current problem, that is shown instead of the election's
+ * reason, which may be only a consequence of the problem.
  */
 function excludedOutlook(
   state: ClusterState,

@@ -1,6 +1,6 @@
 /**
- * Detects servers whose commits wait for replicas because of their owner's settings, and not because of the
- * dataservice's durability. Spec: FOUND-10
+ * Detects servers whose commits wait for replicas because an administrator has configured the server that way, and not
+ * because of the dataservice's durability. Spec: FOUND-10
  */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -13,7 +13,8 @@ export function isOwnDurability({ code }: ProblemReport): boolean {
 }
 
 /**
- * Returns the owner's setting and the number of replicas that it waits for, or null if the server has no such setting.
+ * Returns the administrator's own setting that makes this server's commits wait, and for how many replicas they wait.
+ * Returns null if the server has no such setting.
  */
 export function findOwnDurability(
   { live }: ClusterState,

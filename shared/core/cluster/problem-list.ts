@@ -55,8 +55,8 @@ export function buildProblemList(
     ...risks,
     ...differing,
   ]).failures.map(withoutCheck);
-  // Measured risks come and go with every switch, restart and burst of writes, so they are listed only once they are
-  // raised.
+  // Risks that come from measurements appear briefly with every switch, restart and burst of writes. So they are listed
+  // only once they have lasted long enough to raise an alert (problems/raised.ts).
   const lasting = unexplained.filter((risk) => isCausedBySettings(state, risk) || isRaised(raised, risk));
   return {
     listed: [...present, ...lasting, ...differing, ...failed],

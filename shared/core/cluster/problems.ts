@@ -43,7 +43,8 @@ import { hostBlockers } from "./watch/blockers.ts";
 export function listProblems(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = [...revokedProblems(state), ...refusedProblems(state)];
   const coordinatorProblem = installationProblem(state) ?? isolationProblem(state);
-  // A superseded coordinator refuses every agent. That is not the agents' fault, so it is not listed for each.
+  // After another coordinator has taken over, this one refuses every agent. That is not the agents' fault, so these
+  // refusals are not listed.
   const isSuperseded = state.durable.installation.supersededBy !== null;
   if (coordinatorProblem)
     return [coordinatorProblem, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
@@ -69,8 +70,8 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
     restorationProblem(state),
     isRevoked ? null : succession,
     durability,
-    // If commits wait for replicas, a stalled commit says nothing about the disk, and is not reported again. A full
-    // disk is kept, because it may be why the replicas receive nothing.
+    // If commits are known to wait for replicas, a stalled commit is only a consequence, and is not listed as well. It
+    // stays in the list if the disk is full, because that may be why the replicas receive nothing.
     ...primaryProblems.filter(
       ({ code, facts }) =>
         !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait" || "disk" in facts,
@@ -134,7 +135,8 @@ function memberProblems(
   const isOrderedOff = record.replicator === "offline";
   const ordered = isOrderedOff ? buildProblem(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
   const failed = recoveryProblem(state, record, failures);
-  // Other problems recommend the recovery that was just refused. It would be refused again, so their remedy is removed.
+  // If the member's last recovery was refused, `datasource M recover` would be refused again. So remove the remedy of
+  // every other problem that recommends it.
   const isRefused = failed?.facts["cause"] === "rebuild-refused" && failed.commands.length > 0;
   const withoutRefused = (problem: Problem | null): Problem | null =>
     isRefused && problem?.commands.includes(`datasource ${record.name} recover`)

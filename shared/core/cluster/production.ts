@@ -143,7 +143,10 @@ function checkBackups(state: ClusterState): TopicResult {
 
 const ALERT_EVENTS = "webhook-created,failover-completed,problem-raised,problem-resolved";
 
-/** A heartbeat is only advised and not required, because Prometheus may be watching the coordinator. */
+/**
+ * Checks that a webhook reports problems. A heartbeat webhook is only advised and not required, because Prometheus may
+ * be watching the coordinator.
+ */
 function checkAlerts(_: ClusterState, { webhooks }: ProductionContext): TopicResult {
   const result = checkProblemAlerts(webhooks.filter(({ isHeartbeat }) => !isHeartbeat));
   const heartbeat = webhooks.find(({ isHeartbeat }) => isHeartbeat);
@@ -187,7 +190,8 @@ function checkStandby(state: ClusterState, { isSelfHosted }: ProductionContext):
 
 function checkCoordinatorBackup(state: ClusterState, { backup }: ProductionContext): TopicResult {
   const command = rex("coordinator backup FILE");
-  // The backup from which a standby is set up is not kept, so it does not count.
+  // Setting up a standby takes a coordinator backup too, but no file of it remains. So only a backup that was taken
+  // with the present standby counts.
   const { url = null } = describeStandby(state) ?? {};
   if (!backup || (url !== null && backup.standby !== url)) {
     const since = backup ? " since its standby was set up" : "";

@@ -1,9 +1,10 @@
 /**
- * Tracks each server's profile, which is its configuration as the running server reports it: when agents are asked for
- * it, and how each member differs from the primary. Times are on the machine's clock. Spec: ALIKE-1
+ * Tracks each server's profile, which is its configuration as the running server reports it. This file decides when
+ * agents are asked for it, and finds how each member differs from the primary. Times are on the machine's clock.
  *
- * Host checks are too rare for this. Agents that query each other's servers would need a superuser's login across
- * hosts. Rules in `pg_hba.conf` count even if no session uses them now, or a nightly job would be missed.
+ * Profiles travel in polls because the alternatives are worse: host checks run too rarely, and agents that query each
+ * other's servers would need a superuser's login across hosts. All rules in `pg_hba.conf` are compared, even those that
+ * no session uses now. Otherwise the rule for a nightly job would be missed. Spec: ALIKE-1
  */
 import {
   type Difference,
@@ -56,8 +57,8 @@ export function knownProfile({ live: { profiles } }: ClusterState, name: MemberN
 }
 
 /**
- * Records the profile in a poll. After a change on one member, all are asked again, because the others may have had the
- * same change.
+ * Records the profile that a poll carries. If it may have changed, all members are asked for theirs again, because they
+ * may have had the same change.
  */
 export function recordProfile(ctx: StepContext, poll: Poll): void {
   const { host, profile: report } = poll;
@@ -69,7 +70,8 @@ export function recordProfile(ctx: StepContext, poll: Poll): void {
   const isChanged = isNew || basis !== before.basis;
   const isComplete = isNew || digest === before.digest || failure !== null;
   const answered = isComplete && id <= ctx.live.profiles.asked ? id : before.answered;
-  // An agent that has just started has read nothing yet.
+  // An agent that has just started has not read its profile yet, and sends an empty digest. Keep the collations that
+  // are known.
   const collations = digest === "" ? before.collations : (report?.collations ?? []);
   const isSame = failure === before.failure && JSON.stringify(collations) === JSON.stringify(before.collations);
   if (!isChanged && answered === before.answered && isSame) return;
@@ -77,7 +79,7 @@ export function recordProfile(ctx: StepContext, poll: Poll): void {
   const changed = isChanged ? ctx.live.profiles.asked : before.changed;
   const known = { ...before, answered, failure, changed, basis, collations, ...(isNew && { digest, profile }) };
   const others = Object.entries(ctx.live.profiles.members).filter(([name]) => Object.hasOwn(ctx.durable.members, name));
-  // A poll without a report means that the agent was replaced by an older release, so its profile is forgotten.
+  // If the poll has no profile report, the agent was replaced by an older release, so the known profile is forgotten.
   setProfiles(ctx, { members: { ...Object.fromEntries(others), [host]: report ? known : UNKNOWN } });
 }
 
@@ -93,8 +95,8 @@ export function settingsAwaitingRestart(server: Poll["server"] | undefined): str
 }
 
 /**
- * Builds the `profile` field of a reply. No profile is requested during a promotion, which needs the CPU and can use
- * the known profiles.
+ * Builds the `profile` field of a reply, which asks the agent for its server's profile. Nothing is requested during a
+ * promotion, which needs the CPU and can use the profiles that are already known.
  */
 export function profileOrder(state: ClusterState, { host }: Poll): { profile?: ProfileOrder } {
   return mayRequestProfile(state, host)

@@ -1,8 +1,8 @@
 /**
- * Tests which members can connect to which servers. A replica connects to the primary, but nobody connects to the
- * replica, so a wrong address or a closed port would show only after its promotion. The primary therefore probes each
- * replica now and then. The other members probe only when the result decides something, because each attempt costs the
- * server a login.
+ * Tests which members can connect to which servers. Replicas connect to the primary, but nobody connects to a replica.
+ * So a replica's wrong address or closed port would show only after its promotion. The primary therefore probes each
+ * replica now and then. The other members probe only when a decision depends on the result, because each attempt costs
+ * the server a login.
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { ReachOrder } from "../../domain/messages.ts";
@@ -24,7 +24,8 @@ export function reachOrdersFor(state: ClusterState, from: MemberName): { reach?:
 }
 
 /**
- * Returns the result of `from`'s current order to probe `to`. Returns null if it has no such order, or no result yet.
+ * Returns the result of the probe of `to` that `from` is currently told to make. Returns null if it is told to make
+ * none, or has no result yet.
  */
 export function findReachResult(state: ClusterState, from: MemberName, to: MemberName): ReachResult | null {
   const found = lastResult(state, from, to);
@@ -32,8 +33,9 @@ export function findReachResult(state: ClusterState, from: MemberName, to: Membe
 }
 
 /**
- * Returns `reached` as soon as one member has connected, and `unknown` while a result is missing. If no member can
- * probe, there is no evidence against the server, and it counts as reached. Spec: REACH-1
+ * Evaluates whether the other members can connect to this member's server. Returns `reached` as soon as one has
+ * connected, and `unknown` while a result is missing. If no member can probe, there is no evidence against the server,
+ * and it counts as reached. Spec: REACH-1
  */
 export function evaluateReach(state: ClusterState, name: MemberName): "reached" | "unreached" | "unknown" {
   const probers = Object.keys(state.durable.members).filter(
@@ -50,8 +52,9 @@ export function isMemberUnreachable(state: ClusterState, name: MemberName): bool
 }
 
 /**
- * Whether a candidate would be as cut off as the primary that it is to replace: too few of the replicas that would
- * acknowledge its commits can connect to it. Spec: FENCE-9
+ * Applies while a primary is being replaced because its replicas cannot connect to it. Returns whether this candidate
+ * would have the same fault: too few of the replicas that would acknowledge its commits can connect to it.
+ * Spec: FENCE-9
  */
 export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
   if (!isReplacingCutOffPrimary(state)) return false;
@@ -62,8 +65,9 @@ export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * Whether this is one of the replicas in other sites that commits wait for, while too few of them stream. These are
- * told to probe the primary, because an agent does not report by itself on a primary that it has never reached.
+ * Whether commits wait for replicas in other sites, too few of those stream, and this member is one of them. Such
+ * replicas are told to probe the primary. Without that, an agent reports nothing about a primary that it has never
+ * reached.
  */
 function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
   const { phase, durability, settings, syncPolicy } = state.durable;
@@ -91,8 +95,9 @@ function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): R
 }
 
 /**
- * Returns the order for `from` to probe `to`, or null. An address changes only when its agent restarts, so the id
- * includes the agent's start count.
+ * Returns the instruction for `from` to probe the server of `to`, or null if it should not. A new id discards earlier
+ * results. The id includes the start count of the agent of `to`, because its address can change only when that agent
+ * restarts.
  */
 function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
   const poll = state.live.hosts[to]?.poll;
@@ -109,8 +114,8 @@ function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName):
 }
 
 /**
- * Returns why `from` should probe `to` now, or null. The reason is part of the order's id, so a new reason discards
- * older results.
+ * Returns why `from` should probe `to` now, or null. `rest` is the routine probe. The reason is part of the probe's id,
+ * so a new reason discards older results.
  */
 function findProbeReason(state: ClusterState, from: MemberName, to: MemberName): string | null {
   const { plan, phase, durability } = state.durable;
@@ -122,7 +127,8 @@ function findProbeReason(state: ClusterState, from: MemberName, to: MemberName):
     return "cut-off";
   const primary = lastPrimary(state);
   if (isReplacingCutOffPrimary(state) && from !== primary) return "cut-off";
-  // Logins would take CPU time from a promotion, and from the first clients.
+  // The primary starts its routine probes only a moment after it has opened. Their logins would take CPU time from the
+  // promotion, and from the first clients.
   if (from === primary && phase.kind === "reigning" && phase.opened) return isReconnectOver(state) ? "rest" : null;
   return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;
 }

@@ -22,14 +22,17 @@ import { adoptionBlockers, unseenManagers } from "./watch/blockers.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
-  /** Whether there are no findings. */
+  /** Whether `findings` is empty, so that `validate` succeeds. */
   ready: boolean;
   /** The dataservice is only watched. The outlook then describes what would hold after `adopt`. */
   isWatched?: true;
   /** The address of the standby coordinator, if there is one. */
   standby?: string;
   backups?: BackupSummary;
-  /** The current problems and risks, the most urgent first, and the failures of the hosts' checks. */
+  /**
+   * Everything that makes `validate` fail: the current problems and risks, the most urgent first, and the failures of
+   * the hosts' checks.
+   */
   findings: CheckedProblem[];
 }
 
@@ -43,14 +46,14 @@ const HARMLESS = new Set([
 ]);
 
 /**
- * Whether a problem makes `validate` fail; the others are only warnings. A loss that an automatic rebuild holds does,
- * because it counts towards the limit on such rebuilds.
+ * Whether a problem makes `validate` fail. The others are only warnings. Lost writes make it fail only if an automatic
+ * rebuild has saved them, because such losses count towards the limit on automatic rebuilds.
  */
 function hurtsFailover({ code, facts }: Problem): boolean {
   return code === "writes-lost" ? facts["isHeld"] === true : !HARMLESS.has(code);
 }
 
-/** `failures` are the last failed recoveries, newest first. */
+/** Builds the result of `validate`. `failures` are the last failed recoveries, newest first. */
 export function evaluateReadiness(
   state: ClusterState,
   failures: readonly FailedRecovery[] = [],
@@ -61,7 +64,10 @@ export function evaluateReadiness(
   return isWatched(state) ? beforeAdoption(state, view) : view;
 }
 
-/** A watched dataservice is ready when `adopt` would be accepted, and a failover would then succeed. Spec: TRIAL-2 */
+/**
+ * Adjusts the result for a watched dataservice. It is ready when `adopt` would be accepted, and a failover would then
+ * succeed. Spec: TRIAL-2
+ */
 function beforeAdoption(state: ClusterState, view: ReadinessView): ReadinessView {
   const isNew = ({ code, member }: Problem) =>
     !view.findings.some((each) => each.code === code && each.member === member);
@@ -99,7 +105,7 @@ function buildReadiness(state: ClusterState, listed: Problem[], coordinatorSite:
     ...outlook,
     findings,
     ...checked,
-    // A host's check is not complete without its server's profile.
+    // Show a host's check as pending until its agent has also reported the server's configuration (its profile).
     checks: checked.checks.map((check) =>
       isProfilePending(state, check.host) ? { host: check.host, ageMs: null, isPending: true } : check,
     ),

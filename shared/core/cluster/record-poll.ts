@@ -51,7 +51,9 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
     furthest: null,
   };
   ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: host } };
-  // If the voucher shows that this coordinator's storage is outdated, the restoration rebuilds these epochs instead.
+  // Record what the member did without a coordinator: epochs that it started, and members excused from promising. Skip
+  // that if the poll's voucher (a signed summary of a coordinator's state) shows that this coordinator's storage is
+  // outdated. The restoration then reconstructs these epochs.
   if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isVoucherAhead(ctx.durable, voucher)))
     recordLocalDecisions(ctx, poll);
   updateIdentity(ctx, poll);
@@ -83,8 +85,8 @@ function recordCoordinatorOutage(ctx: StepContext): void {
 }
 
 /**
- * Updates the stored identity of the host's agent: its start, location, data directory and released epoch.
- * Spec: PROOF-3
+ * Updates what is stored about the host's agent: its start count, where it runs, which data directory it has, and its
+ * released epoch. Spec: PROOF-3
  */
 function updateIdentity(ctx: StepContext, poll: Poll): void {
   const before = identity(ctx, poll.host);
@@ -94,7 +96,8 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
     const { startCount, place } = poll;
     setIdentity(ctx, poll.host, { startCount, place, startedWallMs: ctx.live.wallMs });
   }
-  // Older agents report no location. After an upgrade it is taken from the first poll that has one.
+  // `place` says where the agent runs: machine, boot and state directory. Older agents do not report it, so after an
+  // upgrade it is taken from the first poll that has it.
   if (identity(ctx, poll.host).place === null && poll.place !== null)
     setIdentity(ctx, poll.host, { place: poll.place });
   const systemId = poll.server?.systemId ?? null;
@@ -102,8 +105,8 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
   // stored.
   if (before.systemId === null && systemId !== null && !isWatched(ctx)) setIdentity(ctx, poll.host, { systemId });
   if (poll.incarnation !== identity(ctx, poll.host).incarnation) {
-    // A rebuilt data directory has no writes of its own. For a member's first one that is known only if setup has just
-    // cloned it.
+    // The member has a new data directory. A rebuilt one holds no writes that the member made as a primary. If this is
+    // the first directory that the member reports, that is known only if setup has just cloned it.
     const isRebuilt = identity(ctx, poll.host).incarnation !== null || isFreshCopy(poll);
     setIdentity(ctx, poll.host, {
       incarnation: poll.incarnation,
@@ -120,8 +123,8 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
 }
 
 /**
- * Whether this poll is from an agent whose state differs from the stored one, and that an operator has allowed back in.
- * An agent that has only rebuilt its server in the same recovery does not count: its data is new, but it has forgotten
+ * Whether this poll is from an agent that has lost or replaced its state, and that an operator has allowed back in. An
+ * agent that has only rebuilt its server in the same recovery does not count: its data is new, but it has forgotten
  * nothing. Spec: ID-15, RECOVER-3
  */
 function isReadmittedWithOtherState(ctx: StepContext, poll: Poll): boolean {
@@ -131,9 +134,10 @@ function isReadmittedWithOtherState(ctx: StepContext, poll: Poll): boolean {
 }
 
 /**
- * Records the timeline of a member's log. If its agent has lost its state, the log may be from a forgotten reign whose
- * timeline number was reused. That is assumed if the timeline belongs to another member's reign, and this member was
- * never seen on it. Positions cannot tell the two apart, so the member must be cloned again. Spec: ID-15
+ * Records the timeline of a member's log, and detects a log that only looks like part of the known history. If the
+ * agent has lost its state, the log may be from a forgotten reign whose timeline number was reused. That is assumed if
+ * the timeline belongs to another member's reign, and this member was never seen on it. Positions cannot tell the two
+ * timelines apart, so the member is marked with `isStray`, and must be cloned again. Spec: ID-15
  */
 function recordMemberTimeline(ctx: StepContext, { host, server }: Poll): void {
   const timeline = server?.position?.timeline ?? 0;
@@ -166,14 +170,14 @@ function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Pol
 }
 
 /**
- * Records that the agent knows the current policy. After MAINTENANCE, only that lets its lease expire again, so the
- * wait starts now.
+ * Records that the agent knows the current policy. After MAINTENANCE, the primary's lease can expire again only once
+ * its agent knows the new policy. So the wait for that expiry starts now.
  */
 function confirmPolicy(ctx: StepContext, { host, policyVersion, hasLeaseDoor }: Poll): void {
   const hadNoExpiry = hasNoExpiry(ctx);
   setIdentity(ctx, host, { policyVersion });
   if (!ctx.lease || !hadNoExpiry || hasNoExpiry(ctx)) return;
-  // In MAINTENANCE the lease firewall stayed open too. It counts again only if this poll says that it closes with the
-  // lease.
+  // The lease firewall stayed open during MAINTENANCE. The coordinator relies on it again only if this poll says that
+  // it closes when the lease ends.
   restartExpiryWait(ctx, { ...ctx.lease, hasLeaseDoor: ctx.lease.hasLeaseDoor && hasLeaseDoor });
 }

@@ -1,16 +1,17 @@
 /**
  * Measures whether replicas keep up with the primary, using log positions and the coordinator's own clock.
  *
- * At each poll of a replica, its position is compared with the primary's last known one. The primary's positions are
- * kept as marks, each with its time. A replica that has applied a mark has all data up to that time. Two things follow:
+ * At each poll of a replica, its position is compared with the primary's last known one. Some of the primary's
+ * positions are remembered with their times, and are called marks. A replica that has applied a mark has all data up to
+ * that mark's time. Two things follow:
  *
  * - The age of a replica's data decides whether it serves readers. If its replay is paused, delayed on purpose or busy
  *   with a big transaction, its data grows old, but it stays ONLINE.
  * - A replica is stalled, and becomes FAILED, if for `silentMs` it has had no stream, or has neither received nor
  *   applied anything while the primary was ahead. Only time in which the primary is seen to serve counts.
  *
- * A primary that refuses its own agent still serves others, but its position is unknown. Then only a replica without a
- * stream is known to be missing something.
+ * If the primary's server refuses its own agent, it still serves others, but its position is unknown. A replica then
+ * counts as missing something only if it has no stream.
  *
  * A new instance of the coordinator has no history, so all these times begin when it first sees the replica.
  */
@@ -24,7 +25,10 @@ import { setHost, type StepContext } from "./context.ts";
 /** The distance between marks is the replica's lag divided by this, so that a few marks measure any lag well enough. */
 const MARKS_PER_AGE = 8;
 
-/** Within this time a working agent has polled, and a replica that is catching up has made progress. */
+/**
+ * How long ago something may have happened and still count as recent. Within this time a working agent has polled, and
+ * a replica that is catching up has made progress.
+ */
 export function recentMs({ durable }: Pick<ClusterState, "durable">): number {
   const { pollMs, pollTimeoutMs } = durable.settings;
   return 2 * (pollMs + pollTimeoutMs);
@@ -63,11 +67,12 @@ function ageAtLastPollMs(state: ClusterState, host: LiveHost): number | null {
   // again.
   const isFresh = freshAt !== null && host.handledAt - freshAt <= recentMs(state);
   if (isServing && isFresh && marks.length === 0) return 0;
-  // The marks give only a lower and an upper bound. Between them, the agent's own measurement is more exact.
+  // The primary's remembered positions (`marks`) give only a lower and an upper bound for the lag. Between these
+  // bounds, the agent's own measurement is more exact.
   const minMs = marks[0] ? host.handledAt - marks[0].at : 0;
   const maxMs = freshAt === null ? Infinity : host.handledAt - freshAt;
-  // A running server without a latency has replayed no transaction yet, so the lower bound applies. An unresponsive one
-  // may lag more.
+  // If the agent reports no latency and the server runs, it has replayed no transaction yet, so the lower bound is
+  // used. An unresponsive server may lag more, so its lag is unknown.
   const isKnown = isServing && freshAt !== null && server.report.state === "running";
   if (server.latencyMs === null) return isKnown ? minMs : null;
   return Math.max(minMs, Math.min(server.latencyMs, maxMs));
@@ -200,14 +205,14 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const known = getProgress(ctx, host);
   const at = host.handledAt;
   const isRefusing = isPrimaryRefusing(ctx);
-  // Time in which the primary is not seen to serve does not count against a replica. The time counted so far is kept:
-  // otherwise a replica that receives nothing would stay ONLINE as long as the primary's agent falls silent now and
-  // then.
+  // Pause the stall timers while the primary is not seen to serve, because that time does not count against a replica.
+  // Do not reset them: a replica that receives nothing would then stay ONLINE as long as the primary's agent falls
+  // silent now and then.
   if (!isRefusing && !isPrimaryServing(ctx)) return known && { ...known, at, since: at };
   const end = isRefusing ? "untold" : getPrimaryEnd(ctx, primary);
   if (!server.position || end === null) return known;
-  // Transactions that the primary never logged are a separate problem. A replica that receives everything else counts
-  // as replicating.
+  // Count transactions that the primary never logged as received, because they are reported as a separate problem. A
+  // replica that receives everything else counts as replicating.
   const unlogged = server.receiver.state === "streaming" ? (server.health.unlogged ?? 0) : 0;
   const received = recordsEnd(server.position) + unlogged;
   const applied = (server.applied ?? 0) + unlogged;
@@ -217,7 +222,8 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const offsetBefore = received === known?.received ? known.streamOffset : -1;
   const streamOffset = Math.max(offsetBefore, isStreaming ? (server.health.streamOffset ?? 0) : 0);
   const hasMoved = (hasAll && !isRefusing) || appliedAt === at || streamOffset > offsetBefore;
-  // Time in which an operator has stopped the replication does not count either. The replica's data still ages.
+  // Time in which an operator has stopped the replication does not count towards a stall. The replica's data still
+  // ages.
   const isOrderedOff = ctx.durable.members[host.poll.host]?.replicator === "offline";
   const elapsedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
   const sinceStreamMs = host.stalledAt === null ? 0 : at - host.stalledAt;
@@ -252,7 +258,11 @@ function getPrimaryEnd({ live }: ClusterState, primary: MemberName): PrimaryEnd 
     : null;
 }
 
-/** Removes the marks that the replica has applied, and adds the end of the primary's log if a new mark is due. */
+/**
+ * Updates the marks, which are the primary's positions that the replica has yet to apply. It removes those that the
+ * replica has applied, and adds the end of the primary's log if a new mark is due. `untold` means that this end is
+ * unknown.
+ */
 function marksAfter(
   known: Replay | null,
   end: PrimaryEnd | "untold",

@@ -8,7 +8,10 @@ import { repairFacts } from "./durability/too-few.ts";
 import { getEngineFacts, withNames } from "./engines.ts";
 import type { ClusterState } from "./state.ts";
 
-/** A code that is not in `SERVER_PROBLEMS` comes from one of the agent's conditions, and keeps the agent's own text. */
+/**
+ * Builds the problem for one report. A code that is not in `SERVER_PROBLEMS` comes from one of the conditions that the
+ * agent monitors (agent/engine/conditions.ts), and keeps the agent's own text.
+ */
 export function reportedProblem(state: ClusterState, member: MemberName, report: ProblemReport): Problem {
   const { code, detail: said, names, remedy: advice = "" } = withNames(report);
   const { title: engine, log } = getEngineFacts(state, member);

@@ -24,8 +24,8 @@ export function setAtOnce(
 }
 
 /**
- * Refuses because the primary's agent is silent and its lease does not expire. Neither a fence nor a timeout can end
- * such a reign.
+ * Refuses a command because the primary's agent is silent and its lease, granted in MAINTENANCE, does not expire.
+ * Neither a fence nor a timeout can end such a reign.
  */
 export function refuseEndlessLease({ durable: { dataservice } }: StepContext, primary: MemberName): ClusterResponse {
   return refused(

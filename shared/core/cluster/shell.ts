@@ -82,16 +82,16 @@ export class CoordinatorShell {
   }
 
   /**
-   * Continues from a copy of the other coordinator's state, which the caller has stored already. The members' earlier
-   * reports are outdated, and are dropped.
+   * Replaces the state with a copy from the other coordinator of a standby pair. The caller has stored that copy
+   * already. The members' earlier reports are outdated, and are dropped.
    */
   continueOn(copy: StoredClusterState): void {
     this.#state = { ...copy, live: { ...this.#state.live, hosts: {}, refused: {} } };
   }
 
   /**
-   * A response that carries authority, such as a lease or a command, needs a write even if nothing has changed. That
-   * write fails if this instance was replaced. Spec: POLL-4
+   * Runs one step and stores its changes. A response that carries a lease or a command needs a write even if nothing
+   * has changed. That write fails if this instance was replaced, and the response is then not sent. Spec: POLL-4
    */
   #stepAndStore(before: ClusterState, event: ClusterEvent): ClusterStep {
     const step = this.#ports.step(before, event);
@@ -101,7 +101,10 @@ export class CoordinatorShell {
   }
 }
 
-/** Whether a step has changed the stored state, or carries authority. A replaced instance must not answer such a step. */
+/**
+ * Whether a step has changed the stored state, or its response carries a lease or a command. A replaced instance of the
+ * coordinator must not answer such a step.
+ */
 export function mustWrite(before: StoredClusterState, { confirm, state }: ClusterStep): boolean {
   return confirm || state.durable !== before.durable || state.lease !== before.lease;
 }

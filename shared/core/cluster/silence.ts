@@ -4,8 +4,8 @@ import type { ClusterState } from "./state.ts";
 
 /**
  * When a host last polled, on the machine's clock. That is 0 for a host that has not polled since the coordinator
- * started. After the poll interval was shortened, a host may still sleep for the old interval, so the difference is
- * added. Spec: SETTING-3
+ * started. After the poll interval was shortened, a host may still sleep for the old interval. The result is then moved
+ * later by the difference between the two intervals. Spec: SETTING-3
  */
 export function lastPollAt({ durable, live }: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const slowPollMs = durable.identities[host]?.slowPollMs ?? 0;
@@ -13,8 +13,9 @@ export function lastPollAt({ durable, live }: Pick<ClusterState, "durable" | "li
 }
 
 /**
- * Since when a host has been silent, on the machine's clock. After a gap without any event, the coordinator itself has
- * hung or its clock was set. The count then starts again for every host that was not already silent. Spec: STATE-8
+ * Since when a host has been silent, on the machine's clock. If the coordinator has had no event at all for a while, it
+ * has hung itself, or its clock was set. The silence then counts from the end of that gap, unless the host was already
+ * silent before it. Spec: STATE-8
  */
 export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const isKnown =

@@ -12,8 +12,8 @@ export function getSite({ durable }: WithDurable, host: HostName): SiteName | un
 }
 
 /**
- * Whether two hosts are in different sites. A host without a site is in no different one, so labelling hosts one by one
- * removes no successor.
+ * Whether two hosts are in different sites. This is false if either has no site, so that no possible successor is lost
+ * while an operator assigns sites one host at a time.
  */
 export function areInDifferentSites(state: WithDurable, a: HostName, b: HostName): boolean {
   const [first, second] = [getSite(state, a), getSite(state, b)];
@@ -37,7 +37,10 @@ export function lastPrimary({ durable: { phase } }: WithDurable): MemberName {
   return "deposed" in phase ? phase.deposed : phase.primary;
 }
 
-/** During a move to another site, the old site stays active too, until the new primary was seen open. */
+/**
+ * Whether a member is in the active site, which is that of the current or last primary. During a move to another site,
+ * the old site stays active too, until the new primary was seen open.
+ */
 export function isInActiveSite(state: WithDurable, name: MemberName): boolean {
   const last = lastPrimary(state);
   if (!areInDifferentSites(state, name, last)) return true;

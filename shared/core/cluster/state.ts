@@ -2,7 +2,7 @@
  * What the coordinator's state machine knows about one dataservice.
  *
  * The state has three parts. `durable` is written whenever it changes, before any response. `lease` has a row of its
- * own, because it is the only thing that is written at rest. `live` is kept in memory: a coordinator that restarts
+ * own, because it is the only thing that an idle cluster writes. `live` is kept in memory: a coordinator that restarts
  * begins without it, and so starts all its waits again.
  *
  * Names that end in `At` or `Until` are times on the machine's clock, `live.at`. Those that end in `WallMs` are wall
@@ -44,10 +44,13 @@ export type EndProof = Exclude<ProofKind, "founded">;
 export type Inquiry =
   /** No check is needed, or it has ended without the result `writable`. */
   | { kind: "clear" }
-  /** The replicas are asking that server. */
+  /** The replicas are asking the old primary's server whether it accepts writes. */
   | { kind: "asking" };
 
-/** The fetch of the old primary's last log, which its successor has not received (failover/salvage.ts). */
+/**
+ * Fetching the end of the old primary's log, which its successor has not received, from the old primary's disk
+ * (failover/salvage.ts).
+ */
 export type Salvage =
   /** No fetch has begun, or there is nothing to fetch. */
   | { kind: "none" }
@@ -111,7 +114,10 @@ export type Phase =
        */
       mayLose: boolean;
       toSite?: SiteOrder;
-      /** If this is set, the inquiry is a repetition, and only the result `read-only` lets the election continue. */
+      /**
+       * Set if the old primary's server gave no clear answer to an earlier `inquiry`, which is now repeated. Only the
+       * result `read-only` then lets the election continue.
+       */
       unanswered?: UnclearInquiry;
     }
   /** `proof` shows that the reign of `epoch` is over, but no member can or may take over. `code` says why. */
@@ -123,14 +129,14 @@ export type Phase =
       proof: EndProof;
       cause: FailoverCause;
       code: AbortCode;
-      /** The member that the operator has welcomed as the next primary. */
+      /** The member that an operator has chosen as the next primary, with `datasource M welcome --force`. */
       welcomed: MemberName | null;
       unanswered?: UnclearInquiry;
     };
 
 /**
- * The old primary's server counts as writable only because it was too slow to respond, or refused the login.
- * Spec: UPSTREAM-1
+ * Recorded if the old primary's server gave no clear answer to whether it accepts writes: it was too slow to respond,
+ * or refused the login. It then counts as writable. Spec: UPSTREAM-1
  */
 export interface UnclearInquiry {
   /** The address at which it was asked. `times` counts the attempts. */
@@ -184,8 +190,8 @@ export type SwitchStep =
   /** The connectors hold new connections. Those that were accepted just before get time to send their first request. */
   | { kind: "settling" }
   /**
-   * New sessions on the primary are blocked, and existing ones are terminated. `usedMs` of `drainMs` were already spent
-   * on kept sessions.
+   * New sessions on the primary are blocked, and existing ones are terminated. `usedMs` is the part of `drainMs` that
+   * was already spent waiting for the sessions that connectors move to the new primary (`keep_sessions`).
    */
   | { kind: "draining"; usedMs?: number }
   /** No session is left. The target must have all log up to `until`. */
@@ -206,7 +212,7 @@ export interface RecoverPlan {
   /** The member that is being recovered. Those in `waiting` come next. */
   member: MemberName;
   step: RecoverStep;
-  /** Whether the whole dataservice is to be recovered, or only this member. */
+  /** Whether this recovery is for the whole dataservice (`recover`), and not only for one member. */
   isWhole: boolean;
   waiting: MemberName[];
   recovered: MemberName[];
@@ -250,7 +256,10 @@ export interface Identity {
   released: Epoch;
   /** The highest policy version that the host's agent has confirmed. */
   policyVersion: number;
-  /** The operation whose rebuild may give the host a new data directory (`incarnation`); 0 if none is expected. */
+  /**
+   * The operation whose rebuild may give the host a new data directory, and so a new `incarnation`; 0 if none is
+   * expected.
+   */
   rebuildOp: number;
   /**
    * The member's log is from a reign that this coordinator has forgotten, whose epoch number was reused. It must be
@@ -259,28 +268,38 @@ export interface Identity {
   isStray: boolean;
   /** The highest timeline that its server has reported; 0 before the first report. */
   timeline: number;
-  /** Its agent has lost its state, and the timeline of its log was not checked yet (Spec: ID-15). */
+  /**
+   * The agent has lost its state, and it was not checked yet whether the timeline of its server's log belongs to the
+   * known history. Spec: ID-15
+   */
   isUnproven: boolean;
-  /** The recovery in which an operator accepts an agent with other state for this host; 0 when none is expected. */
+  /**
+   * The recovery operation during which an agent that has lost or replaced its state is accepted for this host; 0 when
+   * none is expected.
+   */
   readmitOp: number;
-  /** The last epoch in which its log may hold writes of its own, if its agent has lost its state; otherwise 0. */
+  /**
+   * After the agent has lost its state: the last epoch in which this member may have written as the primary. Otherwise
+   * 0.
+   */
   assumedEpoch: Epoch;
   /** Two agents have reported as this host. Both are refused until an operator has resolved that (Spec: ID-10). */
   isForked: boolean;
   /**
-   * How often two agents were seen. Commits that the member acknowledged before the last time are not assumed to be
-   * there.
+   * How often two agents were seen for this host. After that has happened, the member is not assumed to have the
+   * commits that it acknowledged earlier.
    */
   forks: number;
   /** The last epoch in which two agents were seen; 0 if never. */
   forkedEpoch: Epoch;
   /**
-   * The position that the member's log had reached before it was found shorter; null once it is that long again (Spec:
-   * ID-14).
+   * Set after the member's log was found shorter than before: the position that it had once reached. Null again once
+   * the log is that long. Spec: ID-14
    */
   lost: Position | null;
   /**
-   * How often its log was found shorter. Commits that it acknowledged before the last time are not assumed to be there.
+   * How often its log was found shorter than before. After that has happened, the member is not assumed to have the
+   * commits that it acknowledged earlier.
    */
   losses: number;
   /** The last epoch in which its log was found shorter; 0 if never. */
@@ -289,18 +308,26 @@ export interface Identity {
   startedWallMs: number;
   /** The old poll interval, which the agent may still use after it was shortened; 0 once it has polled again. */
   slowPollMs: number;
-  /** What operators have ordered for its connector. */
+  /** Whether an operator has set the host's connector to online, draining or offline. */
   connectorOrder: ConnectorOrder;
   /** The protocol version of its agent; 0 before its first poll. */
   protocol: number;
-  /** The last automatic repair by its agent that was logged, so that none is logged twice. Absent before the first. */
+  /**
+   * The last automatic repair of a server setting by this agent that is in the event log, so that none is logged twice.
+   * Absent before the first.
+   */
   repaired?: { startCount: number; seq: number };
   site?: SiteName | undefined;
   /** The configuration that a replacement for this host takes over. Agents of earlier versions do not report it. */
   legacy?: InheritedConfig;
-  /** The data incarnation of the host that had this name before. */
+  /**
+   * If this host has replaced another under the same name: the id of the old host's data directory (its `incarnation`).
+   */
   replaced?: string;
-  /** The tag in the name under which its server replicates, as its agent reports it. */
+  /**
+   * The suffix of the name under which its server replicates, as its agent reports it. It tells a replacement host from
+   * the old one (`buildStreamName`).
+   */
   streamTag?: string | undefined;
 }
 
@@ -312,7 +339,10 @@ export interface SyncPolicy {
 
 export const DEFAULT_SYNC_POLICY: SyncPolicy = { k: 1, onLoss: "block" };
 
-/** A sync set as it was given to a server, with the tags that its members' streams had then. */
+/**
+ * A sync set (the replicas that may acknowledge commits) as it was given to a server. `tags` has the `streamTag` that
+ * each of its members had then.
+ */
 export interface AssignedSet extends SyncSet {
   tags?: Record<MemberName, string>;
 }
@@ -324,7 +354,10 @@ export interface OpenSyncSet {
   /** The primary that used it. */
   primary: MemberName;
   k: number;
-  /** An acknowledgement counts only from the data directory that gave it. */
+  /**
+   * Each member comes with the id of its data directory (`incarnation`). After a rebuild that id is new, and the
+   * member's earlier acknowledgements no longer count.
+   */
   members: { name: MemberName; incarnation: string }[];
   /** The primary's position when all its sessions were seen to use the set; null until then. */
   from: Position | null;
@@ -333,7 +366,7 @@ export interface OpenSyncSet {
 /** A period in which the primary `member` acknowledged commits without waiting for replicas (Spec: WATCH-4). */
 export interface SyncGap {
   member: MemberName;
-  /** The reign in which `until` was read, or will be. */
+  /** The epoch to which the position `until` belongs, or will belong once it is known. */
   epoch: Epoch;
   /** Where the log ended when commits were seen to wait again; null before. */
   until: Position | null;
@@ -348,7 +381,10 @@ export interface DurabilityChange {
 export type DurabilityStep =
   /** Each replica is given the sync set that it would use if it were promoted. */
   | { kind: "preparing" }
-  /** The primary was sent `set`. No guarantee is given yet, and an election ignores the set. */
+  /**
+   * The primary was sent the sync set `set`. Synchronous durability is not guaranteed yet, and an election ignores the
+   * set.
+   */
   | { kind: "arming"; set: OpenSyncSet }
   /**
    * The primary has used the set since `set.from`. Enough of its members must first receive what was written before
@@ -372,8 +408,8 @@ export interface MemberRecord {
   /** An operator has stopped its replication, or has started it and its agent has not obeyed yet. Spec: REPLICATOR-1 */
   replicator?: "offline" | "starting" | undefined;
   /**
-   * An operator has failed this member as the primary, although its reason now says something else. The mark ends with
-   * that reason.
+   * An operator has failed this member while it was the primary, although `reason` now says something else. The flag is
+   * cleared when `state` or `reason` changes.
    */
   isKeptOut?: true;
   /**
@@ -387,8 +423,8 @@ export interface MemberRecord {
   /** The epoch in which an operator acknowledged a definite loss of writes in its current data directory. */
   lossAcknowledgedIn?: Epoch;
   /**
-   * The data directories whose losses were acknowledged last. The host keeps reporting those until its next automatic
-   * rebuild.
+   * The ids (incarnations) of the data directories whose lost writes an operator acknowledged last. They are remembered
+   * because the host keeps reporting those losses until its next automatic rebuild.
    */
   acknowledgedLosses?: string[];
   role: Role;
@@ -444,8 +480,8 @@ export interface DurableState {
   /** The sync set that each member's server was last told to use. Empty if durability was always asynchronous. */
   syncTold: Record<MemberName, AssignedSet>;
   /**
-   * The sync sets under which commits may have been acknowledged, oldest first. A set is dropped when a newer one's
-   * members have those commits.
+   * The sync sets under which commits may have been acknowledged, oldest first. A set is dropped once the members of a
+   * newer set have all commits that were made under it.
    */
   syncSets: OpenSyncSet[];
   /** Set until enough replicas have the commits that the primary acknowledged without waiting for them. */
@@ -466,8 +502,8 @@ export interface DurableState {
   /** The steps of the operation under way, if it has any. */
   plan: Plan | null;
   /**
-   * The policy version that ended the last MAINTENANCE, or 0. A member that has confirmed only a lower one may believe
-   * that its lease never ends, so that lease does not expire.
+   * The policy version that ended the last MAINTENANCE, or 0. A member that has confirmed only a lower version may
+   * still believe that its lease never ends. So the coordinator does not treat that member's lease as expiring.
    */
   endlessBelow: number;
   /**
@@ -476,8 +512,8 @@ export interface DurableState {
    */
   failoversWallMs: number[];
   /**
-   * The last epoch that ended on purpose or by a clean stop. Elections for its successor do not count against the
-   * budget.
+   * The last epoch that ended on purpose or by a clean stop. Elections for its successor do not count towards the limit
+   * on repeated failovers (`budget`).
    */
   orderlyEndOf?: Epoch;
   failoverTimes: FailoverTimes;
@@ -504,14 +540,15 @@ export interface DurableState {
 }
 
 /**
- * Identifies this coordinator among copies of it, such as a standby or a restored backup (identity/installation.ts).
+ * Identifies this coordinator among copies of it, such as a standby or a restored backup. Each takeover by a copy
+ * begins a new installation, with a higher number (identity/installation.ts).
  */
 export interface Installation {
   /** Each takeover gives a higher number, and agents obey the highest. It is 0 before the first. */
   number: number;
   /**
-   * The machine and directory where it was last started. Null on Cloudflare, which makes no copies, and in older
-   * states.
+   * The machine and directory where this coordinator was last started. Null on Cloudflare, which makes no copies, and
+   * in older states.
    */
   place: string | null;
   /**
@@ -519,16 +556,25 @@ export interface Installation {
    * coordinator runs.
    */
   standing: "unconfirmed" | "forced" | "confirmed";
-  /** The number of the installation that has taken over, or that this is a copy of; null while there is none. */
+  /**
+   * The number of the coordinator that has taken over from this one, or of which this one is the standby. Null while
+   * there is none.
+   */
   supersededBy: number | null;
-  /** The installations that this state has gone through, oldest first, each with the last version that is known of it. */
+  /**
+   * The earlier coordinators from whose state this state descends, oldest first. Each has its number, and the last
+   * known version of its state.
+   */
   past: PastInstallation[];
 }
 
 export interface PastInstallation {
   number: number;
   version: number;
-  /** The counters of the state at that version. Absent if the version is only known from a voucher. */
+  /**
+   * The highest epoch, operation number and sync set version at that version of the state. Absent if the version is
+   * known only from a voucher, the signed summary that members return.
+   */
   orders?: { epoch: Epoch; op: number; syncVersion: number };
 }
 
@@ -543,13 +589,14 @@ export const FIRST_INSTALLATION: Installation = {
 export type Restoration =
   /**
    * Members know of a later state than the stored one. The coordinator commands nothing until each has reported.
-   * `known` combines all vouchers so far. A voucher above `ownVersion` is from the time that the restore has lost.
+   * `known` combines the vouchers (signed summaries of the coordinator's state) that they have returned so far. A
+   * voucher with a version above `ownVersion` is from the time that the restore has lost.
    */
   | { kind: "reporting"; ownVersion: number; known: Voucher }
-  /** The state was rebuilt from the reports. An operator must check it, and set the policy. */
+  /** The state was reconstructed from the members' reports. An operator must check it, and set the policy. */
   | { kind: "unconfirmed" };
 
-/** The newest grant. `serial` grows with every grant and extension. */
+/** The newest grant of the primary's lease. `serial` grows with every grant and extension. */
 export interface LeaseRecord {
   member: MemberName;
   epoch: Epoch;
@@ -565,16 +612,19 @@ export interface LeaseRecord {
   /** Whether a lease firewall closes the server's port when the lease ends. The wait then needs no time for a fence. */
   hasLeaseDoor: boolean;
   /**
-   * The location of the agent that was granted this epoch. An agent at another location may not open in it. Null if it
-   * was not reported.
+   * Where the agent that was granted this epoch runs: machine, boot and state directory. An agent that runs elsewhere
+   * may not open in this epoch. Null if it was not reported.
    */
   place: string | null;
-  /** Its machine, if that was reported. */
+  /** Identifies that agent's machine, across reboots. Absent if it was not reported. */
   machine?: string | undefined;
   serial: number;
   /** The holder's last reported position, by which a successor's loss is measured. */
   position: Position | null;
-  /** How many bytes before `paddingEnd`, or else before that position, hold no records, and so cannot be lost. */
+  /**
+   * How many bytes of log hold no records, and so cannot be lost. They end at `paddingEnd`, or at `position` if that is
+   * absent.
+   */
   paddingBytes: number;
   paddingEnd?: string | undefined;
   /** When the holder was last known to be alive, by the last grant or extension; wall time. No right to write depends on it. */
@@ -582,8 +632,8 @@ export interface LeaseRecord {
 }
 
 /**
- * A witness is an agent that confirms a lease's expiry by its own clocks. `base` is their reading when it received its
- * first reply after grant `serial`.
+ * A witness is an agent whose own clocks confirm that a lease has expired. `base` is the reading of those clocks when
+ * the agent received its first reply after the grant with this `serial`.
  */
 export interface Witness {
   startCount: number;
@@ -609,7 +659,7 @@ export interface LiveHost {
   stalledAt: number | null;
   /** How far this replica has followed the primary; null if there is no primary to follow yet. */
   replay: Replay | null;
-  /** The times of the two polls between which its log last grew; null if it has not grown. */
+  /** The host's log last grew between the polls at these two times; null if it has not grown. */
   received: { after: number; at: number } | null;
   /**
    * The times of the first and the last consecutive poll that reported its open server as unresponsive; null once that
@@ -620,7 +670,7 @@ export interface LiveHost {
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */
   writersRoute: WritersRoute | null;
-  /** When the last promise ends that its agent gave before a restart; 0 if there is none. */
+  /** When the last of the promises ends that its agent gave before it was restarted; 0 if there is none. */
   promisedUntil: number;
   /** The reply to `poll`; null if it was refused. */
   reply: ReplyBody | null;
@@ -653,8 +703,8 @@ export interface Replay {
   received: number;
   hasAll: boolean;
   /**
-   * The highest `streamOffset` since `received` last changed, so that a stream that keeps restarting does not count as
-   * progress.
+   * The highest `streamOffset` (progress within a transaction that is still being received) since `received` last
+   * changed. Keeping the highest ensures that a stream that keeps restarting does not count as progress.
    */
   streamOffset: number;
   /** The replica's applied position at its last poll. `appliedAt` is when that last advanced. */
@@ -691,7 +741,10 @@ export interface LiveState {
   random: number;
   /** The machine's clock, in milliseconds since this coordinator instance started. It never goes back. */
   at: number;
-  /** The events' time at which `at` was 0. It is moved when a takeover ends. */
+  /**
+   * The time, on the clock that events carry, at which `at` was 0. It is moved when a takeover ends, which restarts all
+   * waits.
+   */
   originAt: number;
   /** The wall time of the current event. No right to write depends on it. */
   wallMs: number;
@@ -706,20 +759,23 @@ export interface LiveState {
   progressMark: number;
   nonceCounter: number;
   /**
-   * The newest nonce when the last reign ended. A probe made after the agent received a later nonce was made after that
-   * end.
+   * The newest nonce when the last reign ended. If an agent had received a later nonce before it probed its server,
+   * that probe was made after the reign's end.
    */
   endNonce: number;
   /** The newest nonce when the plan's current step began. */
   stepNonce: number;
-  /** The nonce of the last reply that left a connector's route for readers as it was. */
+  /**
+   * The nonce of the last reply to a connector's host that had no route for readers, and so left the old route in
+   * place.
+   */
   routelessNonce: number;
   hosts: Record<HostName, LiveHost>;
   /** Commands to start a stopped server: how many in a row, and when the next may be given. */
   restarts: Record<MemberName, { attempts: number; notBefore: number }>;
   /** Agent processes that have polled after they were replaced, the newest last. */
   replacedStarts: Record<HostName, readonly ReplacedStart[]>;
-  /** The highest timeline that any agent has reported, even a refused one. No number up to it is given out. */
+  /** The highest timeline that any agent has reported, even a refused one. New reigns get a higher number. */
   timelineSeen: number;
   /** When a member polled again after none had for a whole lease; null if that never happened. */
   awayUntil: number | null;
@@ -738,13 +794,14 @@ export interface LiveState {
   rejoins: Record<MemberName, { attempts: number; epoch: Epoch; notBefore: number; isCancelled?: true }>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
-  /** The agent process whose restart was announced, and until when its silence is expected. */
+  /** The agent process whose restart was announced. Its silence is expected until `until`. */
   agentRestart: { host: HostName; startCount: number; until: number } | null;
   /**
-   * The last switch handed the complete log of epoch `from` to epoch `to`. Null if this instance has seen no switch.
+   * In the last switch, the primary of epoch `to` received the complete log of epoch `from`. Null if this instance has
+   * seen no switch.
    */
   handedOver: { from: Epoch; to: Epoch } | null;
-  /** Where the log of the latest switch's primary has ended; null if this instance has not seen that. */
+  /** Where the old primary's log ended in the latest switch; null if this instance has not seen that. */
   switchEnd: { op: number; epoch: Epoch; position: Position } | null;
   standby: StandbyWatch;
   archive: ArchiveWatch;
@@ -776,7 +833,10 @@ export interface ClusterState {
 
 /** Every event carries `at`, a time that never goes back within one coordinator instance, and the wall time. */
 export type ClusterEvent =
-  /** `voucher` and `installation` come from the poll, and are present only if their signatures are valid. */
+  /**
+   * `voucher` is the signed summary of a coordinator's state that the agent has returned. `installation` is the highest
+   * coordinator number that the agent has seen. Both are present only if their signatures are valid.
+   */
   | { kind: "poll"; at: number; wallMs: number; poll: Poll; voucher?: Voucher | null; installation?: number }
   /**
    * The first event after each start of the coordinator. `place` says where it runs, and `random` is from 0 to less
@@ -784,7 +844,8 @@ export type ClusterEvent =
    */
   | { kind: "placed"; at: number; wallMs: number; place: string | null; random: number }
   /**
-   * A report on the other coordinator of a pair. `other` is null if that one lacks this dataservice, or was not asked.
+   * News about the other coordinator of an active and standby pair. `other` is null if that one lacks this dataservice,
+   * or was not asked.
    */
   | { kind: "paired"; at: number; wallMs: number; pair: StandbyPair; other: PairStatus | null }
   | { kind: "tick"; at: number; wallMs: number }
@@ -793,7 +854,10 @@ export type ClusterEvent =
   | SettingsEvent
   | HostsEvent
   | JobEvent
-  /** An operator's command. `by` names the operator for the event log. `force` overrides the checks that allow it. */
+  /**
+   * An operator's command. `by` names the operator for the event log. `force` overrides those checks that can be
+   * overridden.
+   */
   | { kind: "command"; at: number; wallMs: number; command: OperatorRequest; by: string; force: boolean };
 
 export type OperatorRequest =
@@ -824,7 +888,7 @@ export type OperatorRequest =
   | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */
   | { kind: "restart"; onlyPending: boolean }
-  /** With `restart`, servers may be restarted for it. */
+  /** Changes the servers' configuration. With `restart`, servers may be restarted to apply it. */
   | ({ kind: "config"; restart: boolean } & ConfigEdit)
   | { kind: "config-undo"; restart: boolean }
   /** Ends the operation under way, if it can still be undone. With `op`, only that one. */
@@ -874,7 +938,7 @@ export interface RequestRefusal {
     | "agent-too-old"
     | "wrong-state";
   detail: string;
-  /** With `loss-not-accepted`, this is the loss to pass as `acceptLoss`. */
+  /** With `loss-not-accepted`: the possible loss. The operator consents to it by sending it back as `acceptLoss`. */
   loss?: ShownLoss;
   /** The refused agent must stop its server. */
   mustFence?: true;
@@ -928,7 +992,7 @@ export interface DataserviceSpec {
    * decided.
    */
   isRestored?: boolean;
-  /** There is no bootstrap until an operator adopts it. */
+  /** The dataservice is only watched: it is not bootstrapped until an operator runs `adopt`. */
   isWatched?: boolean;
 }
 
@@ -1038,8 +1102,8 @@ export function newLiveState(generation: number, wallMs: number, random = 0): Li
     planAt: 0,
     stepAt: 0,
     progressMark: 0,
-    // The counter starts at the wall time, because after a restore the same generation is used again, and its nonces
-    // must differ.
+    // The nonce counter starts at the wall time. After a restore of the storage the same `generation` is used again,
+    // and its nonces must differ from the earlier ones.
     nonceCounter: Math.floor(wallMs),
     endNonce: Math.floor(wallMs),
     stepNonce: Math.floor(wallMs),

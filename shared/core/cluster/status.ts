@@ -42,12 +42,15 @@ export interface DatasourceView {
   role: Role;
   state: State;
   reason: PublishedReason;
-  /** The exact reason. Unlike `reason`, it can have values that were added after the first release. */
+  /**
+   * The exact reason for the state. `reason` has only the values of the first release, for old clients, while this
+   * field can also have newer ones.
+   */
   cause: string;
   status: StatusWord;
   /**
-   * The member is not reporting, and this coordinator does not decide or gets no polls at all. `state` is then only the
-   * stored value.
+   * Set if `state` is only the stored value, and may be outdated. The member is not reporting, and this coordinator is
+   * not the active one or gets no polls at all.
    */
   isUnknown?: true;
   sinceWallMs: number;
@@ -114,7 +117,10 @@ export interface CoordinatorView {
    * the policy.
    */
   state: "online" | "restoring" | "restored";
-  /** The exact state, for states that were added after the second release. `state` is then `restoring`. */
+  /**
+   * Set while this coordinator is not the active one. These values were added after the second release, so for older
+   * clients `state` is then `restoring`.
+   */
   standing?: "taking-over" | "superseded" | "standby";
   /** This coordinator's own address, if it has a standby. */
   url?: string;
@@ -223,7 +229,8 @@ function leaseView(state: ClusterState): LeaseView | null {
 function durabilityView(state: ClusterState): DurabilityView {
   const { durability: mode, syncSets } = state.durable;
   const goal = requestedSyncPolicy(state.durable) === null ? "async" : "sync";
-  // Earlier sync sets still matter to a failover until every member has their commits.
+  // After a change to asynchronous durability, earlier sync sets still matter to a failover until every member has
+  // their commits.
   const isOver = goal === "async" && syncSets.length === 0;
   const sync = mode === "sync" ? syncState(state) : null;
   const doubt = findDurabilityDoubt(state);
@@ -292,16 +299,17 @@ function datasourceView(state: ClusterState, stored: MemberRecord, polls: Record
 }
 
 /**
- * Whether a member's state is only the stored value. A coordinator that gets no polls at all cannot claim that a member
- * is ONLINE.
+ * Whether a member's state is only the stored value, and may be outdated. That is so if this coordinator is not the
+ * active one. It is also so for an ONLINE member while the coordinator gets no polls at all.
  */
 function isOnlyStored(state: ClusterState, record: MemberRecord): boolean {
   return !isDeciding(state) || (record.state === "online" && isolationProblem(state) !== null);
 }
 
 /**
- * The agent reports the newest nonce that it had when its probe began. So the probe is newer than the reply that issued
- * this nonce. Spec: REPLICATOR-3
+ * Returns a wall time after which the agent's last probe of its server began, or null if unknown. The agent reports the
+ * newest nonce that it had at that moment, so the probe is newer than the reply that issued this nonce.
+ * Spec: REPLICATOR-3
  */
 function observedAfter({ issued, poll }: LastPoll): number | null {
   return issued.find(({ nonce }) => nonce === poll.server?.lookedAfter)?.wallMs ?? null;
@@ -316,10 +324,10 @@ function replicatorOrder(
 }
 
 /**
- * Shows an ONLINE replica as FAILED if it has been silent for `silentMs`. If no agent reaches the coordinator, this may
- * be its first request for hours. The state machine does not fail members for such a silence (STATE-8), but the status
- * must not call them ONLINE. Members do not poll a coordinator that does not decide, so there their silence means
- * nothing. Spec: STATE-3
+ * Shows an ONLINE replica as FAILED if it has been silent for `silentMs`. The state machine does not fail members while
+ * no agent at all reaches the coordinator (STATE-8). This may then be the coordinator's first request for hours, and
+ * the status must not call them ONLINE. On a coordinator that is not the active one, the record stays as it is, because
+ * members do not poll there. Spec: STATE-3
  */
 function asSeenNow(state: ClusterState, record: MemberRecord): MemberRecord {
   const { policy, phase, settings } = state.durable;
@@ -340,8 +348,8 @@ function hasManagerStopped(state: ClusterState, host: LastPoll): boolean {
 function isOldPrimary(state: ClusterState, record: MemberRecord): boolean {
   const { phase } = state.durable;
   const isReigning = phase.kind === "reigning" && phase.primary === record.name;
-  // In MAINTENANCE a primary whose server is stopped stays ONLINE, and is shown as the primary. So is a primary that an
-  // operator has failed, until another member takes over.
+  // Two former primaries are still shown as the primary: one whose server is stopped in MAINTENANCE, which stays
+  // ONLINE, and one that an operator has failed, until another member takes over.
   const isShownAsPrimary = record.state === "online" || record.reason.kind === "manually-failed";
   return record.role === "primary" && !isReigning && phase.kind !== "founding" && !isShownAsPrimary;
 }

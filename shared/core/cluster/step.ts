@@ -59,8 +59,9 @@ type OtherEvent = Exclude<ClusterEvent, PollEvent>;
 
 /** Handles one event. Throws only if an invariant is broken, and the caller then keeps the old state. Spec: POLL-2 */
 export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
-  // When this coordinator takes over from another, the other may have just extended a lease. So all waits must start
-  // again, which is done by restarting the machine's clock: `originAt` is the events' time at that moment.
+  // Convert the event's time to the machine's clock, which starts again at 0 when this coordinator takes over from
+  // another. `originAt` is the events' time at that moment. The other coordinator may just have extended a lease, so
+  // all waits must start again.
   const { originAt } = before.live;
   const event = originAt === 0 ? given : { ...given, at: given.at - originAt };
   return event.kind === "poll" ? handlePoll(before, event) : handleOtherEvent(before, event);
@@ -82,14 +83,16 @@ function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
 
 /** Records the agent's report, decides what follows from it, and builds the reply with its lease and commands. */
 function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): ClusterResponse {
-  // If two agents report as one host, the release of one says nothing about the server of the other.
+  // Refuse the poll if two agents report as this host. If one of them released an epoch, the server of the other could
+  // still be writing.
   const evidence = duplicateEvidence(ctx, poll);
   if (evidence !== null) return rejectDuplicates(ctx, poll, evidence);
   recordPoll(ctx, poll, voucher);
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
   if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
-  // During a takeover no lease is granted, so the primary needs its replicas' promises. Agents of earlier versions ask for
-  // those only if their poll fails, so they are refused instead of getting a reply without a lease.
+  // While this coordinator is taking over, it grants no lease, so the primary needs its replicas' promises. Agents of
+  // earlier versions ask for promises only if their poll fails. So they are refused, instead of getting a reply without
+  // a lease.
   if (!isDeciding(ctx) && poll.protocol < KNOWS_INSTALLATIONS) return refuseNotDeciding(ctx);
   reconcile(ctx);
   // If the primary's host is shutting down, a planned switch avoids the failover.
@@ -101,7 +104,8 @@ function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Clu
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
   reportMissingStandby(ctx);
-  // A change of the servers' configuration that a restored state shows as running may have ended long ago.
+  // After a restore of the coordinator's storage, drop a change of the servers' configuration that is shown as running.
+  // It may have ended long ago.
   if (isRestoring(ctx)) abandonConfig(ctx);
   // A coordinator whose storage was restored may not know the newest epoch. It decides nothing until all members have
   // reported.
@@ -168,8 +172,9 @@ function runRequest(ctx: StepContext, request: () => ClusterResponse): ClusterRe
   reconcile(ctx);
   const before = ctx.durable;
   const response = request();
-  // The mark lets a standby coordinator notice that its copy of the state lacks this request. A request that only starts
-  // a takeover needs no mark, because it changes nothing that the copy could lack.
+  // Record when an operator last changed the state, so that a standby coordinator can notice that its copy lacks this
+  // request. A request that only starts a takeover is not recorded, because it changes nothing that the copy could
+  // lack.
   if (ctx.durable !== before && isDeciding(ctx)) ctx.durable = markOperatorChange(ctx.durable, ctx.live.wallMs);
   reconcile(ctx);
   return response;
@@ -184,8 +189,8 @@ function advanceClock(ctx: StepContext, event: ClusterEvent): void {
   const at = Math.max(live.at, event.at);
   const { pollMs, pollTimeoutMs, silentMs } = durable.settings;
   const isGap = at - live.at > pollMs + pollTimeoutMs;
-  // After a gap, the hosts get enough time to count as silent before another gap is accepted. Otherwise one surviving
-  // agent that polls slowly would produce a gap each time, and the dead ones would never count as silent.
+  // At most one gap counts within twice `silentMs`, so that hosts can become silent in between. Otherwise one surviving
+  // agent that polls slowly would produce a gap with each poll, and the dead ones would never count as silent.
   if (isGap && at - live.quietUntil > 2 * silentMs) {
     const silentBeforeQuiet = Object.keys(durable.identities).filter((host) => isSilent(ctx, host));
     ctx.live = { ...live, quietUntil: at, silentBeforeQuiet };
@@ -244,8 +249,9 @@ function deferToOtherCoordinator(state: ClusterState, event: PollEvent): Cluster
 }
 
 /**
- * Refuses an agent that follows a newer coordinator, because it would obey no reply. This coordinator steps down only if
- * the newer one's number is signed, so that a single agent cannot stop it by making a number up. Spec: ONE-2
+ * Refuses a poll because a newer coordinator has taken over. An agent that follows the newer one would obey no reply
+ * from this one. This coordinator steps down only if the newer one's number is signed, so that a single agent cannot
+ * stop it by making a number up. Spec: ONE-2
  */
 function refuseAsSuperseded(state: ClusterState, event: PollEvent): ClusterStep {
   const ctx = newContext(
@@ -258,7 +264,10 @@ function refuseAsSuperseded(state: ClusterState, event: PollEvent): ClusterStep 
   return finish(state, ctx, response);
 }
 
-/** The highest coordinator number for which the poll has a signature. Older agents send it inside their voucher. */
+/**
+ * The highest coordinator number (`installation`) for which the poll has a valid signature. Older agents send that
+ * number only inside their voucher, the signed summary of the coordinator's state.
+ */
 function signedInstallationNumber({ installation = 0, voucher }: PollEvent): number {
   return Math.max(installation, voucher?.installation ?? 0);
 }
@@ -315,8 +324,8 @@ function handleRefusedPoll(before: ClusterState, event: PollEvent, refusal: Requ
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
-  // One poll of an agent that has since been restarted may be a late packet. `recordReplacedStart` returns
-  // true only once that earlier agent is known to be still running.
+  // The poll may be from an agent process that has since been restarted. A single such poll may only be a late packet.
+  // `recordReplacedStart` returns true only once that earlier process is known to be still running.
   const evidence = stalePollEvidence(state, poll) ?? (recordReplacedStart(ctx, poll) ? "start" : null);
   return finish(state, ctx, evidence === null ? response : rejectDuplicates(ctx, poll, evidence));
 }

@@ -22,7 +22,10 @@ export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean
   return durable.restoration?.kind === "reporting";
 }
 
-/** Builds the voucher for this state. During a restoration it includes what the members' vouchers have said. */
+/**
+ * Builds the voucher: the summary of this state that members keep and return. While an outdated state is being
+ * reconstructed, it includes what the members' vouchers have said.
+ */
 export function buildVoucher(durable: DurableState): Voucher {
   const { version, epoch, op, policy, policyVersion, reigns, restoration } = durable;
   const installation = durable.installation.number;
@@ -46,13 +49,15 @@ export function buildVoucher(durable: DurableState): Voucher {
     ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
     ...(isPairActive(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
   };
-  // `known` already includes this state's own summary. Only these three numbers keep advancing.
+  // During a restoration, use `known`, which merges the members' vouchers with this state's own. Only these three
+  // numbers keep advancing meanwhile.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
 }
 
 /**
- * Returns the voucher to compare with the members' ones. Until they have confirmed a takeover, the state counts as the
- * version at which it left the earlier installation.
+ * Returns this state's voucher (its summary), for comparison with those that members return. Until the members have
+ * confirmed this coordinator's takeover, it has the number of the previous coordinator, and the last state version
+ * known from that one.
  */
 export function lastVouchedFor(durable: DurableState): Voucher {
   const { standing, past } = durable.installation;
@@ -60,7 +65,10 @@ export function lastVouchedFor(durable: DurableState): Voucher {
   return { ...buildVoucher(durable), ...(earlier && { installation: earlier.number, version: earlier.version }) };
 }
 
-/** Whether another installation has signed the voucher, for a state that this one does not descend from. Spec: ONE-5 */
+/**
+ * Whether another coordinator (with another `installation` number) has signed the voucher, for a state that this
+ * coordinator's state does not descend from. Spec: ONE-5
+ */
 function isFromOtherHistory(
   { installation: { number, past } }: DurableState,
   { installation, version }: Voucher,
@@ -71,8 +79,8 @@ function isFromOtherHistory(
 }
 
 /**
- * Records up to which version another installation's history is known. Hosts may return that voucher for days, and it
- * must not start another restoration. Spec: ONE-5
+ * Records that another coordinator's state is known up to the version in this voucher. Hosts may return that voucher
+ * for days, and it must not make this state look outdated again. Spec: ONE-5
  */
 export function withKnownHistory(durable: DurableState, { installation: number, version }: Voucher): DurableState {
   const { installation } = durable;
@@ -84,7 +92,10 @@ export function withKnownHistory(durable: DurableState, { installation: number, 
   return { ...durable, installation: { ...installation, past } };
 }
 
-/** Whether a voucher is ahead of this state, or contradicts it. Spec: ID-9 */
+/**
+ * Whether a member's voucher (the signed summary of a coordinator's state) is ahead of this state, or contradicts it.
+ * This state is then outdated. Spec: ID-9
+ */
 export function isVoucherAhead(durable: DurableState, voucher: Voucher): boolean {
   if (isFromOtherHistory(durable, voucher)) return true;
   const own = buildVoucher(durable);
@@ -94,20 +105,25 @@ export function isVoucherAhead(durable: DurableState, voucher: Voucher): boolean
 }
 
 /**
- * Whether the voucher names an epoch with a known number but another start time. An unknown start time proves nothing.
+ * Whether the voucher names an epoch that this state has too, but with another start time. The epoch's number was then
+ * used twice. An unknown start time proves nothing.
  */
 export function hasConflictingEpoch(durable: DurableState, { epoch, mintedWallMs }: Voucher): boolean {
   const own = durable.reigns.find((reign) => reign.epoch === epoch)?.mintedWallMs ?? 0;
   return own > 0 && mintedWallMs > 0 && own !== mintedWallMs;
 }
 
-/** Whether the vouchers prove that this outdated state has missed no request of an operator. Spec: STANDBY-5 */
+/**
+ * Whether the members' vouchers prove that this state, although outdated, has missed no request of an operator. That is
+ * so if they give the same time for the last such request as this state does. Spec: STANDBY-5
+ */
 export function hasEveryRequest(durable: DurableState): boolean {
   return isPairActive(durable.pair) && buildVoucher(durable).operatedWallMs === (durable.operatedWallMs ?? 0);
 }
 
 /**
- * Whether a host's voucher is from the history that the coordinator has lost. Its stored identity may then be outdated.
+ * Whether the voucher that a host has returned is from a later state, which the coordinator has lost. What is stored
+ * about that host's agent may then be outdated.
  */
 export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable">, voucher: Voucher | null): boolean {
   if (voucher === null) return false;
@@ -117,9 +133,9 @@ export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable"
 }
 
 /**
- * Whether the sender of this poll holds the lease of the highest known epoch. A higher epoch could only have started
- * after the end of this one, whose lease is still running. So no other member can hold a lease, unless an operator has
- * asserted that end.
+ * Whether the sender of this poll holds the lease of the highest known epoch. If so, no other member can hold a lease:
+ * a higher epoch can start only after this lease has ended, and it is still running. The exception is an operator's
+ * assertion that the reign is over.
  */
 export function isLeaseHolder({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
   const known = buildVoucher(durable);
@@ -132,8 +148,9 @@ export function isLeaseHolder({ durable }: Pick<ClusterState, "durable">, poll: 
 }
 
 /**
- * Returns a holder's lease according to its own report, because another coordinator may have granted a longer one than
- * `known`. It is unknown whether a lease firewall enforces it, so the wait includes the fence bound.
+ * Returns the lease of the poll's sender according to its own report. Another coordinator may have granted it a longer
+ * lease than `known`. It is unknown whether a lease firewall enforces that lease, so the wait for its expiry includes
+ * the time for a fence.
  */
 export function leaseReportedBy(
   { leaseRemainingMs, fenceMs, server }: Poll,
@@ -148,15 +165,18 @@ export function leaseReportedBy(
 }
 
 /**
- * The last epoch in which a member's log may hold writes of its own: as its agent reports, or as is assumed after the
- * agent lost its state.
+ * The last epoch in which a member may have written to its log as the primary. It is what its agent reports, or what is
+ * assumed after the agent lost its state, whichever is higher.
  */
 export function findOwnEpoch({ durable, live }: ClusterState, name: MemberName): Epoch {
   const reported = live.hosts[name]?.poll.ownEpoch ?? 0;
   return Math.max(reported, durable.identities[name]?.assumedEpoch ?? 0);
 }
 
-/** Combines two vouchers. Numbers never go back. Policy, durability and excluded members are those of the later one. */
+/**
+ * Combines two vouchers (summaries of the coordinator's state). Each counter gets the higher value. Policy, durability
+ * and excluded members are those of the later voucher.
+ */
 export function mergeVouchers(a: Voucher, b: Voucher): Voucher {
   const later = (b.installation - a.installation || b.version - a.version) > 0 ? b : a;
   const newer = b.epoch > a.epoch ? b : a;
@@ -188,8 +208,9 @@ function listExclusions({ members }: DurableState): Exclusion[] {
 }
 
 /**
- * Whether a member remembers numbers that this coordinator has not reached, without a voucher to prove them. It would
- * obey no command. (With that proof the coordinator would restore its state from the members: ID-9.)
+ * Whether a member remembers a higher epoch or operation number than this coordinator has reached. Such a member would
+ * obey no command. This is for a member without a voucher (a signed summary of a later state) that proves its numbers.
+ * With one, the coordinator would reconstruct its state from the members' reports (ID-9).
  */
 export function hasSeenNewerNumbers(
   durable: Pick<DurableState, "epoch" | "op" | "restoration">,

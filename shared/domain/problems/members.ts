@@ -69,8 +69,9 @@ const ON_RETURN = {
 };
 
 /**
- * Advises `member replace`. This is plain text rather than one of the remedy's commands, because only a person knows
- * whether a host will return. The command is refused while there is no primary.
+ * Returns the advice to run `member replace` if the host is lost. It is empty while there is no primary, because the
+ * command is then refused. The advice is plain text rather than one of the remedy's commands, because only a person
+ * knows whether a host will return.
  */
 function lostHostAdvice({ member, primary }: MemberFacts): string {
   return primary === null ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
@@ -304,7 +305,7 @@ const LOSS_EXAMPLE = {
   /** The paths of the saved data, as the agent reports them. */
   saved: [] as readonly string[],
   isCertain: true as boolean,
-  /** An automatic rebuild found the loss, so the host keeps the saved data. */
+  /** An automatic rebuild found the loss, so the host keeps the saved data until an operator acknowledges the loss. */
   isHeld: false as boolean,
   isRebuilt: true as boolean,
 };

@@ -105,7 +105,7 @@ function outageRow({
 
 /**
  * Set if no member of the active site reports, and another site could take over. `needsForce` is set if no member of
- * the other sites is in the electorate.
+ * the other sites counts as electable, so that only a forced failover can promote one.
  */
 export type LostSiteFacts = Partial<
   Pick<OutageFacts, "site" | "otherSites"> & { isSiteSilent: true; needsForce: true }
@@ -311,7 +311,7 @@ const SYNC_EXAMPLE = {
   members: ["db2", "db3"] as readonly string[],
   streaming: [] as readonly string[],
   missing: ["db2", "db3"] as readonly string[],
-  /** The value of sync_site with which other replicas would acknowledge; null if there is none. */
+  /** A value of `sync_site` with which enough other replicas could acknowledge commits; null if there is none. */
   otherSyncSite: null as string | null,
   /** The primary's name if its server does not respond; otherwise null. */
   hanging: null as string | null,

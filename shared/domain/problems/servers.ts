@@ -35,8 +35,9 @@ const MARIADB = { engine: "MariaDB", log: "binary log" };
 type SyncReplicaFacts = { syncK?: number; syncOnLoss?: string };
 
 /**
- * Builds the commands that repair a replica, and turns synchronous durability off around them if necessary. The replica
- * cannot take over in its present state, so commits lose no protection during the repair.
+ * Builds the commands that repair a replica. If commits would wait for it meanwhile, they turn synchronous durability
+ * off before the repair and on again after it. The replica cannot take over in its present state, so commits lose no
+ * protection by that.
  */
 function buildRepairCommands(
   member: string,

@@ -1,4 +1,7 @@
-/** Decides which configuration document each member should have, and builds the configuration order for its reply. */
+/**
+ * Decides which configuration document (a numbered version of the settings of `rex config`) each member should have.
+ * Builds the order in a poll's reply that tells the member's agent to try or to apply that document.
+ */
 import type { ConfigChange, ConfigState } from "../../../domain/config-change.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -17,7 +20,7 @@ import { findRunningCopy } from "../operations/copies.ts";
 import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 
-/** How often the order is repeated for a member that has failed to apply the current document. */
+/** How often a member that has failed to apply the current document is told to apply it again. */
 const RETRY_EVERY_MS = 60_000;
 
 const NOTHING_STORED: ConfigState = { current: NO_CONFIG, previous: null, issued: 0, change: null };
@@ -34,13 +37,19 @@ export function getConfigReport({ live }: Pick<ClusterState, "live">, name: Memb
   return live.hosts[name]?.poll.config ?? NO_CONFIG;
 }
 
-/** The document that a member should have: the new one once a change has reached it, unless that change has failed. */
+/**
+ * The document that a member should have. That is the new one once the member's turn in a rollout has begun, unless
+ * that rollout has failed. Otherwise it is the current one.
+ */
 export function desiredDocument(state: ClusterState, name: MemberName): ConfigDocument {
   const { current, change } = getConfigState(state);
   return change?.failure === null && change.reached.includes(name) ? change.document : current;
 }
 
-/** Returns the member's result for the order of the current step, or undefined if it has reported none yet. */
+/**
+ * Returns the member's result of trying or applying the document in the current step of the change, or undefined if it
+ * has reported none yet.
+ */
 export function findStepOutcome(
   state: ClusterState,
   change: ConfigChange,
@@ -76,8 +85,9 @@ export function adoptFromPrimary(ctx: StepContext): void {
 }
 
 /**
- * Builds the `config` field of a reply. The document itself is included only until a poll acknowledges the order's id.
- * Such a reply forces a write to storage, so a replaced instance of the coordinator cannot send it.
+ * Builds the `config` field of a reply, which tells the agent what to do with which document. The document itself is
+ * included only until a poll reports the order's id. A reply with a document forces a write to storage. That write
+ * fails on a replaced instance of the coordinator, which therefore cannot send one.
  */
 export function configOrder(ctx: StepContext, poll: Poll): { config: ConfigOrder } | undefined {
   if (!ctx.durable.config && !poll.config) return undefined;
@@ -100,13 +110,15 @@ function orderForStep(state: ClusterState, name: MemberName): ConfigOrder | null
 }
 
 /**
- * The order that brings a member to the document that it should have, outside its turn in a change. It is needed when a
- * member was away, has joined or was rebuilt, and when a change has failed. Spec: CONFIG-5
+ * Returns the order with which a member catches up with the document that it should have, outside its turn in a
+ * rollout, or null if there is nothing to do. A member needs this after it was away, has joined or was rebuilt, and
+ * after a change has failed. Spec: CONFIG-5
  */
 function orderToConverge(state: ClusterState, { host, server }: Poll): ConfigOrder | null {
   const [held, document, primary] = [getConfigReport(state, host), desiredDocument(state, host), activePrimary(state)];
   if (isBehindPrimary(state)) return host === primary ? { id: "tell", action: "tell" } : null;
-  // Only the primary can show whether an unknown document is newer or was abandoned, so wait until it has polled.
+  // This member has a higher document number than the coordinator ever issued. Only the primary's document shows
+  // whether that one is valid or was abandoned, so wait until the primary has polled.
   const isPrimaryKnown = primary !== null && state.live.hosts[primary] !== undefined;
   if (held.number > getConfigState(state).issued && !isPrimaryKnown) return null;
   if (server?.isDamaged || findRunningCopy(state, host) || state.durable.phase.kind === "founding") return null;

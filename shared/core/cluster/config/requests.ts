@@ -43,7 +43,8 @@ const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
 export function refuseDuringConfig(state: ClusterState, { kind }: OperatorRequest): ClusterResponse | null {
   const { change } = getConfigState(state);
   if (!change || !WAIT_FOR_CONFIG.has(kind)) return null;
-  // A host that is shutting down stops its server anyway. Refusing its switch would only cause a failover.
+  // Allow the switch away from a primary whose host is shutting down. That host stops its server anyway, so a refusal
+  // would only cause a failover.
   const primary = activePrimary(state);
   if (kind === "switch" && primary !== null && isStoppedByHost(state, primary)) return null;
   const orCancel = canCancelConfig(state, change) ? ", or `cancel` it" : "";
@@ -86,7 +87,8 @@ export function changeConfig(
   const hasHbaChanges = current.hba.join("\n") !== content.hba.join("\n");
   const { settings, hba } = content;
   const next = { number: issued + 1, wallMs: Math.floor(ctx.live.wallMs), settings, hba };
-  // Unchanged content keeps its number. The rollout still runs, and so verifies it again on every member.
+  // If the edit changes nothing, the document keeps its number. The rollout still runs, and so verifies the document
+  // again on every member.
   const document = differing.length > 0 || hasHbaChanges ? next : current;
   const requestedNames = request.kind === "config" ? Object.keys(request.settings ?? {}).map(normalizeConfigName) : [];
   const change: ConfigChange = {

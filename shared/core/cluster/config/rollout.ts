@@ -1,10 +1,10 @@
 /**
- * Rolls out a change of the servers' configuration. First all members try the document. Then they apply it one at a
- * time, the primary last:
+ * Rolls out a change of the servers' configuration. First all members test the new document without changing anything.
+ * Then they apply it one at a time, the primary last:
  *
  *   trying -> applying -> (restarting ->) streaming -> verifying -> the next member
  *
- * After a failure, the members that were reached go through the same steps with the previous document, in reverse
+ * After a failure, the members whose turn had begun go through the same steps with the previous document, in reverse
  * order.
  */
 import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
@@ -47,7 +47,8 @@ export function advanceConfig(ctx: StepContext): void {
     abandonConfig(ctx);
     return adoptFromPrimary(ctx);
   }
-  // The loop ends, because every step but the first of a turn waits for a poll.
+  // Advance until a step changes nothing. That happens soon, because in a member's turn every step but the first waits
+  // for a poll.
   for (
     let before = null, { change } = getConfigState(ctx);
     change && change !== before;
@@ -116,8 +117,8 @@ function describeTimeout(ctx: StepContext, { kind, member }: MemberStep | Restar
 }
 
 /**
- * Describes why a member's outcome counts as a failure, or returns null. Overridden settings count only if the change
- * is about them.
+ * Describes why a member's result of trying or applying the document counts as a failure, or returns null. A setting
+ * that the server overrides elsewhere is a failure only if this change includes that setting.
  */
 function findOutcomeError(outcome: ConfigOutcome, { names }: ConfigChange): string | null {
   if (!outcome.ok) return outcome.detail || outcome.code;
@@ -178,7 +179,7 @@ function advanceApplying(ctx: StepContext, change: ConfigChange, step: MemberSte
   if (error !== null) return failConfigChange(ctx, change, memberFault(member, error));
   const pending = listPendingRestart(outcome, change);
   const state = ctx.live.hosts[member]?.poll.server?.report.state;
-  // The document that is being undone may be the reason why the server is down.
+  // During an undo, start a stopped replica. The document that is being undone may be the reason why it is down.
   const mustStart = isUndoing && state === "stopped" && member !== activePrimary(ctx);
   if ((pending.length > 0 || mustStart) && change.mayRestart && !isRestarted)
     return enterStep(ctx, change, { kind: "restarting", member, op: null, target: null });
@@ -201,8 +202,9 @@ function advanceApplying(ctx: StepContext, change: ConfigChange, step: MemberSte
 }
 
 /**
- * Waits until replication works with the new document. Only probes that began after this step count, because older ones
- * show the old configuration. The primary passes when a verified replica replicates from it. Spec: CONFIG-3
+ * Waits until replication works with the new document. Only probes that began after the start of this step count,
+ * because older ones show the old configuration. For the primary, it is enough that one replica that is already
+ * verified replicates from it. Spec: CONFIG-3
  */
 function advanceStreaming(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
   const { since, proved, failure } = change;

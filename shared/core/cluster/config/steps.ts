@@ -16,8 +16,8 @@ export interface ConfigFault {
 }
 
 /**
- * For `restarting` this limits only the wait until the restart can begin. The restart itself is an operation with its
- * own timeouts.
+ * The timeout of each step. For `restarting` it limits only the wait until the restart can begin. The restart itself is
+ * an operation with its own timeouts.
  */
 export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
   trying: 180_000,
@@ -51,7 +51,8 @@ export function enterStep(ctx: StepContext, change: ConfigChange, step: ConfigSt
 }
 
 /**
- * Logs an event into the transcript of the change. `emit` would write it into that of a restart or failover under way.
+ * Logs an event, and adds it to the transcript of the configuration change. `emit` would add it to the transcript of a
+ * restart or failover that runs at the same time.
  */
 export function emitConfigEvent(ctx: StepContext, entry: Extract<ConfigEvent | LogEvent, { op: number }>): void {
   ctx.events.push(entry);
@@ -73,7 +74,7 @@ export function isOwnOperation({ durable: { operation } }: ClusterState, { step 
   return "op" in step && step.op !== null && step.op === operation?.op;
 }
 
-/** Whether the change's document has become the current one. A failure then no longer undoes it. */
+/** Whether the change's document has become the current one. From then on, a failure does not undo the change. */
 export function isCommitted(state: ClusterState, { document }: ConfigChange): boolean {
   return isSameVersion(getConfigState(state).current, document);
 }
@@ -83,8 +84,9 @@ export function commitConfig(ctx: StepContext, change: ConfigChange): void {
 }
 
 /**
- * Fails a change and starts to undo it. From this step on, every reply orders the previous document; the remaining
- * steps only restart and verify the members. A fault during the undo just skips its member. Spec: CONFIG-4
+ * Fails a change and starts to undo it. From now on, every reply tells its member to apply the previous document. The
+ * remaining steps only restart and verify the members. If the change is already being undone, a further fault only
+ * skips the member whose turn it is. Spec: CONFIG-4
  */
 export function failConfigChange(ctx: StepContext, change: ConfigChange, { code, member, detail }: ConfigFault): void {
   const { op, step, reached } = change;

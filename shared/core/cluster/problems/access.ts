@@ -8,8 +8,8 @@ import { isMemberUnreachable, findReachResult } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
 
 /**
- * A replaced member is barred too until its new host reports, but it has a valid token. `hasReported` leaves it out.
- * Spec: TOKEN-5
+ * Reports the members that are shut out (barred) because their last token was revoked. A replaced member is barred too
+ * until its new host reports, but it has a valid token. The `hasReported` check leaves such a member out. Spec: TOKEN-5
  */
 export function revokedProblems(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
@@ -20,8 +20,8 @@ export function revokedProblems(state: ClusterState): Problem[] {
 }
 
 /**
- * Reports only a replica that streams. If it does not stream either, it is cut off, which is reported already.
- * Spec: REACH-1
+ * Reports a replica that streams from the primary, but to whose server no other member can connect. A replica that does
+ * not stream either is cut off, and has another problem already. Spec: REACH-1
  */
 export function unreachableProblem(state: ClusterState, member: MemberName): Problem | null {
   const primary = activePrimary(state);

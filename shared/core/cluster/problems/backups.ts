@@ -9,7 +9,9 @@ import { willGapTriggerBackup, isUnscheduled } from "../backup-schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
 
-/** Returns undefined if no host has a backup tool and no backup was ever made. */
+/**
+ * Builds the `backups` field of the status. Returns undefined if no host has a backup tool and no backup was ever made.
+ */
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
   const { records } = getBackups(state);
   if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
@@ -32,8 +34,8 @@ function lastFailure(state: ClusterState): JobRecord | null {
 }
 
 /**
- * Lists the members that lack a backup tool, if every tool needs the primary. With such a member as the primary, no
- * backup could be made.
+ * Lists the members that have no backup tool, if all configured tools can back up only the primary. With such a member
+ * as the primary, no backup could be made.
  */
 function listMembersWithoutTool({ durable, live }: ClusterState): string[] {
   const polls = Object.keys(durable.members).flatMap((name) => live.hosts[name]?.poll ?? []);
@@ -53,7 +55,10 @@ function archiveWarnings(state: ClusterState): Problem[] {
   return [...failures, buildProblem(BACKUP_WARNINGS, "archive-gap", { said, isAutomatic })];
 }
 
-/** These problems would not hurt a failover, so `validate` only warns about them. */
+/**
+ * Lists the problems with backups and the log archive. They would not hurt a failover, so `validate` only warns about
+ * them.
+ */
 export function backupWarnings(state: ClusterState): Problem[] {
   const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
   const members = listMembersWithoutTool(state);

@@ -19,8 +19,8 @@ import { matchesSyncSite } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
 /**
- * The problem of a coordinator that is not the deciding one. It hides all other problems, because this coordinator's
- * state may be outdated.
+ * Returns a problem if this coordinator is not the active one: it is a standby, is still taking over, or another has
+ * taken over from it. That problem hides all others, because this coordinator's state may be outdated.
  */
 export function installationProblem(state: ClusterState): Problem | null {
   if (isDeciding(state)) return null;
@@ -32,17 +32,17 @@ export function installationProblem(state: ClusterState): Problem | null {
   }
   if (installation.supersededBy === null)
     return buildProblem(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: unconfirmedMembers(state) });
-  // Only a former standby gets `standby-removed`. A coordinator that decided until it was superseded holds no copy, and
-  // its `pair` may be from long ago.
+  // Another coordinator is in charge. Report `standby-removed` only if this one used to be its standby. If this one was
+  // the active coordinator until then, it holds no copy of the other's state, and its `pair` may be from long ago.
   return pair && installation.standing === "unconfirmed"
     ? buildProblem(COORDINATOR_PROBLEMS, "standby-removed", { url: pair.other.url, hosts: [] })
     : buildProblem(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
 }
 
 /**
- * The problem of a coordinator that gets no polls from any of several members. It hides all other problems, which would
- * blame the members and suggest force against a primary that may be serving. A refused agent shows that the coordinator
- * is reachable.
+ * Returns a problem if the dataservice has several members and none of them polls, because the coordinator itself may
+ * then be cut off. A refused poll counts as a poll here. This problem hides all others, which would blame the members
+ * and suggest force against a primary that may be serving.
  */
 export function isolationProblem(state: ClusterState): Problem | null {
   const { phase, restoration, members, watch } = state.durable;
@@ -128,8 +128,8 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     missing,
     hanging: isHanging(state, primary) ? primary : null,
   };
-  // Replicas cannot connect to a server that waits for disk space. The remedy would be a restart, which would only stop
-  // its reads too.
+  // Report nothing if the primary's server hangs because it waits for disk space. Replicas cannot connect to it then,
+  // but the remedy given here would be a restart, which would only stop its reads too.
   if (facts.hanging !== null && isOutOfSpace(state, primary)) return null;
   if (facts.streaming.length < set.k) return buildProblem(PRIMARY_PROBLEMS, "commits-wait", facts);
   return set.k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;

@@ -22,7 +22,10 @@ import type { ClusterState } from "../state.ts";
 /** A problem shows the values of this many differences, and the names of all. */
 const MAX_SHOWN = 4;
 
-/** `failures` make `validate` fail, and are problems in `ls`. `warnings` are shown only by `validate`. */
+/**
+ * Returns the problems of members whose configuration differs from the primary's. `failures` make `validate` fail, and
+ * are problems in `ls`. `warnings` are shown only by `validate`.
+ */
 export function differenceProblems(state: ClusterState): { failures: Problem[]; warnings: Problem[] } {
   const found = { failures: [] as Problem[], warnings: [] as Problem[] };
   const primary = activePrimary(state);
@@ -32,8 +35,8 @@ export function differenceProblems(state: ClusterState): { failures: Problem[]; 
     const why = knownProfile(state, member).failure;
     if (why !== null) found.warnings.push(buildProblem(DIFFERENCE_PROBLEMS, "not-compared", { member, why }));
     found.failures.push(...collationProblems(state, member));
-    // After a change, one of the two profiles may be stale. The comparison waits for the new one, for at most
-    // `profileWaitMs`.
+    // After a configuration change, the known profile (server configuration) of the member or of the primary may be
+    // stale. The comparison waits for the new one, for at most `profileWaitMs`.
     if (member === primary || isRereadPending(state, member)) continue;
     const all = unintendedDifferences(state, member).filter(
       (difference) => !isTransientDifference(state, member, difference),
@@ -67,7 +70,10 @@ function buildDifferenceProblem(
   });
 }
 
-/** Whether this member's profile was requested, by an operator or after a change, and has not arrived yet. */
+/**
+ * Whether this member's agent was asked to read its server's configuration (its profile), and the result has not
+ * arrived yet. An operator or a change causes such a request.
+ */
 export function isProfilePending(state: ClusterState, name: MemberName): boolean {
   const { profiles, at } = state.live;
   const wanted = Math.max(profiles.requested, ...Object.values(profiles.members).map(({ changed }) => changed));

@@ -1,6 +1,6 @@
 /**
- * Turns what would block a failover into problems, and decides which risks add something to the current problems.
- * Spec: PROBLEM-5
+ * Turns what would block a failover into problems. It also decides which of these risks are worth listing, because no
+ * current problem explains them already. Spec: PROBLEM-5
  */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
@@ -25,7 +25,7 @@ export function listForecasts(state: ClusterState): Problem[] {
   return isPolicyAlsoBlocking ? [obstacle, buildForecast(state, primary, "not-automatic")] : [obstacle];
 }
 
-/** The problems that keep a member from taking over, or make it lag. */
+/** The codes of problems that keep a member from taking over, or make it lag. */
 const CANDIDATE_PROBLEMS: ReadonlySet<string> = new Set([
   ...OUT_OF_SERVICE_CODES,
   ...Object.keys(REFUSAL_PROBLEMS),
@@ -41,8 +41,8 @@ const CANDIDATE_PROBLEMS: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Whether a risk is only a consequence of one of the problems. An `info` problem, such as an operator's shun, warns
- * nobody, so it must not hide a risk.
+ * Whether a risk to a future failover is only a consequence of one of the current `problems`. Problems of severity
+ * `info`, such as an operator's shun, do not count: they alert nobody, so they must not hide a risk.
  */
 export function isRiskExplained(state: ClusterState, risk: Problem, problems: readonly Problem[]): boolean {
   if (risk.code === "not-automatic") return problems.some(({ code }) => code === "coordinator-restored");

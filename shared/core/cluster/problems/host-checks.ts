@@ -26,8 +26,8 @@ export interface CheckedView {
 type HostCheckResult = CheckResult & { host: HostName };
 
 /**
- * Builds the failures and warnings of the checks. Findings that are among `problems` already are left out.
- * Spec: VALIDATE-2
+ * Builds the failures and warnings from the results of the hosts' checks. Results that `problems` already reports are
+ * left out. Spec: VALIDATE-2
  */
 export function buildCheckedView(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
@@ -50,7 +50,10 @@ export function buildCheckedView(state: ClusterState, checks: HostChecks, proble
   };
 }
 
-/** Keeps only the findings of two checks in a row. A single check may have hit a transient fault. Spec: PROBLEM-5 */
+/**
+ * Keeps only the failures that a host's last two checks have both found. A single check may have hit a transient fault.
+ * Spec: PROBLEM-5
+ */
 export function keepConfirmedResults(checks: HostChecks): HostChecks {
   const confirmed = ({ last, timeouts, ...check }: HostCheck): HostCheck => ({
     ...check,
@@ -69,7 +72,7 @@ export function isCheckUnknown(state: ClusterState, host: HostName): boolean {
   return !isReporting(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
 }
 
-/** A finding about one host. */
+/** A problem from one host's check: a failed requirement, or a check that is missing or old. */
 interface HostFinding extends CheckedProblem {
   host: HostName;
   level: HostCheckResult["level"];
@@ -84,7 +87,7 @@ function toFinding({ host, code, name, level, found, remedy }: HostCheckResult):
   return { host, level, check: name, ...buildProblem(FAILOVER_RISKS, "host-check", facts) };
 }
 
-/** Merges identical findings of several hosts into one problem. */
+/** Merges problems that have the same text on several hosts into one. */
 function mergeFindings(findings: readonly HostFinding[]): CheckedProblem[] {
   const groups = new Map<string, { line: HostFinding; hosts: HostName[] }>();
   for (const finding of findings) {

@@ -40,7 +40,8 @@ export function stateProblem(state: ClusterState, record: MemberRecord): Problem
   if (copied || reason.kind === "failover-aborted") return copied;
   if (reason.kind === "none" && record.replicator !== undefined) return null;
   const facts = memberFacts(state, record);
-  // Without a primary an OFFLINE member can only wait. In AUTOMATIC one that replicates is ONLINE with its next poll.
+  // Report nothing for an OFFLINE member that only has to wait: while there is no primary, during a switch, or if it
+  // replicates and AUTOMATIC will bring it ONLINE with its next poll.
   const isJoining = policy === "automatic" && facts.isReplicating && facts.agent !== "new";
   if (reason.kind === "none" && (facts.primary === null || plan?.kind === "switch" || isJoining)) return null;
   const problem = buildProblem(STATE_PROBLEMS, reason.kind === "none" ? "offline" : reason.kind, facts);
@@ -49,8 +50,8 @@ export function stateProblem(state: ClusterState, record: MemberRecord): Problem
 }
 
 /**
- * Without a primary, a replica that someone has written to is not marked as diverged. It still cannot be elected, so
- * the operator must be told.
+ * Whether someone has written directly to this replica, and it is not marked as diverged because there is no primary.
+ * It still cannot be elected, so the operator must be told.
  */
 function isErrantUnmarked(state: ClusterState, { name, role, reason }: MemberRecord): boolean {
   if (state.durable.phase.kind !== "vacant" || role !== "replica" || reason.kind !== "none") return false;
@@ -89,8 +90,9 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
 }
 
 /**
- * Polls repeat the last release cause forever. It explains a member's state only until the member becomes a replica or
- * reigns again.
+ * Returns the unexpected state, writable or read-only, in which the agent found its server before it fenced it. Polls
+ * repeat the cause of the last release forever, so that cause is used only until the member becomes a replica or reigns
+ * again.
  */
 function agentFinding({ live }: ClusterState, { name, role }: MemberRecord): Pick<MemberFacts, "found"> {
   const poll = live.hosts[name]?.poll;
@@ -106,8 +108,8 @@ function classifyRecovery(state: ClusterState, record: MemberRecord): MemberFact
 }
 
 /**
- * Whether a member will be recovered automatically. That excludes a member that an operator keeps out, and an undamaged
- * one that a recovery has left OFFLINE.
+ * Whether a member will be recovered automatically. That is not so if an operator has failed or shunned it, or if a
+ * recovery has left it OFFLINE with an undamaged data directory.
  */
 function returnsByItself({ durable: { settings, policy }, live }: ClusterState, record: MemberRecord): boolean {
   if (policy !== "automatic" || isKeptOut(record)) return false;
@@ -187,8 +189,8 @@ export function recoveryProblem(
 }
 
 /**
- * Reports the writes that were lost with a member's log. The problem stays until an operator acknowledges it, or the
- * loss is disproved. Spec: LOSS-1, REBUILD-4
+ * Reports writes that this member had, and that the primary lacks. The problem stays until an operator acknowledges the
+ * loss, or until it turns out that nothing was lost. Spec: LOSS-1, REBUILD-4
  */
 export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
   if (!lostWrites) return null;
@@ -209,7 +211,8 @@ export function lostWritesProblem({ live }: ClusterState, { name: member, lostWr
 
 function describeLoss({ amount, wallMs, foundBy, cause }: Loss): string {
   const time = formatUtcIso(wallMs);
-  // The size of an incomplete log says nothing about the commits that it lacks.
+  // If `cause` is set, the member's own log was incomplete. Its size then says nothing about how many commits were
+  // lost.
   if (!amount?.bytes || cause !== undefined) return `an unknown amount before ${time}`;
   const unit = (amount.unit ?? "bytes").slice(0, amount.bytes === 1 ? -1 : undefined);
   return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit} at ${time}`;

@@ -1,7 +1,7 @@
 /**
- * Turns the list of current problems into the events `problem-raised` and `problem-resolved`. Problems with the same
- * cause share an entry, so that only one of them is raised at a time. No decision about the cluster depends on this.
- * Spec: PROBLEM-1, PROBLEM-2
+ * Turns the list of current problems into the alert events `problem-raised` and `problem-resolved`. A problem is raised
+ * once it has lasted long enough. Problems with the same cause share an entry, so that only one of them is raised at a
+ * time. No decision about the cluster depends on this. Spec: PROBLEM-1, PROBLEM-2
  */
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { FAILOVER_FORECASTS } from "../../../domain/problems/dataservice.ts";
@@ -29,11 +29,13 @@ export const REVIEW_EVERY_MS = 10_000;
  */
 const MAX_COUNTED_MS = REVIEW_EVERY_MS + 2_000;
 
-/** The cause of every problem that keeps clients from writing. */
+/** All problems that keep clients from writing share this `cause`. */
 export const OUTAGE = "outage";
 
 interface RaisedProblem extends Pick<Problem, "code" | "member" | "severity" | "detail"> {
-  /** This key is the same for problems that replace each other. */
+  /**
+   * Groups the problems that can replace each other, such as the different ways in which one member is out of service.
+   */
   cause: string;
 }
 
@@ -48,7 +50,10 @@ export type ProblemEvent =
 interface RaiseDetails {
   version: string;
   epoch: number;
-  /** Only the member's own agent can tell whether the problem continues. */
+  /**
+   * Only the member's own agent can tell whether the problem continues, so it is not resolved while that agent is
+   * silent.
+   */
   isReported: boolean;
   /** The hosts whose checks have found the problem. */
   checked?: readonly HostName[];
@@ -63,7 +68,7 @@ export interface UnlistedProblems {
 }
 
 interface CauseEntry {
-  /** Null while no problem of this cause has lasted long enough. */
+  /** The problem that is currently raised for this cause. Null while none has lasted long enough. */
   raised: (RaisedProblem & RaiseDetails) | null;
   /** How long a problem has been waiting to be raised; null if none is. */
   waitingMs: number | null;
@@ -106,15 +111,16 @@ export const OUT_OF_SERVICE_CODES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Problems that are computed from the reports of the member's agent. The same holds for every problem with an `advice`
- * fact.
+ * The codes of problems that are computed from the reports of the member's agent, and so cannot be seen while it is
+ * silent. The same holds for every problem with an `advice` fact.
  */
 const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late", "archive-unavailable"]);
 
 function computeCause(problem: Problem): string {
   const { code, member, facts } = problem;
   if (isOutage(problem)) return OUTAGE;
-  // Only the first thing that blocks a failover is known, so all such forecasts share a cause. The policy has its own.
+  // All reasons why a failover would be blocked share one cause, because only the first of them is known at any time. A
+  // policy other than AUTOMATIC is the exception, and is a cause of its own.
   if (Object.hasOwn(FAILOVER_FORECASTS, code) && code !== "not-automatic") return "takeover";
   if (member !== null && OUT_OF_SERVICE_CODES.has(code)) return `member/${member}`;
   const subject = facts["check"] ?? member ?? facts["host"];
@@ -205,8 +211,8 @@ function reviewPresent(review: Review, entry: CauseEntry, worst: Problem, all: r
 }
 
 /**
- * Whether the coordinator has only just become reachable again. One member polls first, and the others would wrongly
- * seem to be missing.
+ * Whether the coordinator has only just become reachable again. No problem is raised then: one member polls first, and
+ * the others would wrongly seem to be missing.
  */
 function isJustReachableAgain(state: ClusterState): boolean {
   return state.live.unheardUntil !== undefined && state.live.at - state.live.unheardUntil < recentMs(state);
@@ -217,8 +223,8 @@ function listHosts({ facts: { hosts } }: Problem): readonly HostName[] {
 }
 
 /**
- * A recovery stops and starts a server, and takes its member through several states. Those should not each raise an
- * alert.
+ * Whether this is a problem of a member that is being recovered. A recovery stops and starts the server, and takes the
+ * member through several states. Those should not each raise an alert.
  */
 function isBeingRecovered({ durable: { plan } }: ClusterState, problem: Problem): boolean {
   const isPlanned = plan?.kind === "recover" && plan.member === problem.member && !plan.restart;
@@ -231,7 +237,8 @@ function reviewAbsent(review: Review, entry: CauseEntry, cause: string): CauseEn
   if (isHidden(state, cause, raised?.isReported === true ? raised.member : null)) return { ...entry, goneMs: null };
   if (raised === null) return null;
   if (mayStillExist(review.unlisted, raised)) return { ...entry, waitingMs: null, goneMs: null };
-  // A new instance of the coordinator needs this long to detect slow problems again, such as a silent member.
+  // A new instance of the coordinator resolves nothing at first. It needs this long to detect slow problems again, such
+  // as a silent member.
   const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
   const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + elapsedMs;
   if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { ...entry, waitingMs: null, goneMs };
@@ -249,15 +256,16 @@ function mayStillExist(
 }
 
 /**
- * Whether the list would lack a problem even if it still existed. `reporter` is the member whose agent has reported it.
+ * Whether problems of this cause cannot be detected now, so that their absence from the list proves nothing. `reporter`
+ * is the member whose agent had reported the problem, if any.
  */
 function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
   if (installationProblem(state) ?? isolationProblem(state)) return true;
   if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isReporting(state, reporter)) return true;
   const primary = activePrimary(asIfManaged(state));
   if (primary !== null && isReporting(state, primary)) return false;
-  // Most problems cannot be detected without a primary. A loss of writes can, and leaves the list only when it has
-  // really ended.
+  // No primary is reporting, and most problems cannot be detected without one. Lost writes can, so their problem leaves
+  // the list only when it has really ended.
   return (
     cause === OUTAGE ||
     ((state.durable.phase.kind !== "founding" || !!state.durable.watch?.primary) && !cause.startsWith("writes-lost"))

@@ -26,8 +26,8 @@ export function listRisks(state: ClusterState): Problem[] {
 }
 
 /**
- * Whether the promises in use would not delay a failover, because they end before a lease granted now would count as
- * expired. A single late reply causes such promises.
+ * Whether this is a `promises-in-use` problem whose promises would not delay a failover. That is so if they end before
+ * a lease granted now would count as expired. A single late reply to the primary causes such promises.
  */
 export function isBriefPromise(state: ClusterState, { code }: Problem): boolean {
   const { durable, lease, live } = state;
@@ -35,7 +35,10 @@ export function isBriefPromise(state: ClusterState, { code }: Problem): boolean 
   return (promisedUntil(state) ?? live.at) - live.at <= expiryWaitMs(lease, durable.settings);
 }
 
-/** Promises in use are a risk, because a primary needs them only when its agent cannot reach the coordinator. */
+/**
+ * Reports that members have promised the primary not to take over. That is a risk, because a primary asks for promises
+ * only when its agent cannot reach the coordinator.
+ */
 function promisesRisk(state: ClusterState, primary: MemberName): Problem | null {
   const until = promisedUntil(state);
   if (until === null) return null;
@@ -48,8 +51,8 @@ function promisesRisk(state: ClusterState, primary: MemberName): Problem | null 
 }
 
 /**
- * Whether promises that end at `until` were given within one lease of a takeover. The machine's clock starts at 0 when
- * a takeover ends.
+ * Whether the promises that end at `until` were given within one lease of this coordinator's takeover from another. The
+ * machine's clock starts at 0 when a takeover ends.
  */
 function isFromTakeover({ durable, lease, live }: ClusterState, until: number): boolean {
   return live.originAt > 0 && lease !== null && until <= lease.ttlMs + expiryWaitMs(lease, durable.settings);
@@ -64,7 +67,7 @@ function lateReplays(state: ClusterState, primary: MemberName): Problem[] {
     );
 }
 
-/** A paused replay is a problem of its own. */
+/** Whether the member's replay is paused. That is reported as a problem of its own, and not as a backlog. */
 function isPaused({ live }: ClusterState, name: MemberName): boolean {
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
   return troubles.some(({ code }) => code === "replay-paused");

@@ -75,8 +75,8 @@ function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
 }
 
 /**
- * Whether replay has stopped at a row that a MEMORY table has lost. Only the remedy of that `replay-failed` problem
- * works, so others are hidden.
+ * Whether replay has stopped at a row that is missing from a MEMORY table, which a restart has emptied. Only the remedy
+ * of that `replay-failed` problem works, so callers hide the member's other problems.
  */
 export function lacksMemoryRows(state: ClusterState, member: MemberName): boolean {
   return (
@@ -114,13 +114,15 @@ function isRelevant(state: ClusterState, member: MemberName, report: ProblemRepo
       (name) => !isDifferenceAllowed(state.durable.settings.allowedDifferences, name, [member]),
     );
   if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(report.names?.[0]));
-  // MariaDB stops replicating at an errant transaction, which has its own remedy.
+  // MariaDB stops replicating at an errant transaction. If that can be repaired, only the problem `errant-transactions`
+  // is shown, with its own remedy.
   if (code === "replay-failed")
     return isMemoryTableLost(report) || findErrantTransactions(state, member)?.isRepairable !== true;
   // Before the bootstrap, the bootstrap's own problem reports this, with another remedy.
   if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
   const primary = activePrimary(state);
-  // Replicas get the extra domain from the primary, whose remedy covers all members.
+  // If the primary has several GTID domains, the replicas got theirs from it. Only the primary's problem is shown then,
+  // because its remedy covers all members.
   if (code === "several-domains") return primary === null || primary === member || !hasSeveralDomains(state, primary);
   // Without a primary no replica can stream, and its server is not to blame.
   return code !== "not-streaming" || primary !== null;

@@ -20,7 +20,7 @@ export interface SiteView {
  */
 export type CoordinatorSite = string | null;
 
-/** Returns undefined for a dataservice without sites. */
+/** Builds the `sites` field of the status. Returns undefined for a dataservice without sites. */
 export function siteViews(state: ClusterState): { sites: SiteView[] } | undefined {
   const { identities, members } = state.durable;
   const hosts = Object.keys(identities);
@@ -51,8 +51,8 @@ export function syncSiteProblem(state: ClusterState): Problem | null {
 }
 
 /**
- * Evaluates how members and coordinator are spread over the sites. `findings` defeat a setting of the operator's.
- * `warnings` are drawbacks of a placement that may be intended.
+ * Evaluates how members and coordinator are spread over the sites. `findings` are problems that defeat the purpose of a
+ * setting that the operator has chosen. `warnings` are drawbacks of a placement that may be intended.
  */
 export function evaluatePlacement(
   state: ClusterState,

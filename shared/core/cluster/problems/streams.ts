@@ -17,9 +17,11 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
 }
 
 /**
- * Merges the problems about broken streams. `not-replicating` is only a consequence of `not-streaming`, which says why.
- * If several replicas give the same reason, it becomes one problem of the primary. `log-removed` says more than either.
- * Spec: STATE-6
+ * Merges the problems about broken replication streams, so that each fault is reported once.
+ * - `not-replicating` is dropped if the member also has `not-streaming`, which says why.
+ * - `not-streaming` is dropped if the member has `log-removed`, which says more.
+ * - If several replicas give the same reason for `not-streaming`, that becomes one problem of the primary.
+ *   Spec: STATE-6
  */
 export function mergeStreamProblems(state: ClusterState, problems: Problem[]): Problem[] {
   const reports = problems.filter(({ code }) => code === "not-streaming");

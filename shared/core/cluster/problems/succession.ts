@@ -37,14 +37,17 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { isInActiveSite, lastPrimary, getSite, listSites } from "../sites.ts";
 import { countUnlogged } from "../unlogged.ts";
 
-/** Returns an empty object, unless no member of the active site reports and another site could take over. */
+/**
+ * Returns the facts for advising a failover to another site, if no member of the primary's site reports and another
+ * site could take over. Otherwise it returns an empty object.
+ */
 function lostSiteFacts(state: ClusterState): LostSiteFacts {
   const names = Object.keys(state.durable.members);
   if (names.some((name) => isInActiveSite(state, name) && isReporting(state, name))) return {};
   const sites = siteFacts(state);
   if (sites.otherSites.length > 0) return { ...sites, isSiteSilent: true };
-  // Members that returned after the primary's last poll are not in its electorate, so only an operator's force can
-  // promote them.
+  // Look for members that came back after the primary's last poll. The primary did not know them as electable, so only
+  // a forced failover can promote them.
   const asserted = { epoch: state.durable.epoch, proof: "asserted" } as const;
   const returned = names.filter((name) => isReporting(state, name) && whyIneligible(state, asserted, name) === null);
   const otherSites = sites.site === null ? [] : listSites(state, returned);
@@ -95,7 +98,10 @@ function backlogFacts(state: ClusterState, member: MemberName): BacklogFacts {
   return { applier: member, toApply, unit: getLogUnit(position.engine), ...(ageMs !== null && { ageMs }) };
 }
 
-/** An unresponsive server is not reported here, because it may still serve its clients. */
+/**
+ * Reports a primary whose server is read-only or not running. An unresponsive server is not reported here, because it
+ * may still serve its clients.
+ */
 function notWritableProblem({ live }: ClusterState, member: MemberName): Problem | null {
   const report = live.hosts[member]?.poll.server?.report;
   if (!report || report.state === "unresponsive" || (report.state === "running" && report.writable)) return null;
@@ -126,7 +132,8 @@ function electionFacts(state: ClusterState, phase: PhaseOf<"collecting">): Elect
     awaited: missingQuorumMembers(state, phase),
     heldBackMs: budgetDelayMs(state, phase),
     ...lostSiteFacts(state),
-    // The winner applies its own backlog before it takes the old primary's last commits.
+    // The winner first applies the log that it has already received, and only then the part that it fetches from the
+    // old primary.
     ...(phase.salvage.kind === "fetching" && backlogFacts(state, phase.salvage.winner)),
   };
   if (startingOldPrimary(state) !== null) return { ...facts, waitsFor: "start" };
@@ -167,7 +174,10 @@ function outageProblem(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   });
 }
 
-/** Lists the members with several GTID domains, if no other member can take over. */
+/**
+ * Lists the members whose positions cannot be compared, because they have several GTID domains. The list is empty if
+ * another member can take over.
+ */
 function uncomparedMembers(state: ClusterState, phase: PhaseOf<"vacant" | "collecting">): MemberName[] {
   if (eligibleMembers(state, phase).length > 0) return [];
   return Object.keys(state.durable.members).filter(

@@ -12,8 +12,8 @@ import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";
 
 /**
- * These codes are not reported here. The other manager sets its own synchronous standbys, and `observedProblems` covers
- * the rest.
+ * Server problems with these codes are not shown for a watched dataservice. The other manager sets its own synchronous
+ * standbys, and `observedProblems` covers the rest.
  */
 const LEFT_OUT: ReadonlySet<string> = new Set([
   "own-standby-names",

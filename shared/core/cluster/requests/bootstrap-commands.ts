@@ -17,8 +17,9 @@ import { planDurability } from "../watch/adoption.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 
 /**
- * Before the bootstrap, an operator can only name another first primary, readmit an agent that has lost its state, or
- * keep the durability that the servers already have. Spec: FOUND-8
+ * Handles a command before the bootstrap. Only three things are possible then: naming another first primary, keeping
+ * the synchronous replication that the servers already have, and letting an agent that has lost its state back in.
+ * Spec: FOUND-8
  */
 export function handleBeforeBootstrap(
   ctx: StepContext,
@@ -43,8 +44,9 @@ export function handleBeforeBootstrap(
 }
 
 /**
- * Names another first primary. The server named before is usually a primary already, and its owner may start it
- * writable again, which would give two. So this needs force, unless that server is seen in recovery.
+ * Names another member as the first primary. That needs force, unless the server that was named before is seen in
+ * recovery. That server is usually a primary already, and its administrator may start it writable again, which would
+ * give two primaries.
  */
 function setFirstPrimary(
   ctx: StepContext,
@@ -71,8 +73,8 @@ function setFirstPrimary(
 }
 
 /**
- * Accepts the next agent that has this member's token. That is safe before the bootstrap, because there is no reign or
- * promise that it could have forgotten.
+ * Forgets the member's agent, so that the next agent with this member's token is accepted. That is safe before the
+ * bootstrap, because there is no reign or promise that an agent could have forgotten.
  */
 function forgetAgent(ctx: StepContext, name: MemberName, { logRequest }: CommandOptions): ClusterResponse {
   logRequest();
@@ -90,7 +92,7 @@ export interface BootstrapView {
   /** What prevents the bootstrap although all have reported, and the members concerned. */
   obstacle: BootstrapBlocker | null;
   members: MemberName[];
-  /** The same as a sentence, with the remedy. */
+  /** A sentence that describes `waitsFor` or `obstacle`, with the remedy. */
   detail: string;
 }
 

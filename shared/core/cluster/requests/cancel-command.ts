@@ -17,8 +17,8 @@ interface CancelCommandOptions {
 
 /**
  * Cancels a recovery, a provision, a restart, or a switch that can still be undone. If no operation runs, it cancels a
- * copy that has outlived its operation. The response names the operation, which ends with the code `cancelled`.
- * Spec: CANCEL-1
+ * clone that an agent is still making for an operation that has ended. The response names the operation, which ends
+ * with the code `cancelled`. Spec: CANCEL-1
  */
 export function cancelOperation(
   ctx: StepContext,
@@ -55,7 +55,8 @@ export function isCancellable(state: ClusterState): boolean {
 }
 
 /**
- * Cancels a copy that has no operation any more. It starts a recovery whose only step tells the agent to end the copy.
+ * Cancels a clone that is still running although its operation has ended. It starts a recovery whose only step tells
+ * the agent to stop copying.
  */
 function cancelCopy(ctx: StepContext, { by, logRequest }: CancelCommandOptions): ClusterResponse {
   const { dataservice } = ctx.durable;

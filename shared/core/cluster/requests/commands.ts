@@ -154,11 +154,11 @@ function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean):
   const { operation, phase } = ctx.durable;
   const mayAssert = request.kind === "failover" && force && (phase.kind === "deposing" || phase.kind === "reigning");
   const isChanging = isReignChanging(ctx);
-  // An operator can change a request for durability while it is being carried out.
+  // An operator may request another durability while a change of durability is still under way.
   const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isChanging;
   // The delay between repeated failovers limits only automatic ones, so an operator can skip it.
   const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && budgetDelayMs(ctx, phase) > 0;
-  // Nor does an operator's failover to another site have to wait for the search for a successor in the active site.
+  // An operator's failover to another site does not have to wait for an election within the primary's site.
   const isToSite = request.kind === "failover" && requestedSite(ctx, request) !== undefined;
   if (isToSite && (phase.kind !== "collecting" || (ctx.durable.plan === null && !phase.toSite))) return null;
   if ((operation === null && !isChanging) || mayAssert || isRevision || isHeldBack) return null;
@@ -204,14 +204,15 @@ function failover(
       beginOperation(ctx, op, "failover", true);
       emitPreview(ctx, op, { deposed, to, site });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
-      // The failed failover has named the members that may have the last commits. With force, or consent to the loss,
-      // this one goes ahead without them.
+      // The previous attempt failed because members that may have the last commits did not report. With force, or with
+      // consent to the loss, this attempt goes ahead without them.
       const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";
       const proof = force ? assertReignOver(ctx, phase) : phase.proof;
       retryElection(ctx, { ...phase, proof }, { ...attempt, mayLose });
       return { kind: "accepted", op };
     }
-    // Only a delayed failover gets here. During any other, `refuseBusy` has refused the command.
+    // Only a failover that is delayed after repeated failovers gets here. During any other election, `refuseBusy` has
+    // refused the command.
     case "collecting":
       logRequest();
       ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
@@ -223,7 +224,7 @@ function failover(
 }
 
 /**
- * Ends the reign of a silent primary whose host is dead. No timeout can prove that, so the operator vouches for it.
+ * Ends the reign of a silent primary because the operator asserts that its host is dead. No timeout can prove that.
  * Spec: POLICY-3
  */
 function assertDead(
@@ -242,8 +243,8 @@ function assertDead(
       `the primary '${primary}@${dataservice}' is not FAILED: use \`switch\`, or \`datasource ${primary} fail\``,
     );
   }
-  // Even force waits for the length of one lease, because a cut-off connector may route to the old primary for that
-  // long.
+  // Even with force, the primary must have been silent for the length of one lease. A cut-off connector may route to
+  // the old primary for that long.
   const silentMs = ctx.live.at - (ctx.live.hosts[primary]?.handledAt ?? 0);
   const ttlMs = Math.max(ctx.durable.settings.ttlMs, ctx.lease?.ttlMs ?? 0);
   if (silentMs < ttlMs) {
@@ -422,7 +423,8 @@ function setPolicy(ctx: StepContext, policy: Policy, logRequest: () => void): Cl
     if (ctx.durable.restoration !== null) ctx.durable = { ...ctx.durable, restoration: null };
     if (from === policy) return;
     const policyVersion = ctx.durable.policyVersion + 1;
-    // A member that has not confirmed this version may still act as in MAINTENANCE, where its lease does not expire.
+    // Remember the policy version that ends MAINTENANCE. A member that has not confirmed this version may still act as
+    // in MAINTENANCE, where its lease does not expire.
     const expiresFromPolicyVersion = from === "maintenance" ? policyVersion : ctx.durable.endlessBelow;
     ctx.durable = { ...ctx.durable, policy, policyVersion, endlessBelow: expiresFromPolicyVersion };
     emit(ctx, { kind: "policy-changed", from, to: policy, policyVersion });

@@ -105,8 +105,8 @@ function takeOffline(
 }
 
 /**
- * Excludes a datasource on an operator's command. The open primary is fenced first; any other member is excluded at
- * once. Spec: POLICY-4
+ * Takes a member out of service for an operator's `fail`, `shun` or `offline`. The open primary must be fenced first.
+ * Any other member is taken out at once. Spec: POLICY-4
  */
 function excludeByOperator(
   ctx: StepContext,

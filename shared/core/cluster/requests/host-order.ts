@@ -12,7 +12,10 @@ import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 import { handleRequest } from "./commands.ts";
 
-/** Even a switch that is undone ends sessions, so one stop request gets only this many attempts. */
+/**
+ * The most switches that are tried for one request of a host to stop its server. Each attempt ends client sessions,
+ * even if it is undone.
+ */
 const MAX_SWITCHES = 2;
 
 /**
@@ -38,7 +41,8 @@ export function switchBeforeStop(ctx: StepContext, name: MemberName): boolean {
     Boolean(isPossible) &&
     ctx.durable.operation === null &&
     handleRequest(ctx, { kind: "switch", to: null }, origin).kind === "accepted";
-  // If no switch has begun, this reply lets the host stop its server, so no later poll may begin one.
+  // If no switch has begun, the reply to this poll lets the host stop its server. So use up all attempts, to keep a
+  // later poll from beginning a switch.
   setCounts({ ...others, [name]: isBegun ? begun + 1 : MAX_SWITCHES });
   return isBegun;
 }

@@ -33,8 +33,8 @@ export function provision(
   }
   if (hasDuplicateAgent(ctx, name)) return refusedAsDuplicate(ctx, name);
   const poll = ctx.live.hosts[name]?.poll;
-  // Force skips this check, to readmit an agent that has lost its state. Until then that agent's polls are refused, so
-  // it seems silent.
+  // Force skips this check, so that an agent that has lost its state can be let back in. Such an agent seems silent,
+  // because its polls are refused until then.
   if (!force && (!poll || !isReporting(ctx, name))) {
     return refused(
       "wrong-state",

@@ -21,7 +21,7 @@ import {
 
 /**
  * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can
- * only promote a member that was welcomed by force. Spec: RECOVER-4
+ * only promote a member that an operator has chosen with `datasource M welcome --force`. Spec: RECOVER-4
  */
 export function recoverAll(ctx: StepContext, logRequest: () => void): ClusterResponse {
   const { members, phase, policy } = ctx.durable;
@@ -65,7 +65,7 @@ export function recoverAll(ctx: StepContext, logRequest: () => void): ClusterRes
   return { kind: "accepted", op };
 }
 
-/** Recovers one member. With force, this also readmits an agent that has lost its state. Spec: RECOVER-4 */
+/** Recovers one member. With force, this also lets an agent back in that has lost its state. Spec: RECOVER-4 */
 export function recoverOne(
   ctx: StepContext,
   record: MemberRecord,
@@ -81,7 +81,8 @@ export function recoverOne(
   }
   const hasTwoAgents = hasDuplicateAgent(ctx, name);
   if (hasTwoAgents && !force) return refusedAsDuplicate(ctx, name);
-  // Force is accepted for an ONLINE member whose agent is not reporting, because that state may be outdated.
+  // An ONLINE member has nothing to recover. Force overrides that if its agent is not reporting, because ONLINE may
+  // then be outdated.
   if (
     state === "online" &&
     record.replicator === undefined &&
@@ -92,8 +93,9 @@ export function recoverOne(
   logRequest();
   const { phase } = ctx.durable;
   if (hasTwoAgents) resolveDuplicate(ctx, name);
-  // The remaining agent may be a copy that does not know the original's promises, so it leaves the electorate. The last
-  // primary has given no promises.
+  // Of two agents for one member, the remaining one may be the copy, which does not know the promises that the original
+  // gave. So the member is removed from the electable ones. That is unnecessary for the last primary, which has given
+  // no promises.
   const isLast = phase.kind === "vacant" && phase.deposed === name;
   if (hasTwoAgents && !isLast) removeFromElectorate(ctx, name);
   if (phase.kind === "vacant" && phase.deposed === name) return reopenLastPrimary(ctx, phase, force);
@@ -112,12 +114,18 @@ export function recoverOne(
   return { kind: "accepted", op };
 }
 
-/** Whether an automatic recovery was interrupted, for example by this command, and has left its member OFFLINE. */
+/**
+ * Whether an automatic recovery has left this member OFFLINE because it was interrupted, for example by the `recover`
+ * command that is being handled.
+ */
 function isPartlyRecovered(ctx: StepContext, name: MemberName, primary: MemberName): boolean {
   return ctx.durable.members[name]?.state === "offline" && name in ctx.live.rejoins && !streamsFrom(ctx, name, primary);
 }
 
-/** Whether a member's server or replay has stopped. It can still be ONLINE: after a replay error, or in MAINTENANCE. */
+/**
+ * Whether a member's server or replay has stopped. The member can still be ONLINE then: after a replay error, or in
+ * MAINTENANCE.
+ */
 function isHalted(ctx: StepContext, name: MemberName): boolean {
   return ctx.live.hosts[name]?.poll.server?.report.state === "stopped" || hasReplayFailed(ctx, name);
 }
@@ -127,8 +135,8 @@ function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: bo
   const { deposed } = phase;
   setState(ctx, deposed, "offline", { kind: "none" });
   const attempt = { kind: "datasource-recover", cause: "operator-restart", byOperator: true, isForced: false } as const;
-  // An agent that has lost its state is not in the electorate. It can be elected at once only if the operator asserts
-  // that the reign is over.
+  // An agent that has lost its state does not count as electable. Its member can be elected at once only if the
+  // operator asserts that the reign is over.
   const proof = force ? assertReignOver(ctx, phase) : phase.proof;
   const op = beginReopening(ctx, { ...phase, proof }, { ...attempt, target: deposed });
   emit(ctx, { kind: "recovery-started", op, member: deposed }, op);
@@ -136,7 +144,10 @@ function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: bo
   return { kind: "accepted", op };
 }
 
-/** A replica that an operator has shunned, and that has replicated all along, needs no repair. */
+/**
+ * Whether the member is a replica that an operator has shunned, and that still replicates. Such a member needs no
+ * repair.
+ */
 function isMerelyShunned(
   ctx: StepContext,
   { name, role, reason, replicator }: MemberRecord,
@@ -146,7 +157,7 @@ function isMerelyShunned(
   return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 
-/** Ends a member's exclusion. It becomes OFFLINE, not yet ONLINE. */
+/** Ends an operator's `shun` or `fail` of a member. The member becomes OFFLINE, not yet ONLINE. */
 export function endExclusion(ctx: StepContext, name: MemberName, op: number): void {
   setState(ctx, name, "offline", { kind: "none" });
   emit(ctx, { kind: "datasource-set", op, member: name, to: "offline" }, op);
@@ -168,7 +179,10 @@ function beginRecovery(
   emitRecoveryBegun(ctx, plan);
 }
 
-/** Starts an operation that opens a primary again. Returns its number, which is that of the first attempt. */
+/**
+ * Starts an operation that opens the last primary again. Returns the operation's number, which stays the same although
+ * later attempts get higher ones.
+ */
 export function beginReopening(
   ctx: StepContext,
   phase: PhaseOf<"vacant">,

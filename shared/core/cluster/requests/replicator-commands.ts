@@ -1,5 +1,6 @@
 /**
- * Operators' commands to stop and start the replication of one replica. Its agent gets the order with its next replies.
+ * Operators' commands to stop and start the replication of one replica. Its agent learns of them from the replies to
+ * its next polls.
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";

@@ -84,7 +84,8 @@ function findRestartBlocker(
   if (ctx.durable.members[name]?.replicator === "offline")
     return { code: "wrong-state", detail: `has its replicator OFFLINE: \`replicator ${name} online\` first` };
   if (isReplicating(ctx, name, primary)) return null;
-  // After a change of the primary, an ONLINE replica has no stream for a moment. The restart waits for that stream.
+  // After a change of the primary, an ONLINE replica has no stream for a moment. That does not block the restart, which
+  // waits for the stream.
   if (ctx.durable.members[name]?.state === "online" && isReporting(ctx, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
 }

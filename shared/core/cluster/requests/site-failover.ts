@@ -1,6 +1,7 @@
 /**
- * An operator's failover to another site. It needs the same proof as any other failover, and also consent: if writes
- * can be lost, it is refused with a statement of the loss until the operator accepts that. Spec: SITE-3
+ * An operator's failover to another site. Like any failover, it needs a proof that the old primary has stopped writing.
+ * It also needs consent: if writes can be lost, it is refused with a statement of the loss until the operator accepts
+ * that loss. Spec: SITE-3
  */
 import type { MemberName, SiteName } from "../../../domain/names.ts";
 import { toLogAmount, getLogUnit } from "../../../domain/position.ts";
@@ -75,8 +76,8 @@ export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): C
 }
 
 /**
- * `begin` starts an ordinary failover, which is then restricted to the site. It is safe to refuse after that, because a
- * refusal discards all changes of this step.
+ * Starts a failover to another site. It calls `begin`, which starts an ordinary failover, and then restricts the
+ * election to that site. It may still refuse after `begin`, because a refusal discards all changes of this step.
  */
 export function failoverToSite(
   ctx: StepContext,

@@ -1,6 +1,6 @@
 /**
- * The operator's command after `pg_upgrade`, which turns the last primary's data into a new cluster. That has a new
- * system identifier, so no server of the old cluster can replicate from it.
+ * The operator's command after `pg_upgrade`, which turns the last primary's data into a new PostgreSQL cluster. The new
+ * cluster has another system identifier, so no server of the old cluster can replicate from it.
  */
 import { UPGRADE_UNFINISHED } from "../../../domain/engines.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";

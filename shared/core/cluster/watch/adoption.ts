@@ -3,8 +3,9 @@
  *
  *   requested -> (every agent has probed again) -> offered -> (the primary's agent has begun) -> managed
  *
- * No server is touched until the last step, and the adoption is withdrawn if the other manager moves anything. After
- * that step the operation waits for the lease and for the replicas (confirmations.ts). Spec: TRIAL-4, TRIAL-5
+ * "Offered" means that the primary's agent is told to take its server over. No server is touched until the last step,
+ * and the adoption is withdrawn if the other manager moves anything. After that step the operation waits for the lease
+ * and for the replicas (confirmations.ts). Spec: TRIAL-4, TRIAL-5
  */
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { startWaitingForHosts, confirmationTimeoutMs } from "../confirmations.ts";
@@ -117,8 +118,9 @@ export function isOfferedTo(state: ClusterState, host: string): boolean {
 }
 
 /**
- * Starts the first epoch once every agent has probed again and nothing blocks it. That happens only in a poll of the
- * primary, so that the order goes out with this reply. `primary` is the primary from before this step.
+ * Starts the first epoch, and so offers it to the primary's agent, once every agent has probed its server again and
+ * nothing blocks the adoption. That happens only during a poll of the primary, so that the `adopt` command goes out
+ * with this reply. `primary` is the primary from before this step.
  */
 function offerIfReady(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
   const late = Object.keys(ctx.durable.members).filter((name) => !hasProbedAgain(ctx, name));
@@ -146,9 +148,11 @@ function hasProbedAgain({ live }: ClusterState, name: string): boolean {
 }
 
 /**
- * Withdraws an offer that no longer holds. That is safe only in a poll of the primary: an agent has one poll in flight
- * at a time, so if it has had a reply from this instance and has attempted nothing, it will never obey an earlier
- * reply. The epoch stays unopened.
+ * Withdraws the adoption if the primary's agent was told to take its server over, but the conditions for that no longer
+ * hold. The epoch then stays unopened.
+ *
+ * This is safe only during a poll of the primary, because an agent has one poll in flight at a time. If this poll shows
+ * that the agent has had a reply from this instance and has not begun to open, it will never obey an earlier reply.
  */
 function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">): void {
   const host = ctx.live.hosts[primary];

@@ -15,7 +15,8 @@ export function observedProblems(state: ClusterState, { isStrict = false } = {})
   const records = Object.values(asIfManaged(state).durable.members);
   // Until every agent is set up, the primary may be on a host that does not report yet.
   const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isReporting(state, name));
-  // If a replica still streams, only the primary's agent may be gone. That is reported as a separate problem.
+  // If a replica still streams, the primary's server may be running while only its agent is gone. The silent agent is
+  // reported as a separate problem.
   const isAnyStreaming = records.some(
     ({ name }) => isReporting(state, name) && state.live.hosts[name]?.poll.server?.receiver.state === "streaming",
   );
@@ -65,7 +66,10 @@ export function hostBlockers(state: ClusterState): Problem[] {
   });
 }
 
-/** Lists the members whose agents cannot tell whether another manager acts. The operator must vouch for them. */
+/**
+ * Lists the members whose agents cannot tell whether another manager acts on their servers. The operator must confirm
+ * with `adopt --force` that none does.
+ */
 export function unseenManagers(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
     .filter(

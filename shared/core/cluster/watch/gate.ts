@@ -58,8 +58,8 @@ function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): 
   if (event.kind === "hosts") return HOST_CHANGES.has(event.change.kind);
   if (event.kind === "job") return event.request.kind === "check" || event.request.kind === "checked";
   if (event.kind !== "command") return EVENTS.has(event.kind);
-  // With force, `datasource-recover` readmits an agent that has lost its state, and `failover` ends an adoption whose
-  // primary has died.
+  // Two more commands are allowed with force. `datasource-recover` lets an agent back in that has lost its state, and
+  // `failover` ends an adoption whose primary has died.
   const forcible = phase.kind === "founding" ? "datasource-recover" : "failover";
   return COMMANDS.has(event.command.kind) || (event.force && event.command.kind === forcible);
 }

@@ -1,6 +1,6 @@
 /**
- * Tracks the primary of a watched dataservice, and records for each loss of it what a failover would have done.
- * Spec: TRIAL-3
+ * Tracks the primary of a watched dataservice. Each time that the primary stops accepting writes (a "loss"), it records
+ * what a failover by Interrex would have done. Spec: TRIAL-3
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
@@ -91,7 +91,8 @@ function trackLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null)
   const lastedMs = ctx.live.wallMs - loss.seenWallMs;
   if (loss.couldActWallMs === null && (arePositionsFinal(ctx, loss) || lastedMs >= recentMs(ctx)))
     loss = { ...loss, couldActWallMs: ctx.live.wallMs, ...forecast(ctx, member) };
-  // A switchover that takes its usual time is reported only once, when it is over.
+  // A loss that may be a planned switchover gets no event of its own at first. If it ends within `silentMs`, only its
+  // end is reported.
   const isWorthReporting = !mayBePlanned(loss) || lastedMs >= ctx.durable.settings.silentMs;
   if (!loss.isAnnounced && loss.couldActWallMs !== null && isWorthReporting) {
     const { isAnnounced: _, ...fields } = loss;
@@ -109,8 +110,8 @@ function newLoss(state: ClusterState, member: MemberName, how: PrimaryLossKind):
 }
 
 /**
- * Corrects the kind of a loss from the newest report. An agent may need a moment to find that its server was shut down
- * cleanly. And an immediate stop looks like a clean shutdown until it is over.
+ * Corrects how the primary was lost (`stopped` or `shut-down`), from its newest report. An agent may need a moment to
+ * find that its server was shut down cleanly. And an immediate stop looks like a clean shutdown until it is over.
  */
 function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
   const how = classifyLoss(state, loss.member);
@@ -148,8 +149,8 @@ function lastPollWallMs({ live }: ClusterState, name: MemberName): number {
 }
 
 /**
- * Whether an election could be decided now. After a server has stopped, it would wait for the replicas' streams to end.
- * In the other cases it would stop them itself.
+ * Whether an election could be decided now. After the primary's server has stopped, an election would wait for the
+ * replicas' streams to end. If the primary is silent or read-only, it would stop those streams itself, and not wait.
  */
 function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): boolean {
   if (how === "silent" || how === "read-only") return true;
@@ -175,7 +176,8 @@ function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "
   const local = candidates.map((candidate) => Object.assign({}, candidate, { position: choice.winner.position }));
   const winner = winnerInSite(asManaged, {}, choice.winner, local);
   if (winner === null) return nobody("no-candidate-in-site");
-  // The tail of a dead server's log would have been fetched, and synchronous commits are never lost.
+  // Nothing would be lost with synchronous commits, or if the dead server's agent has read the end of its log (`tail`),
+  // which the winner would fetch.
   const mayLose = state.durable.durability === "async" && !state.live.hosts[deposed]?.poll.server?.tail;
   if (mayLose && isBeyondLimit(asManaged, winner.position, measureLostLog(asManaged, winner, { candidates, deposed })))
     return nobody("loss-exceeds-limit");

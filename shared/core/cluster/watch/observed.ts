@@ -26,8 +26,8 @@ export function writableMembers(state: ClusterState): MemberName[] {
 }
 
 /**
- * Returns the only writable member, or null if there are several. If none is seen writable, the last primary stays
- * until that counts as a loss.
+ * Returns the only writable member, or null if there are several. If none is seen writable, it returns the last
+ * primary, until that one is silent or is recorded as lost.
  */
 export function observedPrimary(state: ClusterState): MemberName | null {
   const [first, second] = writableMembers(state);
@@ -52,8 +52,8 @@ export function findReplicationSource({ durable, live }: ClusterState, name: Mem
 }
 
 /**
- * Returns the state in which `primary` reigns and each member is as observed. The state of a managed dataservice is
- * returned unchanged.
+ * Returns the state that a watched dataservice would have if it were managed: `primary` (by default the observed one)
+ * reigns, and each member is as observed. The state of a managed dataservice is returned unchanged.
  */
 export function asIfManaged(state: ClusterState, primary?: MemberName): ClusterState {
   if (!isWatched(state)) return state;
@@ -103,7 +103,9 @@ function withReign(state: ClusterState, primary: MemberName | null): ClusterStat
   };
 }
 
-/** Fills in the name of a server's upstream, which an agent that only observes was never told. */
+/**
+ * Fills in the name of the member from which a server replicates. An agent that only watches was never told that name.
+ */
 function withUpstream(host: LiveHost, upstream: MemberName | null): LiveHost {
   const { server } = host.poll;
   if (!server || !("upstream" in server.receiver)) return host;
