@@ -122,8 +122,8 @@ export interface ConnectorReport {
 export const MAX_RESULT_TEXT = { value: 200, detail: 2_000 } as const;
 
 /**
- * A promise not to take over that this member has given to the primary `holder`, and that has not expired (Spec:
- * ALONE-4).
+ * A promise not to take over that this member has given to the primary `holder`, and that has not expired
+ * (Spec: ALONE-4).
  */
 export interface PromiseReport {
   holder: MemberName;

@@ -1,6 +1,6 @@
 /**
- * Checks whether commits really wait for replicas, using what the agents observe in their servers (Spec: WATCH-3,
- * WATCH-4). Sync sets only say what the coordinator has ordered, and a person can change a server's settings without
+ * Checks whether commits really wait for replicas, using what the agents observe in their servers
+ * (Spec: WATCH-3, WATCH-4). Sync sets only say what the coordinator has ordered, and a person can change a server's settings without
  * telling its agent. A time in which commits did not wait is a gap (`syncGap`).
  */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";

@@ -8,8 +8,8 @@
  * reconstructs its state from their reports: counters above those of all vouchers, the current or last reign, and the
  * members that operators had excluded.
  *
- * AUTOMATIC becomes MANUAL, because an operator's last decision may be lost, and nothing automatic may undo it (Spec:
- * G4). The exception is a coordinator with a standby, if its copy of the state has every operator's request that the
+ * AUTOMATIC becomes MANUAL, because an operator's last decision may be lost, and nothing automatic may undo it
+ * (Spec: G4). The exception is a coordinator with a standby, if its copy of the state has every operator's request that the
  * vouchers know of.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";

@@ -1,8 +1,8 @@
 /**
  * The electorate is the list of members that may be elected. The primary gets that list with its lease.
  *
- * Without the coordinator, a primary keeps writing only while every member on its list promises not to take over (Spec:
- * ALONE-4). One dead member would then stop it. So while the primary polls, the coordinator removes members that could
+ * Without the coordinator, a primary keeps writing only while every member on its list promises not to take over
+ * (Spec: ALONE-4). One dead member would then stop it. So while the primary polls, the coordinator removes members that could
  * not promise or would not be elected.
  *
  * A removal takes effect at once, because a primary with the older, longer list only asks for more promises. An added

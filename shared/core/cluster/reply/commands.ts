@@ -261,8 +261,8 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
   const place = ctx.live.hosts[phase.primary]?.poll.place ?? null;
   if (phase.opened || isGrantedElsewhere(ctx, phase.epoch, place)) return null;
   if (phase.how === "adopt") return { kind: "adopt" };
-  // A restarted server may have less log than it was elected with, and that is known only once it has started (Spec:
-  // OPEN-11).
+  // A restarted server may have less log than it was elected with, and that is known only once it has started
+  // (Spec: OPEN-11).
   if (report.state === "starting") return null;
   return { kind: "promote", proof: phase.proof, timeline: phase.timeline };
 }
@@ -339,8 +339,8 @@ function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name
 
 /**
  * Whether a member has less log than before, and may still find the rest in its own files. It must not stream yet: it
- * would receive the rest within milliseconds, and nobody would notice that its data directory is an older copy (Spec:
- * ID-14).
+ * would receive the rest within milliseconds, and nobody would notice that its data directory is an older copy
+ * (Spec: ID-14).
  */
 function isStillReading(ctx: StepContext, name: MemberName): boolean {
   if (findLogProblem(ctx, name) !== "log-unread") return false;
