@@ -29,6 +29,13 @@ describe("the manual of monitoring", () => {
     expect(sorted(firstCells("The agents' metrics"))).toEqual(sorted(OF_AGENTS.map(({ name }) => name)));
   });
 
+  test("has every alert with its severity, and no other", () => {
+    const rules = [...read("monitoring/alerts.yml").matchAll(/- alert: (\w+)[^]*?severity: (\w+)/g)];
+    expect(rules.length).toBeGreaterThan(10);
+    expect(sorted(firstCells("All alerts"))).toEqual(sorted(rules.map(([, name = ""]) => name)));
+    expect(rules.filter(([, name, severity]) => !PAGE.includes(`| \`${name}\` | ${severity} |`))).toEqual([]);
+  });
+
   test("names only critical alerts that exist", () => {
     const rules = [...read("monitoring/alerts.yml").matchAll(/- alert: (\w+)[^]*?severity: (\w+)/g)];
     const critical = rules.flatMap(([, name = "", severity]) => (severity === "critical" ? name : []));
