@@ -171,7 +171,8 @@ function countStart(file: StateFile, config: AgentConfig): MemberDurable {
     ]);
   }
   const before = stored ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
-  // A system id that was recorded while only watching may not belong to the system that the agent will manage.
+  // The stored system id is dropped until the dataservice is bootstrapped. An id that was recorded in watch-only mode
+  // may not be that of the database that the agent will manage.
   const systemId = before.founded ? before.systemId : null;
   const durable = { ...before, systemId, startCount: before.startCount + 1 };
   file.write(durable, true);

@@ -190,7 +190,8 @@ export class Backups {
     if (retentionMs === undefined) return;
     const kept = await deleteExpired(job, directory, { made: newBackup, fromWallMs: Date.now() - retentionMs });
     const starts = kept.flatMap(({ gtids, systemId }) => (gtids === null ? [] : [{ gtids, systemId }]));
-    // A backup with unknown GTIDs may need the whole archive, so nothing is pruned while one is kept.
+    // The archive is pruned only if the GTIDs of every remaining backup are known. A backup with unknown GTIDs may need
+    // the whole archive.
     if (starts.length === kept.length) await this.#driver.pruneArchive?.(job, directory.path, starts);
   }
 

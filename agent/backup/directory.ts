@@ -2,18 +2,19 @@
  * Stores backups in `backup_directory`. Each backup is a directory named `TIME-HOST`, and gets that name only when all
  * of it is on disk. It contains:
  *
- * - `data` with the tool's copy, and `checksums` with the CRC of each file; or `data.tar.zst`, which has its own
- *   checksum,
- * - `files`, with the size of each file of the copy. Readers of the backup lock this file,
- * - `backup.json` (see `manifest.ts`), and `proved` once the backup has been restored and checked.
+ * - `data`: the tool's copy, and `checksums`: the CRC of each file in it.
+ * - `data.tar.zst`: replaces those two in a compressed backup, and has its own checksum.
+ * - `files`: the size of each file of the copy. Readers of the backup lock this file.
+ * - `backup.json`: see `manifest.ts`.
+ * - `proved`: present once the backup has been restored and checked.
  *
- * Backups of version 0.3 have only `data` and `files`.
+ * Backups made by Interrex 0.3 have only `data` and `files`.
  *
- * All access goes through child programs that run as the server's account, because a network file system may hang, and
- * may refuse root.
+ * A network file system may hang, and may refuse root. So all access goes through child programs that run as the
+ * server's account.
  *
- * A backup is compressed only after the tool has ended, because a clone cannot be streamed, and `--prepare` needs the
- * files.
+ * A backup is compressed only after the tool has ended: MySQL's clone cannot be streamed, and `mariadb-backup
+ * --prepare` needs the files.
  */
 import { basename, join } from "node:path";
 import { extractWarnings } from "#shared/domain/warnings.ts";
@@ -42,7 +43,10 @@ export interface StoredBackup {
 }
 
 interface UnpackOptions {
-  /** `backup_restore_command`, which then does the copying, and its environment variables. */
+  /**
+   * `script` is the operator's `backup_restore_command`. If it is set, it does the copying, with `variables` in its
+   * environment.
+   */
   script?: string | undefined;
   variables?: Record<string, string>;
   /** The copy will be deleted soon, so it need not be flushed to disk. */
@@ -93,7 +97,10 @@ export class BackupDirectory {
     this.target = join(this.#partial, "data");
   }
 
-  /** `backup_directory` itself is never created, because it may be missing only while its disk is not mounted. */
+  /**
+   * Rejects unless the server's account can write to `backup_directory`. That directory is never created here: if it is
+   * missing, its disk may just not be mounted.
+   */
   async assertWritable(job: Job): Promise<void> {
     await runScript(job, 'test -d "$1" && test -w "$1"', [this.path]).catch(() => {
       throw new Error(`the server's account cannot write to ${this.path}`);
@@ -175,7 +182,8 @@ export class BackupDirectory {
    * Locks the backup until the job's signal is aborted, so that no host's retention deletes it or the archive after it.
    */
   hold(job: Job, backup: StoredBackup): void {
-    // A failure is ignored. Storage without locks can still serve a restore, and `remove` deletes nothing there.
+    // A failure to lock is ignored. Storage without locks can still serve a restore safely, because `remove` deletes
+    // nothing on such storage.
     runScript(job, 'exec 9<"$1/files" && flock -s 9 && exec sleep infinity', [backup.path]).catch(() => {});
   }
 

@@ -26,7 +26,7 @@ export interface NativeBackupTool {
   backUp: (job: Job, directory: string) => Promise<CompletedBackup | void>;
   /** Restores the newest backup from the tool's own repository, and returns its name. */
   restore?: (job: Job, place: RestoreDestination) => Promise<string>;
-  /** Never rejects. */
+  /** Checks the tool's installation and configuration. Never rejects. */
   check: (job: Job) => Promise<EngineCheck[]>;
 }
 
@@ -42,12 +42,16 @@ export interface ArchiveHost {
 }
 
 export interface ArchiveWatcher {
-  /** It is read for every poll, so it must not block. Undefined until there is something to report. */
+  /**
+   * The state of the archive, or undefined until there is something to report. It is read for every poll, so it must
+   * not block.
+   */
   readonly report: ArchiveReport | undefined;
   /** Archives what only this server has. It is awaited before the server's data is replaced, and never rejects. */
   handOver?: (() => Promise<void>) | undefined;
   /**
-   * Awaited before a PostgreSQL server is rebuilt. After it, the watcher runs no more commands in the data directory.
+   * Archives WAL that the archive lacks and this server still has. It is awaited before a PostgreSQL server is rebuilt.
+   * Afterwards, the watcher runs no more commands in the data directory.
    */
   closeGaps?: GapCloser | undefined;
 }
@@ -78,6 +82,6 @@ export interface BackupDriver {
   endSessions: () => Promise<void>;
   /** Whether any statement is waiting for the backup's lock. Absent for engines whose backups block no writes. */
   isBlocking?: () => Promise<boolean>;
-  /** Called once, when the process starts. */
+  /** Starts monitoring the archive. Called once, when the backup process starts. */
   watchArchive?: (host: ArchiveHost) => ArchiveWatcher;
 }

@@ -42,9 +42,9 @@ export function timeGuard(deadline: Deadline, detail: string): BackupGuard {
 }
 
 /**
- * Aborts a backup that blocks statements for too long. A tool that hangs while holding its lock would stop all writes,
- * and no failover would follow. Clients may time out and retry, so the waiting statement need not be the same one each
- * time. Spec: BACKUP-2
+ * Aborts a backup once statements have been waiting for its lock for `timeoutMs`. A tool that hangs while holding its
+ * lock would stop all writes, and no failover would follow. The time counts as long as any statement is waiting,
+ * because clients may time out and retry. Spec: BACKUP-2
  */
 export function lockGuard(isBlocking: () => Promise<boolean>, timeoutMs: number): BackupGuard {
   let timeout: Deadline | null = null;

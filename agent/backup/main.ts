@@ -14,8 +14,8 @@ import { watchInReigns, watchTimer } from "./watches.ts";
 
 const STATUS_EVERY_MS = 1_000;
 /**
- * How long the agent's last report of the member stays valid. A hung agent cannot report that its server is no longer
- * the primary, so nothing is archived after this.
+ * How long the member's state, as last sent by the agent, stays valid. Nothing is archived once it is older, because a
+ * hung agent cannot report that its server is no longer the primary.
  */
 const MEMBER_VALID_MS = 2_500;
 

@@ -4,7 +4,7 @@
  */
 import * as z from "zod";
 
-/** A later version may add fields. */
+/** A later version of Interrex may add fields. */
 const zManifest = z.object({
   engine: z.string(),
   /** The version as the server reports it, such as `10.11.19-MariaDB-log`. */
@@ -26,7 +26,7 @@ const zManifest = z.object({
 
 export type BackupManifest = z.infer<typeof zManifest>;
 
-/** Returns null for a backup of version 0.3, which has no manifest, and for a manifest that cannot be parsed. */
+/** Returns null for a manifest that cannot be parsed, and for a backup made by Interrex 0.3, which has none. */
 export function parseManifest(text: string): BackupManifest | null {
   try {
     return zManifest.parse(JSON.parse(text));

@@ -43,7 +43,7 @@ export async function handleBackupRequest(
       return archive.closeGaps?.(request.fork, { signal, onStored: sendHeartbeat });
     case "restore": {
       const location = { ...request.place, ...(request.tablespaces && { tablespaces: new Map(request.tablespaces) }) };
-      // The agent keeps the deadline, so restarting it means sending a heartbeat.
+      // The timeout runs in the agent's process, and a heartbeat restarts it.
       const deadline = { restart: sendHeartbeat };
       return {
         label: await backups.restore(location, { signal, deadline, warn, onProgress: (copy) => onProgress({ copy }) }),

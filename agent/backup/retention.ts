@@ -3,13 +3,19 @@ import type { BackupDirectory, StoredBackup } from "./directory.ts";
 import type { Job } from "../os/job.ts";
 
 interface BackupRetention {
-  /** The path of the backup that was just made. Backups of other dataservices are never deleted. */
+  /**
+   * The path of the backup that was just made. It identifies the dataservice: backups of other dataservices are never
+   * deleted.
+   */
   made: string;
   /** The earliest moment that must stay recoverable. */
   fromWallMs: number;
 }
 
-/** Returns the remaining backups. A backup that a restore has locked is skipped, and deleted on a later run. */
+/**
+ * Deletes the expired backups, and returns the remaining ones. A backup that a restore has locked is skipped, and
+ * deleted on a later run.
+ */
 export async function deleteExpired(
   job: Job,
   directory: BackupDirectory,

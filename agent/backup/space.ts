@@ -33,8 +33,9 @@ export function assertFreeSpace(path: string, space: DiskSpace, bytes: number): 
 }
 
 /**
- * Returns a guard for the server's own disk, to which any tool may be writing. A disk that is already low may still
- * lose half of its free space, because such a server needs a backup to another disk all the more.
+ * Returns a guard that aborts a backup if the server's own disk runs low, since any tool may be writing there. It
+ * aborts only once half of the initial free space is gone. A server whose disk is already low needs a backup to another
+ * disk all the more.
  */
 export async function watchDataDisk(dataDirectory: string): Promise<() => Promise<void>> {
   const before = await readLocalSpace(dataDirectory);

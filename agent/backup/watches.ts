@@ -8,10 +8,16 @@ import { BACKUP_TIMER } from "../config/backup-keys.ts";
 /** A timer that is off is checked more often, so that the warning clears soon after the operator enables it. */
 const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };
 const SYSTEMCTL_TIMEOUT_MS = 10_000;
-/** A watcher may round the age of its report. */
+/**
+ * The tolerance when a report's time is compared with the start of the reign, because a watcher may round the report's
+ * age.
+ */
 const ROUNDING_MS = 5;
 
-/** Adds the epoch to a watcher's report, if it was observed since this member became the primary. Spec: WINDOW-1 */
+/**
+ * Wraps an archive watcher. Its report gets the current epoch only if the report was made after this member became the
+ * primary. Spec: WINDOW-1
+ */
 export function watchInReigns(
   member: ArchiveHost["member"],
   watch: (member: ArchiveHost["member"]) => ArchiveWatcher | undefined,

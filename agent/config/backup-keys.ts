@@ -57,8 +57,8 @@ export function getBackupCapabilities(server: ServerSection): BackupCapabilities
   if (tool === undefined) return null;
   return {
     tool,
-    // On a standby, pgBackRest must also reach the primary's host. A backup of a MariaDB replica does not record
-    // exactly which transactions it contains.
+    // By default, pgBackRest and MariaDB backups run on the primary. On a standby, pgBackRest would also have to reach
+    // the primary's host. A backup of a MariaDB replica does not record exactly which transactions it contains.
     needsPrimary: role === undefined ? tool === "pgbackrest" || engine === "mariadb" : role === "primary",
     canRestore: tool !== "command" || (server.backup_restore_command ?? server.backup_directory) !== undefined,
   };

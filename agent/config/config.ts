@@ -190,8 +190,8 @@ function resolvePath(base: string, path: string): string {
 }
 
 /**
- * Rejects paths that expect shell expansion or have stray spaces: `~/data` would be a directory named `~`. If an
- * earlier version has already created that directory, it stays in use.
+ * Rejects paths that expect shell expansion, or begin or end with a space: `~/data` would be in a directory named `~`.
+ * If an earlier version has already created such a directory, the path is accepted.
  */
 function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zConfig>): void {
   const { server, connector, hooks } = config;

@@ -205,7 +205,10 @@ export const zServer = z.strictObject({
     ),
 });
 
-/** Half of the certificate's names are reserved for the host's own. */
+/**
+ * The limit for `tls_names`. The other half of the names that a certificate may have is reserved for the host's own
+ * names.
+ */
 const MAX_TLS_NAMES = MAX_CERTIFICATE_NAMES / 2;
 
 function isNameList(text: string): boolean {

@@ -46,8 +46,8 @@ const NOT_ROTATED: RotatedSecrets = { format: 1, peerKeys: [] };
 export const rotatedFile = (stateDirectory: string): string => join(stateDirectory, "secrets.json");
 
 /**
- * An unreadable file does not stop the agent. The server may depend on the agent, and peers can keep that server open
- * for writes.
+ * Reads the rotated secrets. An unreadable file is reported in `faults`, and does not stop the agent. The server may
+ * need the agent to keep running: even without a valid token, the other agents' promises can keep it writable.
  */
 export function readRotated(stateDirectory: string): { rotated: RotatedSecrets; faults: ProblemWithRemedy[] } {
   const path = rotatedFile(stateDirectory);

@@ -24,7 +24,7 @@ export interface Deviation {
    * What the operator should do. If the agent restores the condition itself, this is the advice for when that fails.
    */
   remedy: string;
-  /** The values that were found, if the coordinator needs to distinguish them. */
+  /** The values that were found, as a list for the coordinator, if it needs to tell them apart. */
   names?: string[];
   /** Set if this deviation breaks only some of the guarantees that depend on the condition. */
   breaks?: Guarantee[];
@@ -34,18 +34,24 @@ export interface Deviation {
   isLatent?: boolean;
 }
 
-/** A requirement that the agent monitors. The problem report and the repair record use the same code. */
+/**
+ * A requirement that the agent keeps checking on the running server. Its `code` identifies both the problem, while it
+ * is violated, and the record of its repair.
+ */
 export interface Condition<Facts, Actions> extends RequirementInfo {
   /**
-   * The guarantees that depend on this condition. In an asynchronous dataservice, breaking only G2 is not a problem.
+   * The guarantees that depend on this condition. G2 (no acknowledged commit is lost) holds only with synchronous
+   * durability, so breaking only G2 is not a problem in an asynchronous dataservice.
    */
   guarantees: Guarantee[];
   /** Returns null if the condition holds, or does not apply to a server in this desired state. */
   evaluate(facts: Facts, desired: DesiredState): Deviation | null;
   /**
-   * Only present for conditions that the agent manages itself; those are not evaluated before the bootstrap. Resolves
-   * when the condition holds again, and is retried after a rejection. No task is running when it is called, but one may
-   * start at its first `await`, so it must join the engine's task queue before that.
+   * Makes the condition hold again, and is retried after a rejection. Only the conditions that the agent manages itself
+   * have this method, and they are not evaluated before the bootstrap.
+   *
+   * No engine task is running when it is called, but one may start at its first `await`. So it must join the engine's
+   * task queue before that.
    */
   restore?(actions: Actions, facts: Facts, desired: DesiredState): Promise<void>;
   /** Whether the condition is also restored in MAINTENANCE. By default it is only reported then. */
@@ -64,7 +70,10 @@ export interface ConditionMonitorOptions<ProbeFacts, SlowFacts, Actions> {
   actions: Actions;
   /** Returns the facts of the probe that has just ended, or null if the server did not respond. */
   probeFacts: () => ProbeFacts | null;
-  /** Runs concurrently with the probes, and must have its own timeout. If it rejects, the previous findings remain. */
+  /**
+   * Reads the facts for the `periodic` conditions. It runs concurrently with the probes, and must have its own timeout.
+   * If it rejects, the results of the previous survey remain.
+   */
   survey: () => Promise<SlowFacts>;
   /**
    * A change of this value triggers an early survey. An example is the time at which the server last loaded its
@@ -87,7 +96,10 @@ interface Violation extends Required<Pick<Deviation, "found" | "remedy" | "break
   heldMs: number;
   attempts: number;
   nextAttemptMs: number;
-  /** When the last attempt ended; facts read before then are stale. Infinite while an attempt is running. */
+  /**
+   * When the last attempt to restore the condition ended; facts read before then are stale. Infinite while an attempt
+   * is running.
+   */
   attemptEndMs: number;
   /**
    * Why the last attempt failed, and the desired state at that time, as JSON. The attempt may have left its work half
@@ -223,7 +235,10 @@ export class ConditionMonitor<ProbeFacts, SlowFacts, Actions> {
     );
   }
 
-  /** Violated conditions go first, because a poll only has room for a limited number of problems. */
+  /**
+   * Adds the violated conditions and the recent repairs to an observation. Violations go before the other problems,
+   * because a poll only has room for a limited number.
+   */
   #addFindings(observation: Observation): Observation {
     if (this.#violations.size === 0 && this.#repairs.length === 0) return observation;
     const found = [...this.#violations].map(([code, violation]) => toProblemReport(code, violation));
@@ -234,8 +249,8 @@ export class ConditionMonitor<ProbeFacts, SlowFacts, Actions> {
 }
 
 /**
- * Evaluates the conditions for `rex agent --check`. A deviation that only breaks G2 is a warning, unless commits are
- * known to be synchronous.
+ * Evaluates the conditions for `rex agent --check`. A deviation that only breaks G2 (no acknowledged commit is lost) is
+ * a warning, unless commits are known to be synchronous.
  */
 export function evaluateConditions<Facts, Actions>(
   rows: readonly Condition<Facts, Actions>[],
@@ -286,11 +301,14 @@ export interface DesiredState {
    * phase.
    */
   role: "unfounded" | "primary" | "replica";
-  /** Whether a freeze has completed, and no `follow` has ended it. */
+  /** Whether the replica has stopped receiving log because of a `freeze` command, and no `follow` has ended that. */
   isFrozen: boolean;
   /** The server that the replica was last told to follow. Null on a primary, and while the replica is frozen. */
   upstream: Endpoint | null;
-  /** The sync set that the server was seen to use, or null if the member never received one. */
+  /**
+   * The sync set (which replicas, and how many, must acknowledge a commit) that the server was seen to use. Null if the
+   * member never received one.
+   */
   sync: SyncSet | null;
   isMaintenance: boolean;
 }
@@ -306,7 +324,11 @@ export const BEFORE_BOOTSTRAP: DesiredState = {
   isMaintenance: false,
 };
 
-/** Returns null during a task, during a switch's session block, and until a new sync set is in effect. Spec: WATCH-2 */
+/**
+ * Derives the desired state from the member's state. Returns null while the server is expected to differ from it:
+ * during a task, while a switch blocks sessions, while the data is marked as damaged, and until a new sync set is in
+ * effect. Spec: WATCH-2
+ */
 export function computeDesiredState(state: MemberState): DesiredState | null {
   const { durable, live, phase } = state;
   if (phase.kind === "observing") return BEFORE_BOOTSTRAP;

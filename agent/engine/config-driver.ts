@@ -1,7 +1,9 @@
 /**
- * What an engine implements for `rex config`. The calls run one at a time, concurrently with the engine's tasks, and
- * neither a fence nor a promotion waits for them. They never reject. After an abort, a call ends soon and leaves either
- * the old or the new document complete in the files.
+ * What an engine implements for `rex config`. A document is one version of the settings that `rex config` manages.
+ *
+ * The calls run one at a time, concurrently with the engine's tasks, and neither a fence nor a promotion waits for
+ * them. They never reject. After an abort, a call ends soon, and the files hold all of either the old or the new
+ * document.
  */
 import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
 

@@ -25,12 +25,12 @@ export interface TaskContext {
   deadline: Deadline;
   /** Aborted by a fence, even after the task has returned. During a copy, `cancelCopy` aborts it too. */
   signal: AbortSignal;
-  /** A promotion adds the reader sessions that it terminates to this list. */
+  /** If set, a promotion appends the sessions of readers that it has terminated. */
   terminated?: Transaction[] | undefined;
 }
 
 export interface SyncTask extends TaskContext {
-  /** Whether a newer set has been requested, or a fence has begun. */
+  /** Whether a newer sync set has been requested, or a fence has begun. */
   isSuperseded: () => boolean;
 }
 
@@ -54,7 +54,10 @@ export interface OpenTransactions {
   terminate: (session: number) => Promise<void>;
 }
 
-/** Work that a probe found to be due. No probe waits for it, and it must join the task queue itself if it needs to. */
+/**
+ * Work that a probe found to be due. No probe waits for it. If it must not overlap with tasks, it has to join the task
+ * queue itself.
+ */
 export interface BackgroundWork {
   start: () => unknown;
   /** The consequence of a failure, for the log. */
@@ -80,7 +83,9 @@ export interface Driver extends Pick<Engine, PassThroughMethod> {
   promote(task: TaskContext, timeline: number, mayOpen: MayOpen): Promise<void>;
   follow(task: TaskContext, upstream: Endpoint): Promise<void>;
   freeze(task: TaskContext): Promise<void>;
-  /** Returns the number of bytes that were taken. */
+  /**
+   * Fetches and replays the end of a dead primary's log, which this replica lacks. Returns the number of bytes fetched.
+   */
   takeTail(task: TaskContext, tail: TakeTailOptions): Promise<number>;
   /** `end` is the server's position before the rebuild. Returns a description of the method used, for the operator. */
   rebuild(task: CopyTask, log: { fork: LogPoint; end: Position | null }): Promise<string>;
@@ -98,8 +103,8 @@ export interface Driver extends Pick<Engine, PassThroughMethod> {
   readonly configurer: Configurer;
 
   /**
-   * Yields the work that is due after this observation. Each item is started before the next is computed, so `isIdle`
-   * is up to date.
+   * Yields the work that is due after this observation. The supervisor starts each item before it asks for the next, so
+   * its `isIdle` already reflects the earlier items.
    */
   backgroundWork(observation: Observation, options: ObserveOptions): Iterable<BackgroundWork>;
   readonly conditions: Pick<ConditionMonitor<unknown, unknown, unknown>, "observe">;
@@ -127,6 +132,9 @@ export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" 
   /** Queues a task that the driver itself initiates. Never rejects. */
   run(deadlineMs: number, work: (task: TaskContext) => Promise<void>): Promise<EngineOutcome>;
   hint(hint: EngineHint): void;
-  /** Emits a hint for the lost connection at once, and another if the server's process then exits. */
+  /**
+   * Called when the connection to the server is lost. Emits the hint `server-lost` at once, and again if the server's
+   * process then exits.
+   */
   connectionLost(): void;
 }

@@ -40,7 +40,7 @@ export interface ObserveOptions {
 export type EngineHint =
   /** The server's process exited, or the agent lost its connection to the server. */
   | "server-lost"
-  /** The replication stream ended, or the agent lost its own watch connection to the upstream. */
+  /** The replication stream ended, or the idle connection with which the agent monitors the upstream was closed. */
   | "upstream-lost";
 
 export type EngineOutcome =
@@ -75,18 +75,27 @@ export interface TailRange {
 
 export interface BlockTask {
   drainMs: number;
-  /** The successor's `application_name`. Its stream is watched briefly, because it may be about to catch up. */
+  /**
+   * The `application_name` of the replica that will become the primary. Its stream is watched briefly, because it may
+   * be about to catch up.
+   */
   successor: string;
   deadlineMs: number;
 }
 
-/** Checks whether the server may be opened now. The check takes time, which is used to prepare everything else. */
+/**
+ * Checks whether the server may be opened for writes now. The check takes time, during which the engine prepares the
+ * rest of the promotion.
+ */
 export type MayOpen = () => Promise<EngineOutcome>;
 
 /** Always gives permission. For an engine that runs without an agent that could refuse. */
 export const alwaysAllow: MayOpen = async () => ({ ok: true });
 
-/** The calls through which an automatic rebuild lets the retention manage the data that it saves. */
+/**
+ * The callbacks with which an automatic rebuild tells `Retention` about the old data that it saves, so that this data
+ * can be deleted later.
+ */
 export interface RetentionHooks {
   /** Called before anything is saved at `path`. */
   register: (path: string) => Promise<void>;
@@ -108,7 +117,7 @@ export interface CopyOptions {
    * running.
    */
   mayRepair?: boolean;
-  /** Absent if an operator requested the copy. */
+  /** Set for an automatic rebuild, whose saved data is deleted later. Absent if an operator requested the copy. */
   saving?: RetentionHooks;
   /** Set if the data is to come from a backup. The upstream is then the primary. */
   restore?: Restore;
@@ -132,7 +141,7 @@ export interface CopyCheckRequest {
 export interface CopyTransferRequest {
   /** The replication account's password. Both sides prove that they know it. */
   password: string;
-  /** The stream is only ended if the copy is complete. */
+  /** Receives the copy. This stream is ended only if the copy is complete. */
   into: Writable;
   signal: AbortSignal;
   /** Called every few seconds while the source is busy with an earlier copy. */
@@ -145,7 +154,9 @@ export interface CopyTransferRequest {
 
 /** Makes copies of this host's server, for engines whose servers cannot send a copy themselves. */
 export interface CopySource {
-  /** Returns why a copy would be incomplete whichever member sends it, or null if there is no such reason. */
+  /**
+   * Returns why a copy would be incomplete, no matter which member sent it. Returns null if there is no such reason.
+   */
   findBlocker: () => Promise<string | null>;
   /** Returns the replication account's password, or an empty string if it has none. */
   password: () => Promise<string>;
@@ -183,10 +194,10 @@ export interface Engine {
   /** Takes over a running primary, and makes its next start read-only. No client session is affected. */
   adopt(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Opens a read-only server. Its log continues on `timeline` or a higher one. Succeeds when the server accepts writes
-   * and its next start would be read-only again.
+   * Makes a read-only server writable. Its log continues on `timeline` or a higher one. Succeeds when the server
+   * accepts writes and its next start would be read-only again.
    *
-   * `mayOpen` is checked last; if it refuses, the server stays closed. Reader sessions that the promotion terminates
+   * `mayOpen` is checked last; if it refuses, the server stays read-only. Reader sessions that the promotion terminates
    * are added to `terminated`.
    */
   promote(timeline: number, deadlineMs: number, mayOpen?: MayOpen, terminated?: Transaction[]): Promise<EngineOutcome>;
@@ -202,8 +213,8 @@ export interface Engine {
    * succeeds when none of the server's processes is left. They are found by their working directory, not by their
    * parent, and zombies do not count.
    *
-   * With `mayDemote`, a MariaDB or MySQL server may keep running as a replica. The value is then `DEMOTED`; otherwise
-   * the detail says why it was not demoted.
+   * With `mayDemote`, a MariaDB or MySQL server may instead keep running as a replica, and the outcome's `value` is
+   * then `DEMOTED`. If it had to be stopped anyway, `detail` says why.
    */
   fence(limits: { fastMs: number; killMs: number; deadlineMs: number }, mayDemote?: boolean): Promise<EngineOutcome>;
   /**
@@ -214,8 +225,8 @@ export interface Engine {
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome>;
   /**
    * Writes a checkpoint while clients keep working, so that a clean stop soon afterwards is quick, and reports long
-   * transactions. With `order`, it first waits for those transactions or terminates them. The next call cancels that
-   * wait.
+   * transactions. `order` is the coordinator's instruction for those transactions: wait for them, terminate them, or
+   * wait for their rollback. The next call cancels such a wait.
    */
   prepareStop(deadlineMs: number, order?: TransactionOrder, stop?: SwitchStopOptions): Promise<EngineOutcome>;
   /**
@@ -277,14 +288,14 @@ export interface Engine {
    */
   keepLog(needs: readonly LogNeed[]): void;
   /**
-   * Reads a range of the log from a dead server's files. The result is shorter if the log ends earlier. Rejects if the
-   * log cannot be read.
+   * Reads a range of the log from a dead server's files. The result is shorter than requested if the log ends earlier.
+   * Rejects if the log cannot be read.
    */
   readTail(range: Omit<TailRange, "withinMs">): Promise<Buffer>;
   /**
-   * Gives a standby the part of a dead primary's log that it is missing, up to `until`, in chunks from `fetch`. The
-   * standby must not be receiving. Succeeds when the tail is replayed; the value is its length in bytes. After any
-   * failure the standby is still at some position of the same log, and may be promoted there.
+   * Gives a standby the end of a dead primary's log that it is missing (the tail), up to `until`, in chunks from
+   * `fetch`. The standby must not be receiving. Succeeds when the tail is replayed; the value is its length in bytes.
+   * After any failure the standby is still at some position of the same log, and may be promoted there.
    */
   takeTail(until: LogPoint, fetch: (range: TailRange) => Promise<Buffer>, deadlineMs: number): Promise<EngineOutcome>;
   /**
@@ -301,7 +312,10 @@ export interface Engine {
   close(): Promise<void>;
 }
 
-/** Truncates `detail` and `names` to their limits, because the coordinator would reject the whole poll otherwise. */
+/**
+ * Builds a problem report. `detail` and `names` are truncated to their limits, because the coordinator would otherwise
+ * reject the whole poll.
+ */
 export function problemReport(code: ServerProblemCode, detail: string, names?: readonly string[]): ProblemReport {
   const facts = names && {
     names: names.slice(0, MAX_HEALTH_REPORT.names).map((name) => name.slice(0, MAX_HEALTH_REPORT.name)),

@@ -5,8 +5,9 @@ import { syncDirectory } from "#shared/io/write-file.ts";
 import { Refusal } from "./refusal.ts";
 
 /**
- * If the host crashed between the two renames of a swap, the data directory is missing, and this moves the old one
- * back. Returns the name under which it was found, or null if nothing was missing or there is nothing to move back.
+ * Moves the old data directory back if the host crashed between the two renames of a swap, which leaves `data` missing.
+ * Returns the name under which the old directory was found. Returns null if `data` exists, or there is nothing to move
+ * back.
  */
 export function undoExchange(data: string): string | null {
   if (existsSync(data) || !existsSync(dirname(data))) return null;

@@ -1,4 +1,6 @@
-/** Prepares a primary for a switch, before any client is held: handles long transactions, and prepares the stop. */
+/**
+ * Prepares a primary for a switch, while clients still work normally: handles long transactions, and prepares the stop.
+ */
 import type { SwitchStopOptions } from "#shared/domain/messages.ts";
 import {
   LONG_TRANSACTION_MS,
@@ -15,8 +17,9 @@ import { until } from "../os/wait.ts";
 const POLL_EVERY_MS = 100;
 
 /**
- * The order `terminate` adds to `terminated`, even if it then fails. The order `await-rollback` reads that list.
- * Spec: SWITCH-10
+ * Carries out `order`, the coordinator's instruction for long transactions, and prepares the stop. The instruction
+ * `terminate` only terminates them, and records each in `terminated`, even if it fails part-way. A later
+ * `await-rollback` waits for the sessions in that list. Spec: SWITCH-10
  */
 export async function prepareSwitch(
   driver: Driver,
@@ -36,7 +39,8 @@ export async function prepareSwitch(
   if (order?.kind === "terminate") {
     await driver.withTransactions(deadline, async (open) => {
       const old = olderThan(order.minAgeMs, await open.list());
-      // Committing sessions are spared. They would commit anyway, and no sooner, but their clients would get an error.
+      // Sessions that are committing are not terminated. Their commits would still complete, and no sooner, but their
+      // clients would get an error.
       const committing = new Set(await open.committing?.());
       for (const transaction of old.filter(({ session }) => !committing.has(session))) {
         assertNotCancelled(task);

@@ -1,6 +1,6 @@
 /**
  * The configuration that a server reports, still including its secrets. `agent/member/profile.ts` turns it into a
- * profile.
+ * `ServerProfile`.
  */
 import type { EngineName } from "#shared/domain/position.ts";
 import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";

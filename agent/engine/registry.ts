@@ -38,7 +38,10 @@ const WATCHERS: Readonly<Record<EngineName, Factory>> = {
 export const makeEngine: Factory = (server, host, log) =>
   (server.watch_only ? WATCHERS : FACTORIES)[server.engine](server, host, log);
 
-/** Returns null for PostgreSQL, whose servers send and describe copies themselves. */
+/**
+ * Creates what makes copies of this host's server for other members. Returns null for PostgreSQL, whose servers send
+ * and describe copies themselves.
+ */
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
   if (server.engine === "postgres") return null;
   const { mariadbCopySource, mysqlCopySource } = await binlogEngines();
@@ -69,8 +72,8 @@ export async function makeReplicationLogin(
 }
 
 /**
- * Call this when the agent starts, before it reads the server's configuration. Never rejects, because the next rebuild
- * tries again.
+ * Puts this host's PostgreSQL configuration back after an interrupted pg_rewind. Call this when the agent starts,
+ * before it reads the server's configuration. A failure is only logged, because the next rebuild tries again.
  */
 export async function restoreOwnConfiguration(server: ServerConfig, log: Logger): Promise<void> {
   if (server.engine !== "postgres") return;

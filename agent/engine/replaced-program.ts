@@ -22,8 +22,8 @@ export class ReplacedProgramWatch {
   }
 
   /**
-   * Only for a running server. Once a replacement is found, it is rechecked on every call, so that the problem clears
-   * with the restart.
+   * The problem `restart-pending` if the binary has been replaced, or null. Read it only while the server runs. Once a
+   * replacement is found, every call checks again, so that the problem clears right after the restart.
    */
   get problem(): ProblemReport | null {
     if (this.#nextCheck.isExpired || this.#program.endsWith(DELETED)) this.#check();

@@ -29,8 +29,8 @@ export interface ReplicationLogin {
   /** Changes the password on the local server, unless it is read-only. Replication carries the change to the others. */
   change: (password: string) => Promise<void>;
   /**
-   * Sets the password on this replica only, if it is missing there although the replica has applied everything that
-   * `primary` has logged. Returns whether it did.
+   * Sets the password on this replica only, if replication will not bring it: the replica lacks it, although it has
+   * applied everything that `primary` has logged. Returns whether it set the password.
    */
   repair?: (primary: Endpoint, password: string) => Promise<boolean>;
   /** Copies the password to the accounts that this server has derived from the login. */

@@ -20,7 +20,7 @@ export interface CheckFinding {
 
 /** The static description of a requirement. docs/reference/requirements.md lists the codes. */
 export interface RequirementInfo {
-  /** A stable identifier. If a problem reports the same thing, this is that problem's code. */
+  /** A stable identifier. If the same defect is also reported as a problem in `rex ls`, both use this code. */
   code: string;
   /** The name of the line in `rex agent --check`, if it is not the code. `*` stands for the finding's subject. */
   line?: string;
@@ -34,8 +34,8 @@ export interface RequirementInfo {
    */
   setup?: "meets" | "stops";
   /**
-   * The codes of problems, of this member or of the subject, that already explain why the requirement is not met.
-   * `validate` prints those instead.
+   * The codes of problems that already explain why the requirement is not met. If this member or the finding's subject
+   * has such a problem, `validate` prints the problem instead of this finding.
    */
   sameAs?: readonly string[];
   /** Like `sameAs`, but only for warnings. */
@@ -80,7 +80,7 @@ export function timedOut(command: string): CheckFinding {
   return warning(`could not be checked: ${command} timed out`);
 }
 
-/** Marks the finding if `error` is a timeout. */
+/** Sets `hasTimedOut` on the finding if `error` is a timeout. */
 export function causedBy(error: unknown, finding: CheckFinding): CheckFinding {
   return isTimeout(error) ? { ...finding, hasTimedOut: true } : finding;
 }
@@ -147,7 +147,7 @@ export function checkToJson(check: EngineCheck): CheckJson {
 
 type Settings = Readonly<Record<string, string>>;
 
-/** A setting that has values with which the server runs, but a dataservice does not work. */
+/** A setting for which the server accepts values that would break a dataservice. */
 export interface SettingLimit {
   name: string;
   /** Not called if the server has no such setting. */
@@ -160,7 +160,7 @@ export interface SettingLimit {
   isShown?: boolean;
 }
 
-/** `remedy` describes how to change a setting on this engine. Spec: FOUND-5 */
+/** Turns a SettingLimit into a requirement. `remedy` describes how to change a setting on this engine. Spec: FOUND-5 */
 export function toLimitRequirement(
   { name, isBroken, harm, wanted, isShown }: SettingLimit,
   remedy: (name: string, wanted: string, all: Settings) => string,
@@ -177,7 +177,7 @@ export function toLimitRequirement(
   };
 }
 
-/** For a limit or a timeout that 0 disables. */
+/** Returns a test for a value below `minimum`. The value 0 passes, because it disables the limit or timeout. */
 export function isBelow(minimum: number): SettingLimit["isBroken"] {
   return (value) => Number(value) !== 0 && Number(value) < minimum;
 }

@@ -1,7 +1,7 @@
 /**
- * Deletes the data that automatic rebuilds have saved, except for the newest. Only paths that such a rebuild has
- * recorded in a list are deleted. Data that an operator's rebuild or an earlier version saved is kept, and so is
- * anything that an operator has renamed. Spec: REBUILD-5
+ * Deletes the old data that automatic rebuilds have saved, except that of the newest rebuilds. Only the paths that such
+ * a rebuild has recorded in LIST_FILE are deleted. Data that an operator's rebuild or an earlier version saved is never
+ * deleted, nor is anything that an operator has renamed. Spec: REBUILD-5
  */
 import { existsSync, realpathSync } from "node:fs";
 import { rm, statfs } from "node:fs/promises";
@@ -16,14 +16,17 @@ import type { EngineOutcome, RetentionHooks } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
 
 const LIST_FILE = "automatic-rebuilds.json";
-/** Oldest first. All attempts to rebuild one incarnation count as one rebuild. */
+/**
+ * The saved paths, oldest first. `incarnation` identifies the data that the rebuild discarded. All attempts to rebuild
+ * the same data count as one rebuild.
+ */
 const zList = z.array(
   z.object({
     incarnation: z.string().max(64),
     path: z.string().regex(/^\/.*\d{8}T\d{9}Z[^/]*$/),
     /**
-     * Set from when the saved data is known to contain lost writes, until the coordinator reports that the loss is
-     * acknowledged.
+     * When the saved data was found to contain writes that a failover lost. It is removed once the coordinator reports
+     * that an operator has acknowledged the loss. Until then, the data is not deleted.
      */
     lostWallMs: z.int().min(0).max(MAX_REBUILD_REPORT.wallMs).optional(),
   }),
@@ -96,8 +99,8 @@ export class Retention {
   }
 
   /**
-   * Returns how many bytes are missing for `bytes` to fit into `directory`. If they do not fit, all but the newest
-   * saved data is deleted first.
+   * Returns how many more free bytes `directory` needs for `bytes` to fit; 0 or less if they fit. If they do not fit at
+   * first, it deletes the saved data of all but the newest earlier rebuild, and measures again.
    */
   async #freeUpSpace(order: AutomaticRebuild, directory: string, bytes: number): Promise<number> {
     const missingBytes = async () => {

@@ -37,7 +37,10 @@ export interface TaskDeps {
   onWarning?: ((text: string) => void) | undefined;
 }
 
-/** Runs `task` on `engine`. After a successful rebuild, the outcome's value is the id of the new data incarnation. */
+/**
+ * Runs `task` on `engine`. After a successful rebuild, the outcome's value is a new random id for the member's data
+ * (its data incarnation).
+ */
 export async function runEngineTask(engine: Engine, task: Task, deps: TaskDeps): Promise<EngineOutcome> {
   const { fetchTail, mayOpen } = deps;
   switch (task.kind) {
@@ -73,8 +76,8 @@ export async function runEngineTask(engine: Engine, task: Task, deps: TaskDeps):
     case "sync":
       return engine.sync(task.set, task.deadlineMs);
     case "fetch-tail":
-      // The local server gets a longer timeout, because a promotion would have to wait for it too. The task's own
-      // timeout only applies to a peer that does not respond.
+      // The task's timeout applies to each request to the peer. The whole operation gets a longer one, because it
+      // includes waiting for the local server, and a promotion would have to wait for that server too.
       return engine.takeTail(
         task.until,
         (range) => fetchTail(task, { ...range, withinMs: task.deadlineMs }),

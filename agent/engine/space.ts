@@ -8,7 +8,10 @@ import { FULL_BYTES, computeLowSpaceLimit, MIB } from "../os/disks.ts";
 import { awakeMs } from "../os/awake-clock.ts";
 import { problemReport, type Observation } from "./engine.ts";
 
-/** MariaDB and MySQL only retry a write that found no space once a minute. */
+/**
+ * How long `wasDiskFull` stays set after the disk was last full. MariaDB and MySQL retry a write that found no space
+ * only once a minute.
+ */
 const RETRY_MS = 70_000;
 
 export interface ServerDirectories {

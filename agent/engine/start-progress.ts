@@ -16,8 +16,8 @@ export class StartProgress {
   #start: { beganMs: number; bytes: number; movedMs: number } | null = null;
 
   /**
-   * `bytesMoved` returns how much the processes of a server that does not respond yet have read and written, or null
-   * unless it is starting.
+   * `bytesMoved` returns how many bytes the processes of a starting server have read and written. It returns null if
+   * the server is not starting.
    */
   constructor(bytesMoved: (observation: Observation) => number | null) {
     this.#bytesMoved = bytesMoved;

@@ -44,7 +44,10 @@ const EXIT_POLL_MS = 5;
 /** Warnings are rate-limited, because failing background work may fail again after every probe. */
 const WARN_EVERY_MS = 60_000;
 
-/** Any other failure of a copy means that nothing was changed, and is reported as `called-off`. */
+/**
+ * The failure codes that a copy reports as they are. Any other failure means that nothing was changed, and is reported
+ * as `called-off`.
+ */
 const COPY_FAILURES = new Set([
   "rebuild-not-allowed",
   "rewind-not-possible",
@@ -61,7 +64,7 @@ export class Supervisor implements Engine, Supervision {
   readonly config: ConfigKeeper;
   readonly #driver: Driver;
   readonly #log: Logger;
-  /** For each risk, the time until which it is not logged again. */
+  /** For each warning about failed background work (its `risk`), the time until which it is not logged again. */
   readonly #mutedUntil = new Map<string, Deadline>();
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** The tasks that `cancelCopy` would abort. */
@@ -263,12 +266,13 @@ export class Supervisor implements Engine, Supervision {
   }
 
   connectionLost(): void {
-    // A fence loses the connection on purpose, and its end is reported anyway.
+    // A fence ends the connection on purpose, and needs no hint: the fence's completion is reported anyway.
     if (this.isFencing) return;
     this.hint("server-lost");
     if (this.#isAwaitingExit) return;
     this.#isAwaitingExit = true;
-    // This only brings the next probe forward. If the processes cannot be seen, that probe reports it.
+    // Waiting for the exit only makes the next probe come sooner, so a failure is ignored. If the server's processes
+    // cannot be inspected, that probe reports it.
     void this.#toOutcome(() => this.#waitForExit()).finally(() => (this.#isAwaitingExit = false));
   }
 
@@ -283,8 +287,8 @@ export class Supervisor implements Engine, Supervision {
   }
 
   /**
-   * Adds the supervisor's own problems. Only the start sees why a server exits, and an operator needs that reason for
-   * as long as the server is down.
+   * Adds the problems `start-failed` and `config-overridden`. Only the start task sees why a server exits, so the
+   * reason is remembered, and reported for as long as the server is down.
    */
   #addOwnProblems(observation: Observation): Observation {
     const { report, health } = observation;
@@ -338,7 +342,10 @@ export class Supervisor implements Engine, Supervision {
     return this.#runCounted(work);
   }
 
-  /** Once `mayReplace` has allowed replacing the data directory, only a fence can stop the task. */
+  /**
+   * Runs a rebuild or a provisioning as a task. `cancelCopy` can stop it until `mayReplace` has allowed replacing the
+   * data directory. After that, only a fence can.
+   */
   async #copy(
     deadlineMs: number,
     copy: CopyOptions & { upstream: Endpoint },

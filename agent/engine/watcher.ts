@@ -68,9 +68,12 @@ export function makeWatchOnlyEngine(makeObserver: (onLost: () => void) => Server
   };
 }
 
-/** In watch-only mode, another manager is expected. */
+/** The checks that find another failover manager. In watch-only mode one is expected, so they count as passed. */
 const EXPECTED = new Set(["other-manager", "other-managers-library"]);
-/** The takeover fixes these itself, so their remedies would have the operator do needless work by hand. */
+/**
+ * The checks that `rex agent setup --take-over` fixes itself. They count as passed, so that the operator does not fix
+ * them by hand.
+ */
 const MET_BY_TAKEOVER = new Set([
   "interrex-service",
   "replication-account",
@@ -81,7 +84,10 @@ const MET_BY_TAKEOVER = new Set([
   "rights-of-the-agent",
 ]);
 
-/** Returns a replacement for a remedy that would undo the other manager's work. */
+/**
+ * Returns another remedy for the checks of synchronous replication, whose usual remedy would undo the other manager's
+ * settings. Returns undefined for all other checks.
+ */
 function adaptRemedy({ code, remedy }: EngineCheck): string | undefined {
   if (code !== "own-standby-names" && code !== "own-semi-sync") return undefined;
   const command = /rex set durability sync \d+/.exec(remedy ?? "")?.[0] ?? "rex set durability sync 1";
@@ -93,7 +99,8 @@ export function adaptCheckForWatchOnly(check: EngineCheck): EngineCheck {
   const { code, level, setup, found } = check;
   const remedy = level === "ok" ? undefined : adaptRemedy(check);
   if (remedy !== undefined) return { ...check, remedy };
-  // The primary has no password until the takeover creates the login `interrex`.
+  // A missing replication password also counts as fixed by the takeover, because the primary has none until the
+  // takeover creates the login `interrex`.
   const isMet =
     MET_BY_TAKEOVER.has(code) ||
     setup === "meets" ||

@@ -34,8 +34,8 @@ export class AcceptWatch {
   #dueMs: number | null = null;
   #attempt: { isPending: boolean; close: () => void } | null = null;
   /**
-   * The first of the consecutive probes that found a new connection still waiting. The wait counts from that probe,
-   * because a paused agent may see a response late.
+   * The time of the first probe, in an unbroken series, that found the new connection still unanswered. The wait counts
+   * from that probe and not from the connection's start, because a paused agent may see a response late.
    */
   #sinceMs: number | null = null;
 
@@ -46,8 +46,8 @@ export class AcceptWatch {
   /** Adds `acceptWaitMs` to an observation. */
   annotate(observation: Observation): Observation {
     const { report, health } = observation;
-    // A server that has never responded to this agent may be a primary, so it is watched too. If a known primary stops
-    // responding, that counts as a stalled commit instead.
+    // A writable server is watched. So is a server that has never responded to this agent, because it may be a primary.
+    // If a known primary stops responding, that counts as a stalled commit instead.
     const isWatched =
       report.state === "running" ? report.writable : report.state === "unresponsive" && health.commitWaitMs === null;
     if (!isWatched) {
@@ -89,7 +89,10 @@ export class AcceptWatch {
 
 const CONNECT_TIMEOUT_MS = 2_000;
 const BACKOFF_MS = { first: 250, last: 2_000 };
-/** How long the local receiver may outlive this connection before the loss is reported anyway. */
+/**
+ * After the upstream has closed this connection, the agent waits up to this long for the local server's replication
+ * receiver to exit. Then it reports the loss anyway.
+ */
 const SETTLE_MS = 300;
 const SETTLE_EVERY_MS = 5;
 /** The timeout of one query about the receiver. */
@@ -165,8 +168,8 @@ export class UpstreamWatch {
       this.#isRefused = code === "ECONNREFUSED";
       const isUnanswered = error instanceof OutOfTime || syscall === "connect" || this.#isRefused;
       this.#unreachedSinceMs = isUnanswered ? (this.#unreachedSinceMs ?? beganMs) : null;
-      // The server may still be streaming from an upstream that cannot be watched. The polls also notice the end of the
-      // stream, only later.
+      // A failed connection is not reported as a lost upstream, because the server may still be streaming from it. If
+      // the stream does end, the regular polls notice that too, only later.
       this.#retry(upstream, backoffMs);
     }
   }

@@ -59,7 +59,8 @@ export function commandAs(
 ): Command & { env: Record<string, string> } {
   const env = { ...buildBaseEnvironment(runAs), ...defaultEnv };
   const uid = process.getuid?.();
-  // Only root may change its account, even to the one that it already has.
+  // `setpriv` is skipped if this process is not root and already has the account. Only root may change accounts, even
+  // to the same one.
   if (runAs === null || (uid !== 0 && uid === runAs.uid)) {
     const appliedFileEnv = uid === 0 ? {} : fileEnv;
     return { file: path, args: [...args], env: { ...env, ...appliedFileEnv, ...forcedEnv } };
@@ -77,8 +78,8 @@ export function commandAs(
 
 /** Returns the variables that are inherited from the agent, and those that describe the account. */
 function buildBaseEnvironment(runAs: RunAs | null): Record<string, string> {
-  // HOME is not passed on to another account. It could not read the agent's home, and libpq would give up TLS because
-  // of that.
+  // The agent's HOME is not passed on to another account. That account could not read the directory, and libpq would
+  // then give up TLS.
   const names = runAs === null ? [...INHERITED_VARIABLES, ...ACCOUNT_VARIABLES] : INHERITED_VARIABLES;
   const inherited = names.flatMap((name) => {
     const value = process.env[name];

@@ -1,7 +1,7 @@
 /**
  * A clock that does not count time in which this process was paused. With an ordinary clock, every timeout would expire
- * at once after a pause of the host, although the server has had no time to respond either. No lease, promise or proof
- * is timed by this clock. Spec: FENCE-11
+ * at once after a pause of the host, although the server has had no time to respond either. Leases, promises and the
+ * connector's route deadlines never use this clock. Spec: FENCE-11
  */
 
 const TICK_MS = 250;

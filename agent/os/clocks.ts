@@ -7,15 +7,15 @@ import type { Clocks } from "#shared/domain/clocks.ts";
 const UPTIME_STEP_MS = 10;
 
 /**
- * Milliseconds since the kernel booted, including time in suspend, in steps of ten. A connector's proof must expire
- * even while the machine is suspended. Spec: DOOR-2
+ * Milliseconds since the kernel booted, including time in suspend, in steps of ten. Suspend must count, because a
+ * connector's permission to forward to the primary must expire even while the machine is suspended. Spec: DOOR-2
  */
 export const bootNowMs = uptimeClock("/proc/uptime");
 
 /**
  * Creates a clock that reads a file like `/proc/uptime`. While the file is unreadable, as in a container whose lxcfs
  * has died, the clock keeps running but does not count suspend. It only throws if the file was never read. It never
- * goes backwards, because the coordinator would take that for two agents. Spec: ID-10
+ * goes backwards: the coordinator would then assume that two agents are running as this host. Spec: ID-10
  */
 export function uptimeClock(path: string): () => number {
   const text = Buffer.alloc(64);

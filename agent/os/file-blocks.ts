@@ -61,8 +61,8 @@ const asBytes = (text: string): string => Buffer.from(text).toString("latin1");
 const ROOT_OWNED = { uid: 0, gid: 0, mode: 0o644 };
 
 /**
- * Returns no change if the file already has the block. `newFile` has the owner and mode for a file that does not exist
- * yet.
+ * Returns the change that writes the block into the file, or none if the file already has it. `newFile` has the owner
+ * and mode for a file that does not exist yet.
  */
 export function putBlock(path: string, block: FileBlock, newFile = ROOT_OWNED): Change[] {
   if (block.lines.length === 0 || withBlock(readIfExistsForSetup(path) ?? "", block) === readIfExistsForSetup(path))
@@ -82,8 +82,8 @@ export function deleteBlock(path: string, title: string): Change[] {
 }
 
 /**
- * Removes a block's markers, so that its lines become the operator's. `lines` replace its content. Returns no change if
- * the file does not have the block.
+ * Removes a block's markers, so that its lines become ordinary lines of the operator's file. If `lines` is given, it
+ * replaces the block's content. Returns no change if the file does not have the block.
  */
 export function dissolveBlock(path: string, title: string, lines?: readonly string[]): Change[] {
   if (splitAtBlock(readIfExistsForSetup(path) ?? "", title) === null) return [];

@@ -72,7 +72,7 @@ export function deleteFile(path: string): Change[] {
   return [{ what: `delete ${path}`, details: [], apply: () => rmSync(path, { force: true }) }];
 }
 
-/** Resolves a path that the host's packages define against the host's root directory. */
+/** Prefixes a standard system path with `host.root`, if that is set. */
 export function hostPath(host: { root: string }, path: string): string {
   return host.root === "" ? path : join(host.root, path);
 }

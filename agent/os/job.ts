@@ -5,7 +5,7 @@ import { Deadline } from "./deadline.ts";
 import { formatLastOutput, type ProgramResult, run } from "./programs.ts";
 import { tethered } from "./tether.ts";
 
-/** pgBackRest lists its backups on one line, with about a kilobyte for each. */
+/** The limit is high because pgBackRest lists all its backups on one line, with about a kilobyte for each. */
 const MAX_OUTPUT_CHARS = 4_000_000;
 
 interface JobOptions {

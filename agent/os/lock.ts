@@ -1,8 +1,8 @@
 /**
- * Ensures one agent and one guardian per state directory, and one agent per data directory. These are kernel locks on
- * something that only accounts with access to the directory can open: a file in the state directory, or the data
- * directory itself (a file in there would be copied to other servers). They apply in every namespace of the host. The
- * kernel releases a lock however its process ends, so there are no stale locks.
+ * Ensures one agent and one guardian per state directory, and one agent per data directory, with kernel file locks. For
+ * a state directory, a file in it is locked. A data directory is locked itself, because a file in it would be copied to
+ * other servers. In both cases only accounts with access to the directory can take the lock. The locks apply in every
+ * namespace of the host. The kernel releases a lock however its process ends, so there are no stale locks.
  *
  * Node cannot lock a file, but a child process can inherit a descriptor. The `flock` program locks the descriptor that
  * it inherits, and the lock lasts as long as this process keeps the file open. No other child inherits it.
@@ -30,7 +30,10 @@ const REMEDIES: Record<string, string> = {
   ENOSPC: "free some space on its disk",
 };
 
-/** The list is global because each bundle has its own copy of this module. */
+/**
+ * The descriptors that hold this process's locks on data directories. The list is global because each bundle has its
+ * own copy of this module.
+ */
 const dataLocks = ((globalThis as Record<symbol, number[] | undefined>)[Symbol.for("interrex.dataLocks")] ??= []);
 
 /** It could not be determined whether the lock is held. The message says why, and what to do. */

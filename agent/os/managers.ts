@@ -141,7 +141,9 @@ export function findManagerConfigurations(dataDirectory: string, etc: string): {
   return [...new Set([...given, ...usual])].flatMap((path) => {
     const files = listFiles(path, 2).filter((file) => CONFIG_EXTENSION.test(file));
     const named = files.map((file) => namesDirectory([file], dataDirectory));
-    // Patroni can merge all files of a directory, but on Debian the directory has one file for each server.
+    // A file that names no data directory counts only if it is in a directory given to the manager, and another file
+    // there names this data directory. Patroni can merge all files of a directory, but on Debian the directory has one
+    // file for each server.
     const isMerged = given.includes(path) && named.includes(true);
     return files
       .filter((_, index) => named[index] ?? isMerged)
@@ -154,7 +156,7 @@ function listFiles(path: string, depth: number): string[] {
   return names.length === 0 ? [path] : names.flatMap((name) => listFiles(join(path, name), depth - 1));
 }
 
-/** Only Patroni shows on its host whether it is paused. */
+/** Whether the manager is paused. Only for Patroni can that be seen on the host, so this is false for the others. */
 export function isPaused({ manager }: ManagerPresence, dataDirectory: string): boolean {
   return manager === PATRONI && readPatroniConfiguration(dataDirectory)["pause"] === true;
 }
@@ -185,7 +187,7 @@ export function listCandidateProcesses(): RunningProcess[] {
     });
 }
 
-/** The command line of a script starts with its interpreter. */
+/** Returns the processes that run `program`. If it is a script, the command line starts with its interpreter. */
 export function filterByProgram(program: string, running: readonly RunningProcess[]): RunningProcess[] {
   const pattern = new RegExp(`^(?:\\S*(?:python|perl)\\S* (?:-\\S+ )*)?(?:\\S*/)?${program}(?:\\.py)?(?: |$)`);
   return running.filter(({ title }) => pattern.test(title));

@@ -24,7 +24,8 @@ export function readMounts(pid: number | "self"): Mount[] {
  */
 export function mayReach(pid: number, path: string): boolean {
   const theirs = readMounts(pid);
-  // One of these mounts hides the others. Counting all of them errs on the safe side.
+  // Several of our mounts may contain the path, although only one of them is visible there. Counting all of them errs
+  // on the safe side.
   const ours = readMounts("self").filter(({ mountPoint }) => contains(mountPoint, path));
   // After chroot, the mount that contains the new root is not listed.
   if (ours.length === 0 || !theirs.some(({ mountPoint }) => mountPoint === "/")) return true;

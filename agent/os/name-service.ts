@@ -4,9 +4,9 @@
  * against an address.
  *
  * Each lookup runs in a separate process. Node's own lookups share four threads, and one that gets no response blocks
- * its thread for ten seconds or more, whatever the caller's timeout. Four polls of a coordinator whose DNS hangs would
- * starve the lookups of every peer and server, even for names in /etc/hosts. A process also waits for those threads
- * before it can exit.
+ * its thread for ten seconds or more, whatever the caller's timeout. If the lookup of the coordinator's name hung, four
+ * polls would block all threads, and no peer or server could be resolved, even from /etc/hosts. The agent would also
+ * have to wait for those threads before it could exit.
  */
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";

@@ -8,7 +8,7 @@ export function isLoopbackAddress(address: string): boolean {
 
 /**
  * Returns the network of one of this host's addresses, in the notation of `pg_hba.conf`. Returns null if no interface
- * shows which other hosts are in it.
+ * has the address, or if its network consists of that address alone.
  */
 export function findNetwork(address: string, interfaces = networkInterfaces()): string | null {
   const found = Object.values(interfaces)

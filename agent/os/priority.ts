@@ -12,8 +12,9 @@ const OOM_SCORE_FILE = "/proc/self/oom_score_adj";
 const PROTECTED_OOM_SCORE = -900;
 
 /**
- * Gives a process the highest priority. Throws if this account may not, or if the process has exited. With the kernel's
- * autogroup scheduling, a priority only counts within a session, so the session of a session leader is raised too.
+ * Gives a process the highest priority. Throws if this account may not, or if the process has exited. If the process
+ * leads a Unix session, the session's priority is raised too: with the kernel's autogroup scheduling, a process's
+ * priority only counts within its session.
  */
 export function setHighestPriority(pid: number): void {
   raise(pid, PRIORITY_HIGHEST);
@@ -43,8 +44,9 @@ export function resetPriority(pid: number | undefined): void {
 }
 
 /**
- * Starts a process with its own OOM score, whatever score the agent's unit gives the agent. A server is protected, as
- * in its own packages, and removes that protection from its children itself. Everything else gets the normal score.
+ * Calls `start`, so that the process that it starts gets its own OOM score instead of the agent's. A database server
+ * (`isProtected`) is protected from the OOM killer, as its own packages do it, and removes that protection from its
+ * children itself. Everything else gets the normal score.
  */
 export function withOomScore<T>(isProtected: boolean, start: () => T): T {
   const own = Number(readOrEmpty(OOM_SCORE_FILE, "latin1"));

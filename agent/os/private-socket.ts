@@ -1,6 +1,6 @@
 /**
- * Unix sockets in the state directory, which only the agent's account can enter. With an abstract socket name, every
- * account on the host could connect and extend the lease.
+ * Unix sockets in the state directory, which only the agent's account can enter. Abstract socket names are not used,
+ * because every account on the host could then connect and extend the lease.
  */
 import { closeSync, openSync, rmSync } from "node:fs";
 import { connect, type Server, type Socket } from "node:net";

@@ -132,8 +132,9 @@ function identify(directory: string): DirectoryIdentity {
 }
 
 /**
- * Guesses the owner of a missing data directory. If this account is not root and owns the nearest existing parent, the
- * directory was its own, so another account's server cannot belong to it.
+ * Guesses the owner of a missing data directory. If this process is not root and its account owns the nearest existing
+ * parent, that account is taken for the owner. A server of another account can then be ruled out. Returns null
+ * otherwise.
  */
 function guessOwner(directory: string): number | null {
   const parent = dirname(directory);
@@ -172,8 +173,8 @@ function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {
 }
 
 /**
- * A killed process looks like a zombie once its main thread has exited, while other threads may still be waiting for
- * disk I/O.
+ * Whether a killed server process still has a thread that waits for disk I/O. Such a process looks like a zombie once
+ * its main thread has exited.
  */
 function hasStuckThread(pid: number, directory: DirectoryIdentity): boolean {
   try {
@@ -206,8 +207,9 @@ function hasWorkingDirectory(pid: number, directory: DirectoryIdentity): boolean
 }
 
 /**
- * Decides from what every account can see: the process's owner, program name and mounts. A different namespace alone
- * proves nothing: systemd's PrivateTmp creates one, and a container can have the directory as a volume.
+ * Whether a process whose working directory cannot be read may be the server. It decides from what every account can
+ * see: the process's owner, program name and mounts. A different mount namespace does not rule the process out:
+ * systemd's PrivateTmp creates one, and a container can have the directory as a volume.
  */
 function looksLikeServer(pid: number, { owner, path }: DirectoryIdentity): boolean {
   try {
@@ -228,8 +230,8 @@ function hasServerName(pid: number): boolean {
 }
 
 /**
- * The program is checked because an operator's shell may be in the data directory too. A program that cannot be read
- * counts as the server's.
+ * Whether the process runs a server program. The working directory is not enough, because an operator's shell may be in
+ * the data directory too. If the program cannot be read, it counts as the server's.
  */
 function runsServerProgram(pid: number, thread = pid): boolean {
   try {

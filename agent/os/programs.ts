@@ -30,7 +30,8 @@ export interface RunProgramOptions {
   command: () => Command;
   workingDirectory: string | undefined;
   /**
-   * If set, the program keeps the agent's priority and process group, and the processes that it starts are not killed.
+   * Set for a short command that the agent itself is waiting for. The program then keeps the agent's priority and
+   * process group, and the processes that it starts are not killed.
    */
   isOwnWork?: boolean;
   /** A descriptor or a stream for the program's stdout, which is captured otherwise. A stream is left open. */
@@ -135,8 +136,8 @@ export function run(program: RunProgramOptions): Promise<ProgramResult> {
     watch();
     program.signal?.addEventListener("abort", kill, { once: true });
     child.once("error", (error) => settle({ ok: false, status: null, how: describeSpawnError(error), ...outputs }));
-    // Only the program's own exit counts. Processes that it left behind are killed; if they have left the group, their
-    // output is no longer read.
+    // The result does not wait for processes that the program left behind. Those in its process group are killed. Any
+    // others may still hold its output open, so reading stops after a grace period.
     child.once("exit", () => {
       if (!program.isOwnWork) killGroup(child);
       setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
@@ -188,8 +189,8 @@ export function startProcess(
 }
 
 /**
- * Formats how a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are
- * masked.
+ * Formats how a program ended and the last lines of its output, on one line. Passwords are masked, because users with
+ * the viewer role may read it.
  */
 export function formatLastOutput({ how, output }: Pick<ProgramResult, "how" | "output">): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());

@@ -5,8 +5,9 @@
 import { PassThrough } from "node:stream";
 
 /**
- * The first line of input names the signal, and shows that the agent has set the priority. The input is closed when the
- * agent exits, and the whole process group then gets that signal.
+ * A shell wrapper that signals the program's whole process group when its stdin is closed, which happens when the agent
+ * exits. It first waits for one line of input. That line names the signal, and also shows that the agent has set the
+ * process's priority.
  */
 const TETHER = `read interrex_signal || exit; exec 3<&0 </dev/null
 ( (read _ <&3; kill -s "$interrex_signal" 0) >/dev/null 2>&1 & )

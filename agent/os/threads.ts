@@ -26,8 +26,8 @@ export async function isComputing(pid: number): Promise<boolean> {
 const SIGSETXID = 33;
 
 /**
- * Makes a thread's `poll` fail with EINTR. Does nothing if the thread does not belong to the process, or if the signal
- * has no handler and would kill it.
+ * Interrupts a thread's `poll` with a signal, so that it fails with EINTR. Does nothing if the thread does not belong
+ * to the process, or if the process has no handler for the signal and would be killed by it.
  */
 export function interruptThread(pid: number, tid: number): void {
   const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(readOrEmpty(`/proc/${pid}/task/${tid}/status`, "latin1"))?.[1] ?? "0";

@@ -19,8 +19,8 @@ const COMPONENT_SQL =
   "SELECT status_value AS name FROM performance_schema.keyring_component_status WHERE status_key = 'Component_name'";
 
 /**
- * Runs before the backup begins, so on MySQL the backup contains all of `gtids`. On MariaDB the backup tool records the
- * position instead.
+ * Reads the server's version, identity, plugins and settings for the manifest. It runs before the backup begins, so on
+ * MySQL the backup contains all of `gtids`. On MariaDB `gtids` is null, because the backup tool records the position.
  */
 export async function describeServer(query: QueryFn, engine: Dialect["engine"]): Promise<ServerFacts> {
   const isMysql = engine === "mysql";
@@ -53,7 +53,8 @@ function toServerOption(name: string, value: string): string[] {
     !(ENCRYPTION_VARIABLES.test(name) && value !== "" && value !== "OFF")
   )
     return [];
-  // A backup has these files in its own directory. Their full paths would point to the files of the running server.
+  // The directories are removed from `innodb_data_file_path`. A backup has these files in its own directory, and the
+  // full paths would point to those of the running server.
   const portableValue =
     name === "innodb_data_file_path"
       ? value

@@ -34,8 +34,9 @@ function withQuery<T>(options: BinlogOptions, signal: AbortSignal, use: (query: 
 }
 
 /**
- * Throws a Refusal that names the tables whose durable rows the engine's backup tool would leave out. Returns a warning
- * about tables whose rows are volatile anyway, or null. Spec: PROVISION-3
+ * Checks that the engine's backup tool would copy the rows of every table. Throws a Refusal that names the tables whose
+ * durable rows it would leave out. Returns a warning about tables whose rows are not durable anyway, or null if there
+ * are none. Spec: PROVISION-3
  */
 export async function assertCopiesAll(
   job: Job,

@@ -37,8 +37,8 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
         // The check is repeated, because a table may have been created during the copy.
         const volatile = await assertCopiesAll(job, options, "mariadb");
         if (volatile !== null) job.warn(volatile);
-        // The backup is prepared now, because preparing needs this version of the program, and proves that the copy can
-        // be recovered.
+        // The backup is prepared now rather than at the restore. Preparing needs this same version of `mariadb-backup`,
+        // and it proves that the copy can be recovered.
         await runMariadbBackup(job, buildPrepareCommand(options, directory));
         await removeSecrets(job, directory);
         await assertComplete(job, directory, options.dataDirectory);

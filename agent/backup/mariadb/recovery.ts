@@ -28,7 +28,10 @@ const PLUGINS_OFF = [
   "password-reuse-check",
 ];
 
-/** The names of the tool's files begin with `xtrabackup_`, and from MariaDB 11.1 on with `mariadb_backup_`. */
+/**
+ * Makes the unpacked backup ready for a server, and reads its options and GTID position. The scripts use wildcards,
+ * because the tool's files are named `xtrabackup_*`, and from MariaDB 11.1 on `mariadb_backup_*`.
+ */
 const prepare: RecoveryDialect["prepare"] = async ({ job, paths }, software) => {
   const runInDataDirectory = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [paths.dataDirectory]);
   const backupOptions = await runInDataDirectory(

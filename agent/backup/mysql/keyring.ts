@@ -1,6 +1,6 @@
 /**
- * Gives a recovered server its own copy of the host's keyring file. The server adds keys, and would overwrite the
- * member's keys in a shared file.
+ * Gives a recovered server its own copy of the host's keyring file. That server adds keys, so with a shared file it
+ * would overwrite the member's keys.
  */
 import { join, resolve } from "node:path";
 import { runScript, writePrivately } from "../../os/job.ts";
@@ -20,9 +20,9 @@ export async function withOwnKeyring(work: RecoveryWork, software: ServerInstall
 }
 
 /**
- * Sets up a keyring component, which is not configured through options. A manifest next to `mysqld` names the
- * component, and its settings file is next to its library. Either file may defer to one of the same name in the data
- * directory.
+ * Sets up a keyring component for the recovered server. Components are configured by files, not by options: a manifest
+ * next to `mysqld` names the component, and its settings file is next to its library. Either file may say that one of
+ * the same name in the data directory applies instead.
  */
 async function componentOptions(work: RecoveryWork, software: ServerInstallation): Promise<Option[]> {
   const { job, paths: place } = work;

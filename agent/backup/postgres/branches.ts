@@ -1,7 +1,8 @@
 /**
- * Decides which timeline in a WAL archive is the dataservice's. After both a failover and a test restore, the parent
- * timeline may still receive archived WAL. The difference is that an old primary only archives what it already had,
- * while a live dataservice keeps committing.
+ * Decides which timeline in a WAL archive is the dataservice's. A new timeline may come from a failover or from a test
+ * restore, and in both cases more WAL of the parent timeline may be archived afterwards. The commit times tell the two
+ * apart. After a failover, the old primary only archives what it had already written. After a test restore, the
+ * dataservice keeps committing on the parent timeline.
  */
 import { formatUtcIso } from "#shared/domain/utc.ts";
 import { isOnLineage, type Lineage, parseSegmentNumber } from "../../engine/postgres/archive/lineage.ts";
@@ -18,8 +19,9 @@ export interface TimelineBranch extends Lineage {
   /** When the timeline's history file was archived, in whole seconds. */
   beganWallMs: number;
   /**
-   * The timeline's last segment. `committedWallMs` is the time of its last commit that a later timeline does not have,
-   * or 0 if there is none. It is set only where it matters.
+   * The timeline's last segment. `committedWallMs` is the time of the timeline's last commit that no later timeline
+   * has, or 0 if there is none. `recordLastCommits` sets it, and only if the timeline seems to have been written to
+   * after a child branched off.
    */
   tip: { file: string; archivedWallMs: number; committedWallMs?: number } | undefined;
 }
@@ -38,8 +40,9 @@ function outlives(parent: TimelineBranch, child: TimelineBranch): boolean {
 }
 
 /**
- * Sets `committedWallMs`. `known` lists the timelines that a member or a backup is on, which were therefore reached by
- * failovers. `readLastCommit` returns the time of a segment's last commit.
+ * Sets `tip.committedWallMs` for each timeline that seems to have been written to after a child branched off. `known`
+ * lists the timelines that a member or a backup is on. Their ancestors must have ended in failovers, and get 0. For the
+ * others, `readLastCommit` returns the time of a segment's last commit.
  */
 export async function recordLastCommits(
   branches: readonly TimelineBranch[],
@@ -61,8 +64,8 @@ export async function recordLastCommits(
 }
 
 /**
- * Finds the timeline that was written to last. WAL that a later timeline also replays does not count, because an old
- * primary may have archived it long afterwards.
+ * Finds the timeline that was written to last. A timeline is skipped if a later one includes all of its WAL, because an
+ * old primary may have archived that WAL long after it was written.
  */
 export function findLastWrittenBranch(branches: readonly TimelineBranch[]): TimelineBranch | undefined {
   const isContinued = ({ timeline, tip }: TimelineBranch) =>

@@ -89,7 +89,8 @@ export const PGBACKREST_REQUIREMENTS: Requirement<PgbackrestFacts>[] = [
         warnMissing("archive_mode", `it is ${mode}, so backups fail`, "on");
       if (!value("archive_command"))
         warnMissing("archive_command", "there is none, so backups fail", `${program} archive-push %p`);
-      // A freeze empties `restore_command`, so the value that it has saved is read first.
+      // While a replica is frozen for an election, the agent empties `restore_command` and saves its value in
+      // KEPT_RESTORE_COMMAND. So that setting is read first.
       if ((value(KEPT_RESTORE_COMMAND) ?? value("restore_command")) === null) {
         const consequence = "there is none, so a restored server gets only the WAL that the primary still has";
         warnMissing("restore_command", consequence, `${program} archive-get %f %p`);

@@ -20,7 +20,7 @@ import {
 import type { WalListing } from "./listing.ts";
 import { walPath, isReady } from "../../engine/postgres/archive/status.ts";
 
-/** One pass archives at most this many segments, so that the report stays fresh. */
+/** One pass archives at most this many segments, so that the report on the archive's state is not delayed for long. */
 const MAX_STORED = 32;
 
 export interface CloseGapsOptions {

@@ -1,7 +1,6 @@
 /**
- * Reads the time that a WAL segment reaches: that of its last commit or abort, the only records at which a
- * point-in-time recovery can stop. The archived file's timestamp is of no use, because a backlog may be archived hours
- * later.
+ * Reads the time of a WAL segment's last commit or abort. A point-in-time recovery can stop only at such records. The
+ * archived file's timestamp is of no use, because a backlog may be archived hours later.
  */
 import { open } from "node:fs/promises";
 import { SEGMENT_HEADER_BYTES, parseSegmentHeader } from "../../engine/postgres/wal/segments.ts";
@@ -20,8 +19,8 @@ const CHECKPOINTS = new Set([0x00, 0x10]);
 const CHECKPOINT_TIME_AT = 64;
 const RESTORE_POINT = 0x70;
 /**
- * The lengths of the headers that may precede a record's main data, by their first byte. The last two are directly
- * followed by the data.
+ * The lengths of the headers that may precede a record's main data, by their first byte. The main data directly follows
+ * a header of type 254 or 255.
  */
 const HEADER_BYTES = new Map([
   [252, 5],
@@ -34,8 +33,11 @@ const FIRST_OF_DATA = 254;
 const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
 
 /**
- * Which records count. `ends` means commits and aborts. `any` adds checkpoints and restore points: no recovery stops at
- * those, but they show that no earlier commit is still to come.
+ * Which WAL records provide the time.
+ * - `commits`: only commits.
+ * - `ends`: commits and aborts.
+ * - `any`: also checkpoints and restore points. No recovery stops at those, but they show that every commit before
+ *   their time has been seen.
  */
 export type CountedRecords = "commits" | "ends" | "any";
 
@@ -56,7 +58,10 @@ export async function readLastCommitTime(
     const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
     if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
       throw new Error(`${path} is not the WAL segment that its name says`);
-    /** The next page without its header, and the length of all the segment's content after the current page. */
+    /**
+     * `bytes` is the next page without its header. `length` is the size of all of the segment's content after the
+     * current page.
+     */
     let after = { bytes: Buffer.alloc(0), length: 0 };
     for (let offset = head.segmentBytes - READ_BYTES; offset >= 0; offset -= READ_BYTES) {
       const { buffer } = await file.read(Buffer.alloc(READ_BYTES), 0, READ_BYTES, offset);

@@ -1,7 +1,7 @@
 /**
  * Lists the WAL archive of one pgBackRest repository. `pgbackrest info` gives only the first and the last segment, and
- * so hides holes. The archive has one directory for each timeline and 4 GB of WAL. Each directory is listed separately,
- * and cached as runs of segment numbers.
+ * so hides holes. In the archive, each directory holds up to 4 GB of one timeline's WAL. Each directory is listed
+ * separately, and cached as ranges of segment numbers.
  */
 import * as z from "zod";
 import { type PgbackrestStanza, runPgbackrest } from "./repository.ts";
@@ -53,8 +53,9 @@ export class WalListing {
   }
 
   /**
-   * Lists the history files, new directories, the directories in `again`, and one more in rotation, in case somebody
-   * has deleted a file. The cost therefore does not grow with the archive.
+   * Updates the cache. It lists the history files, new directories, and the directories in `again`. To notice deleted
+   * files, it also lists one other directory, a different one each time. The cost therefore does not grow with the
+   * archive.
    */
   async refresh(job: Job, again: readonly string[] = []): Promise<void> {
     const top = await this.#list(job, "");
@@ -133,8 +134,8 @@ export class WalListing {
   }
 
   /**
-   * Lists a directory's segments in order. A segment that has two files is left out, because pgBackRest delivers
-   * neither.
+   * Lists a directory's segments in order. Empty files are left out. So is a segment that has two files, because
+   * pgBackRest would fetch neither.
    */
   async #listSegments(job: Job, directory: string): Promise<(RepositoryFile & { file: string })[]> {
     const entries = (await this.#list(job, `/${directory}`)).filter(({ name }) => SEGMENT.test(name));

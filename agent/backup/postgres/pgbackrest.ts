@@ -84,8 +84,9 @@ async function backUp(context: PgbackrestContext): Promise<CompletedBackup> {
 }
 
 /**
- * Commits an empty transaction after the backup. A recovery window ends at a commit, so an idle server would otherwise
- * have none. It first waits for the next second, because pgBackRest records a backup's end only in whole seconds.
+ * Commits an empty transaction after the backup. The range of recoverable times ends at a commit, so an idle server
+ * would otherwise have no such range. pgBackRest records a backup's end only in whole seconds, so the commit waits for
+ * the next second.
  */
 async function commitAfter({ job, server }: PgbackrestContext, created: readonly PgbackrestBackup[]): Promise<void> {
   const waitMs = Math.max(...created.map(({ stopWallMs }) => stopWallMs)) + 1_001 - Date.now();
@@ -106,8 +107,8 @@ async function backUpTo(context: PgbackrestContext, repo: number, before: Pgback
     ...Object.entries(connectionOptions).map(([name, value]) => `--pg1-${name}=${value}`),
   ];
   const earlier = before.backups.filter((backup) => backup.repo === repo);
-  // The checkpoint is fast, because a switch would have to wait for a spread one. Expiry is postponed, because a
-  // damaged backup would expire a good one.
+  // `--start-fast` avoids a spread checkpoint, for which a switch would have to wait. Old backups are expired only
+  // after the new one is checked, so that a damaged backup cannot expire a good one.
   const backupArgs = [`--type=${chooseBackupType(earlier, context)}`, "--start-fast", "--no-expire-auto"];
   await runPgbackrest(job, repository, [...targetArgs, ...backupArgs, "backup"], passwordVariables(options));
   const created = (await readInfo(job, repository)).backups.findLast((backup) => backup.repo === repo);
@@ -125,7 +126,10 @@ async function backUpTo(context: PgbackrestContext, repo: number, before: Pgback
   return created;
 }
 
-/** Chooses the backup type. By default pgBackRest makes incremental backups for ever, and then none expires. */
+/**
+ * Chooses a differential backup while the last full one is usable and recent enough, and otherwise a full one. By
+ * default pgBackRest would make incremental backups for ever, and then no backup would expire.
+ */
 function chooseBackupType(
   earlier: readonly PgbackrestBackup[],
   { options, repository }: PgbackrestContext,

@@ -28,7 +28,7 @@ import { type RepositoryFile, WalListing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 import type { Job } from "../../os/job.ts";
 
-/** How many segments before the end of a run are searched for a commit. */
+/** How many segments are searched for a commit, backwards from the end of a gapless range of WAL. */
 export const MAX_SEARCHED = 64;
 const UNPACKERS: Record<string, string> = { "": "cat", ".gz": "gzip", ".lz4": "lz4", ".zst": "zstd", ".bz2": "bzip2" };
 /** The script needs no `pipefail`, because a truncated file either fails to decompress or has the wrong size. */
@@ -39,7 +39,7 @@ export interface BackupReach {
   backup: PgbackrestBackup;
   /** The last segment that follows the backup without a gap. */
   lastSegment: string;
-  /** A recovery can stop at any time in this window, which ends at the last commit in those segments. */
+  /** A recovery can stop at any time in this window. It ends at the last commit up to `lastSegment`. */
   window: RecoveryWindow;
   /** The segment after `lastSegment`, if the archive has later ones. Null if the archive ends there. */
   missing: string | null;
@@ -70,8 +70,8 @@ interface ReachQuery {
 }
 
 /**
- * A segment counts if any readable repository has it, as with `archive-get`. Rejects with a message that can be shown
- * to an operator.
+ * Computes the recoverable times of each backup. A segment counts as archived if any readable repository has it, as
+ * with `archive-get`. Rejects with a message that can be shown to an operator.
  */
 export async function computeArchiveReach(
   job: Job,
@@ -97,7 +97,10 @@ export async function computeArchiveReach(
     if (!Number.isInteger(Math.log2(segmentBytes)))
       throw new Error(`${sample.listed.path} in repo${sample.listing.repo} is no whole WAL segment`);
     const branches = await listBranches(job, repository, listings, segmentBytes);
-    /** Returns undefined if the segment is not in the archive. */
+    /**
+     * Returns the time of the segment's last record of the kind `which`, or null if it has none. Returns undefined if
+     * the segment is not in the archive.
+     */
     const readSegmentTime = async (
       on: Lineage,
       number: number,

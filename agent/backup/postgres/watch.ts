@@ -49,13 +49,19 @@ const CALL_TIMEOUT_MS = 120_000;
 
 type ArchiveObservation = Pick<ArchiveReport, "windows" | "gap">;
 
-/** The state of a server whose WAL belongs to the surviving history. */
+/**
+ * The state of the primary or of a streaming replica. Only their WAL is known to be on the dataservice's current
+ * history.
+ */
 interface WatchedServer {
   position: Position;
   isPrimary: boolean;
 }
 
-/** The part of this server's WAL that has survived, and how far into it gaps are to be closed. */
+/**
+ * The part of this server's WAL that no failover has discarded, and the last segment up to which it is used to fill
+ * gaps in the archive.
+ */
 interface LocalWal {
   line: Lineage;
   lsn: Lsn;
@@ -64,7 +70,10 @@ interface LocalWal {
    * follows.
    */
   last?: number;
-  /** If this is set, there is no limit on the number of segments archived in one pass. */
+  /**
+   * Called after each segment is archived. If this is set, there is no limit on the number of segments archived in one
+   * pass.
+   */
   onStored?: () => void;
 }
 
@@ -146,7 +155,8 @@ export class RepositoryWatch implements ArchiveWatcher {
     const segmentBytes = readSegmentBytes(dataDirectory, position.timeline);
     if (segmentBytes === null) return null;
     const line = { ...position, segmentBytes };
-    // This is read before the listing, so that the listing must contain every segment up to `due`.
+    // `due` is the last segment that the server has archived. It is read before the repositories are listed, so a
+    // segment up to it that the listing lacks is really missing.
     const due = findLastArchivedSegment(dataDirectory, line);
     this.#checkAbort = new AbortController();
     const job = this.#job(this.#checkAbort.signal);
@@ -160,8 +170,9 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /**
-   * Closes gaps before a rebuild, which would remove the WAL before the fork. A member that has diverged does not
-   * stream, so its periodic check does not run.
+   * Fills gaps in the archive from this server's WAL, up to the point where it diverged. It is called before a rebuild,
+   * which would remove that WAL. The periodic check cannot do this, because it runs only on the primary and on
+   * streaming replicas.
    */
   readonly closeGaps: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
     const { dataDirectory } = this.#options;
@@ -223,8 +234,8 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /**
-   * Returns a listing for each repository. They start afresh whenever the backups have changed, because a new backup
-   * may have expired older ones and their WAL.
+   * Returns a listing for each repository. The cached listings are dropped whenever the backups have changed, because a
+   * new backup may have expired older ones and their WAL.
    */
   #updateListings(
     { archives, backups }: PgbackrestInfo,
@@ -278,8 +289,8 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /**
-   * Returns a job with a timeout for each call, because the first check of a large archive may take long although no
-   * single call does. Warnings are dropped here: the host check reports them.
+   * Returns a job whose timeout applies to each call separately. The first check of a large archive may take long,
+   * although no single call does. Warnings are dropped here, because `rex agent --check` reports them.
    */
   #job(signal: AbortSignal): Job {
     const run: Job["run"] = (...call) => {

@@ -52,7 +52,10 @@ export class RecoveryDirectory {
     return join(this.directory, "data");
   }
 
-  /** Creates the directory, or claims one that is empty or holds only the remains of a killed recovery. */
+  /**
+   * Creates the directory, and marks it as used by this process. An existing directory must be empty, or hold only the
+   * remains of a killed recovery, which are deleted.
+   */
   async claim(signal: AbortSignal): Promise<RecoveryPaths> {
     const { directory } = this;
     const job = makeJob(this.#runAs, signal);
@@ -68,7 +71,8 @@ export class RecoveryDirectory {
     if (owner !== null) await job.run(["rm", join(directory, MARKER)]);
     else if ((await this.#entries(job)) !== "")
       throw this.#wrongDirectory("is not empty", "name a directory that is empty, or does not exist");
-    // This step ignores cancellation, so that a marker is never written without this process knowing that it owns it.
+    // Writing the marker file cannot be cancelled. Otherwise the file could exist without this process knowing that it
+    // must remove it.
     const uncancellableJob = makeJob(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS));
     await runScript(uncancellableJob, mark, [directory, readProcessIdentity(process.pid) ?? "", MARKER_TEXT]);
     this.#isClaimed = true;

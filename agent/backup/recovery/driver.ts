@@ -16,7 +16,9 @@ import type { RunAs } from "../../os/account.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import type { Job } from "../../os/job.ts";
 
-/** Any other error of a driver is reported as `tool-failed`. */
+/**
+ * A recovery has failed, with a code and a remedy. Any other error that a driver throws is reported as `tool-failed`.
+ */
 export class RecoveryFailure extends Refusal {
   readonly found: string;
   readonly remedy: string;
@@ -61,7 +63,7 @@ export interface RecoveryPaths {
    * killed.
    */
   dataDirectory: string;
-  /** Short enough for a socket's path. */
+  /** The directory of the server's Unix socket. Its path is short enough for a socket. */
   socketDirectory: string;
   /** The server's standard output and error. */
   logFile: string;
@@ -73,7 +75,7 @@ export interface RecoveryWork {
   paths: RecoveryPaths;
   /** The directory will be removed afterwards, so nothing needs to be durable, and buffers must be small. */
   isScratch: boolean;
-  /** During the step `copying`, the directory's size is reported automatically. */
+  /** Reports progress. During the step `copying`, the directory's size is reported without any call by the driver. */
   onProgress: (progress: RecoveryProgress) => void;
   /**
    * Runs a server that dies with this process. Resolves to the last lines of its log when it has exited, and never
@@ -122,7 +124,10 @@ export interface RecoveryRequest {
   /** PostgreSQL: the timeline to follow; by default the dataservice's. */
   timeline?: number | undefined;
   isScratch: boolean;
-  /** The driver calls this before it rejects because of a problem with that particular backup. */
+  /**
+   * Receives the chosen backup's label. The driver calls this before it rejects because of a problem with that
+   * particular backup.
+   */
   onBackup?: (label: string) => void;
 }
 

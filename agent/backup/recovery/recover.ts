@@ -161,7 +161,7 @@ function classifyFailure(error: Error & Partial<RecoveryFailure>) {
 
 /**
  * Resolves the directory's symbolic links, and rejects it if it overlaps the member's data or the backups. The agent
- * would adopt a server in its data directory, and a rebuild would delete it.
+ * would take a server inside the member's data directory for its own, and a rebuild would delete the recovered data.
  */
 function resolveRecoveryDirectory({ directory, neighbour, source }: RecoveryOptions): string {
   const real = resolveLinks(directory);

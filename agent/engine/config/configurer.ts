@@ -45,7 +45,10 @@ export interface Configurer {
    * of them.
    */
   changes(content: ConfigContent): Change[];
-  /** Returns the settings that are overridden elsewhere. `content` must already be written. Only reads files. */
+  /**
+   * Returns the names in `content` whose values are overridden elsewhere in the server's configuration. `content` must
+   * already be written. Only reads files.
+   */
   findOverridden(content: ConfigContent): string[];
   /** Throws a Refusal if the content breaks an engine-specific rule. The server may be down. */
   validate(task: ConfigTask): Promise<void>;

@@ -1,7 +1,7 @@
 /**
- * Stores the `rex config` document in the state directory, and keeps the server's files in line with it. The files are
- * derived from the document, so whatever a crash, a copy or a rewind does to them is corrected before the next start,
- * or within seconds on a running server. Spec: APPLY-1
+ * Stores the current version of the `rex config` settings (the document) in the state directory, and derives the
+ * server's configuration files from it. If a crash, a copy or a rewind changes those files, they are corrected before
+ * the next start, or within seconds on a running server. Spec: APPLY-1
  */
 import { join } from "node:path";
 import {
@@ -52,11 +52,11 @@ export class ConfigKeeper implements ConfigDriver {
   readonly #configurer: Configurer;
   readonly #supervisor: Pick<Supervision, "isIdle" | "nextFence">;
   /**
-   * This is the `EMPTY_STATE` object itself until a document is applied. Until then the files are left alone, because a
-   * copy may have brought them.
+   * This is the `EMPTY_STATE` object itself until a document is applied. Until then the configuration files are left
+   * alone, because they may have been copied from another member along with its data.
    */
   #stored: StoredConfig;
-  /** The document with which the server did not start. It is refused until it passes a trial. */
+  /** The document with which the server did not start. `apply` refuses it until a call of `try` has succeeded. */
   #failed: { document: ConfigDocument; detail: string } | null = null;
   #cancel = new AbortController();
   #last: Promise<unknown> = Promise.resolve();
@@ -105,8 +105,8 @@ export class ConfigKeeper implements ConfigDriver {
       } catch (error) {
         const isRollback = isSameVersion(document, before.former) && changedNames(task).length > 0;
         if (isRollback && !(error instanceof Refusal) && !signal.aborted) {
-          // The server accepts no logins, perhaps because of the very settings that are being rolled back. If a reload
-          // does not help, a restart may.
+          // A rollback has failed because the server accepts no logins. The settings that are being rolled back may be
+          // the cause, so the earlier document is stored and written anyway. If a reload does not help, a restart may.
           this.#store({ ...withDocument(before, document, task.names), isUnfinished: true });
           await this.#restore(document);
           return { awaitsRestart: this.#stored.unsettled, overridden: [] };

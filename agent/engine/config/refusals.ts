@@ -9,8 +9,8 @@ import { changedNames, type ConfigTask } from "./configurer.ts";
 
 interface SettingRules {
   /**
-   * Refused in addition to `whySettingRefused`: options that are not settings, developer options, and settings fixed when the
-   * data directory was created.
+   * Names that are never allowed, in addition to those that `whySettingRefused` refuses: command-line options that are
+   * not settings, developer options, and settings that were fixed when the data directory was created.
    */
   never: RegExp;
   /** Settings that run a program, load a library, or grant privileges. */

@@ -52,7 +52,8 @@ export class Scratch {
     const parent = chooseParentDirectory(options);
     const prefix = `interrex-trial-${createHash("sha256").update(options.dataDirectory).digest("hex").slice(0, 8)}-`;
     const remove = (path: string) => rm(path, { recursive: true, force: true, maxRetries: 5 }).catch(() => {});
-    // Anybody can create a directory with this prefix, and could swap part of it for a symlink while root removes it.
+    // Only directories that this account owns are removed. Anybody can create one with this prefix, and could swap part
+    // of it for a symlink while root removes it.
     const isOwn = (path: string) => lstatSync(path, { throwIfNoEntry: false })?.uid === process.geteuid?.();
     for (const name of readdirSync(parent))
       if (name.startsWith(prefix) && isOwn(join(parent, name))) await remove(join(parent, name));
@@ -76,7 +77,7 @@ export class Scratch {
     this.#chownToServer(this.home);
   }
 
-  /** Returns the file's path. */
+  /** Writes a file that only the server's account can read, and returns its path. */
   write(name: string, text: string | Buffer): string {
     const path = join(this.directory, name);
     writeFileSync(path, text, { mode: 0o600 });
@@ -85,8 +86,8 @@ export class Scratch {
   }
 
   /**
-   * Never rejects. With `outlives`, the task's signal does not kill the program, because the caller stops it more
-   * gracefully.
+   * Runs a program as the server's account, at a low priority. Never rejects. With `outlives`, cancelling the task does
+   * not kill the program, because the caller stops it more gracefully.
    */
   run(argv: readonly string[], runOptions: { deathSignal?: "QUIT"; outlives?: boolean } = {}): Promise<ProgramResult> {
     const { path, args, stdin } = tethered(["nice", "-n", "10", ...argv], runOptions.deathSignal);
@@ -144,7 +145,10 @@ function isOpenToAll(directory: string): boolean {
   return (mode & 0o001) !== 0 && (directory === "/" || isOpenToAll(dirname(directory)));
 }
 
-/** A scratch server runs with small buffers, so this is the only check of the real sizes. */
+/**
+ * Throws a Refusal if a buffer of this size exceeds the host's memory. A scratch server runs with small buffers, so
+ * this is the only check of the real sizes.
+ */
 export function assertFitsMemory(name: string, bytes: number): void {
   if (bytes < totalmem()) return;
   const found = `${name} would be ${megabytes(bytes)} MB, and this host has ${megabytes(totalmem())} MB of memory`;

@@ -1,6 +1,7 @@
 /**
- * Keeps the binary log archive up to date from one member, in rounds. The primary appends its own timeline. Any member
- * fills holes from its own binary log, but a replica does so only if the primary has not. Spec: BINLOG-1, BINLOG-3
+ * Copies this member's binary log into the archive, in repeated passes called rounds. The primary appends its new
+ * transactions. Any member can fill a hole (a range of transactions that the archive lacks) from its own log, but a
+ * replica first waits for the primary to do so. Spec: BINLOG-1, BINLOG-3
  */
 import { access, constants, readdir } from "node:fs/promises";
 import { basename } from "node:path";
@@ -24,7 +25,7 @@ const HOLE_MS = { waitForPrimary: 10_000, retry: 300_000 };
 export interface KnownBackup {
   path: string;
   gtids: string;
-  /** The earliest time that can be recovered from this backup. */
+  /** The earliest time to which this backup can be recovered. */
   wallMs: number;
 }
 
@@ -35,12 +36,16 @@ export interface ArchiveRound {
   /** The server's timeline, and the position at which that began. */
   timeline: HistoryPoint | null;
   role:
-    /** `currentWallMs` is a time before this round at which the server was the primary and was logging all writes. */
+    /**
+     * `currentWallMs` is a time, before this round began, at which the server was known to be the primary and to log
+     * all writes. The archive is complete up to that time once the round has copied the log to its end.
+     */
     | { kind: "primary"; currentWallMs: number | null }
     /**
-     * Up to the position `trustedTo`, the server's log has only transactions that a primary wrote. `isStreaming` means
-     * that the server replicates from a primary, and so is on that primary's timeline. `isUrgent` means that a rebuild
-     * is about to discard its log.
+     * A member that is not the primary.
+     * - `trustedTo`: up to this position, its log has only transactions that a primary wrote.
+     * - `isStreaming`: it replicates from a primary, and so is on that primary's timeline.
+     * - `isUrgent`: a rebuild is about to discard its log.
      */
     | { kind: "other"; trustedTo: number; isStreaming: boolean; isUrgent: boolean };
   /** Oldest first. */
@@ -130,8 +135,8 @@ export class Archiver {
   }
 
   /**
-   * Lists the archived files. A member that is about to discard its log also checks their sizes, because it cannot wait
-   * for the primary to detect a truncated file.
+   * Lists the archived files. If a rebuild is about to discard this member's log, the files' sizes are checked too. The
+   * member must replace a truncated file now, and cannot wait for the primary to detect it.
    */
   async #list({ role }: ArchiveRound): Promise<Segment[]> {
     const segments = await (role.kind === "other" && role.isUrgent
@@ -158,8 +163,9 @@ export class Archiver {
       const isCurrentTimeline = timeline === newest || (timeline > newest && role.isStreaming);
       const isOwn = this.#appender.state?.position === after;
       if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
-      // A replica appends only if it wrote the current end, is in a hurry, or the archive has stalled. If members
-      // alternated, each turn would create a new file.
+      // A replica appends only if it wrote the archive's last transaction itself, if its log is about to be discarded,
+      // or if the archive has stopped growing. Otherwise members would take turns, and each turn would create a new
+      // file.
       const mayAppend = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.waitForPrimary;
       if (!isCurrentTimeline || !mayAppend || segments.length === 0) return this.#appender.close();
       if (role.trustedTo <= after) return;
@@ -247,7 +253,10 @@ export class Archiver {
 
 type DatedBackupPosition = BackupPosition & { wallMs: number };
 
-/** Computes the recovery windows, and the gap if there is one. `bases` must be sorted oldest first. */
+/**
+ * Computes the time ranges that can be recovered. If no backup can be recovered up to the end of the archive, `gap`
+ * says why. `bases` are the backups' positions, oldest first.
+ */
 function computeCoverage(history: History, bases: readonly DatedBackupPosition[]): ArchiveCoverage {
   const windows = history.runs.flatMap((stretch) => {
     const first = bases.find((base) => history.findRunAfter(base) === stretch);

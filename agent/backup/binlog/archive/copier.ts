@@ -7,7 +7,9 @@ import { appendRange, LogFile, type ByteRange, type LogReadOptions, type Transac
 import { MAX_AHEAD_MS, type Segment, UNKNOWN_DIGEST } from "./names.ts";
 import { Damaged, isMissing, type ArchiveStore } from "./store.ts";
 
-/** A file is closed when it holds this much of the log, or when it has been written for this long. */
+/**
+ * A new archived file is started when the current one holds FILE_BYTES of the log, or has been appended to for FILE_MS.
+ */
 const FILE_BYTES = 128 * 1_048_576;
 const FILE_MS = 86_400_000;
 
@@ -33,7 +35,7 @@ export interface BinlogSource {
   /** The files of the server's log, oldest first. */
   files: string[];
   reading: LogReadOptions;
-  /** The timeline that this server is writing as the primary, or null if it is not the primary. */
+  /** The timeline on which this server writes as the primary, or null if it is not the primary. */
   reign: number | null;
 }
 
@@ -57,7 +59,10 @@ export class Copier {
   readonly #store: ArchiveStore;
   readonly #options: { host: string; isCompressed: boolean; fileBytes?: number | undefined };
   #cursor: Cursor | null = null;
-  /** The archived file that ends at the cursor. Only the process that has made a file appends to it. */
+  /**
+   * The archived file that is being appended to. It ends at the current read position in the server's log. Only the
+   * process that created a file appends to it.
+   */
   #openSegment: { segment: Segment; plainBytes: number; sinceMs: number } | null = null;
   /** The batch is kept after a failed write, so that the log is not read again and again while the disk is full. */
   #batch: Batch | null = null;
@@ -97,7 +102,8 @@ export class Copier {
   }
 
   /**
-   * Records that the server's log ended at the cursor at this time. On an idle server this only renames the open file.
+   * Records that the archive has everything that the server had logged at `currentWallMs`. The time is part of an
+   * archived file's name, so this renames the open file, or writes a file without transactions if none is open.
    */
   async confirm(currentWallMs: number): Promise<void> {
     if (this.#cursor === null) return;
@@ -146,8 +152,8 @@ export class Copier {
         state.add(transaction.gtid);
         return true;
       }
-      // A MariaDB primary may skip sequence numbers in its own reign. Anywhere else, a skipped number may be a missing
-      // transaction.
+      // Detects a jump in the sequence numbers that may hide a missing transaction. A jump within this server's own
+      // reign is harmless, because a MariaDB primary may skip numbers.
       const isJump = next.position > state.position + 1 && (state.timeline !== reign || next.timeline !== reign);
       const after = isJump ? next.position - 1 : state.position;
       if (after >= want.last || next.timeline !== wanted) return decline("stopped");
@@ -224,8 +230,8 @@ export class Copier {
   }
 
   /**
-   * Moves the cursor to or before `want.after`, or else to the beginning of the log. The cursor becomes null if the log
-   * cannot continue the archive there.
+   * Moves the read position in the server's log to or before `want.after`. If the log begins later than that, reading
+   * starts at its beginning, but only if `want` allows a gap. Otherwise `#cursor` becomes null.
    */
   async #seek({ files, reading }: BinlogSource, want: WantedRange): Promise<void> {
     const cursor = this.#cursor;
@@ -243,7 +249,7 @@ export class Copier {
     if (want.digest !== null && (this.state?.position ?? 0) > want.after) await this.close();
   }
 
-  /** Moves the cursor to the first of these files that can be opened. Rejects if none can. */
+  /** Continues reading in the first of these log files that can be opened. Rejects if none can. */
   async #openFirstReadable([path = "", ...later]: string[], reading: LogReadOptions): Promise<void> {
     let file: LogFile;
     try {

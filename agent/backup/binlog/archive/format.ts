@@ -19,7 +19,7 @@ export interface HistoryPoint {
 
 /** The GTIDs of all transactions up to some point in a binary log. */
 export interface GtidState extends HistoryPoint {
-  /** False for a MariaDB backup whose GTID position does not identify a reign. */
+  /** False for a MariaDB backup whose GTID position does not show which timeline it is on. */
   readonly isTimelineKnown: boolean;
   /** Where the timelines before this one end, oldest first. */
   history: () => HistoryPoint[];
@@ -32,8 +32,8 @@ export interface GtidState extends HistoryPoint {
   add: (gtid: Gtid) => void;
   covers: (other: GtidState) => boolean;
   /**
-   * Whether this state contains `gtid`, which follows the state `before` in a log. Throws if it contains a different
-   * transaction at that position.
+   * Whether this state contains `gtid`. `before` is the state just before `gtid` in the log that is being read. Throws
+   * if this state has a different transaction at that position.
    */
   has: (gtid: Gtid, before: GtidState) => boolean;
   /**
@@ -47,8 +47,8 @@ export interface TransactionStart {
   gtid: Gtid;
   wallMs: number;
   /**
-   * On MariaDB, `wallMs` is when the last statement began. This returns that statement's duration, if the transaction's
-   * last event records it.
+   * MariaDB only, where `wallMs` is the start of the transaction's last statement. Returns that statement's duration,
+   * if the transaction's last event records it.
    */
   tookMs?: (last: BinlogEvent) => number;
   /**

@@ -1,7 +1,8 @@
 /**
- * Works out, from the archive alone, which transactions have survived all failovers. Only a primary that was opened
- * begins a timeline in the archive, so the highest timeline is the current one. Its files record where the earlier
- * timelines ended. Transactions of an earlier timeline beyond that end were lost in a failover. Spec: BINLOG-2
+ * Works out, from the archive alone, which transactions have survived all failovers. The highest timeline in the
+ * archive is the current one, because only a primary that was opened for writes starts a timeline there. That
+ * timeline's files record where each earlier timeline ended. Transactions of an earlier timeline beyond that end were
+ * lost in a failover. Spec: BINLOG-2
  */
 import type { HistoryPoint } from "./format.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
@@ -78,8 +79,8 @@ export async function traceLineage(
 }
 
 /**
- * Returns where the timelines before these files ended. It uses the timeline's first readable file, because MariaDB's
- * later GTID states can be ambiguous about where timeline 1 ended.
+ * Returns where the earlier timelines ended, given the files of one timeline. It reads the header of the first readable
+ * file. On MariaDB, the headers of later files can be ambiguous about where timeline 1 ended.
  */
 async function readEarlierEnds(
   timelineSegments: readonly Segment[],
@@ -131,7 +132,7 @@ export class History {
     return timeline === null || this.lineage.some((end) => end.timeline === timeline && position <= end.position);
   }
 
-  /** Finds the contiguous run that continues a backup. */
+  /** Finds the gapless range of archived transactions from which a replay can continue this backup. */
   findRunAfter(base: BackupPosition): ContiguousRun | undefined {
     if (!this.isInLineage(base)) return undefined;
     return this.runs.find(({ after, afterDigest, last }) =>
@@ -178,8 +179,8 @@ export class History {
     const { after, afterDigest } = segment;
     const isCut = segment.last > end;
     const [last, lastDigest] = isCut ? [end, UNKNOWN_DIGEST] : [segment.last, segment.lastDigest];
-    // Only the current timeline's confirmation time counts. An old primary may have confirmed its log before it learned
-    // that it had been replaced.
+    // `currentWallMs` is when the primary last confirmed that the file had all of its log. That counts only on the
+    // current timeline, because an old primary may have confirmed it before it learned that it had been replaced.
     const currentWallMs = end === Infinity ? segment.currentWallMs : 0;
     let run =
       this.runs.findLast((each) => each.last === after && digestsMatch(each.lastDigest, afterDigest)) ??
@@ -189,7 +190,8 @@ export class History {
       this.runs.push(run);
     }
     if (!isCut) run.completeToWallMs = Math.max(run.completeToWallMs, segment.newestWallMs, currentWallMs);
-    // On MariaDB, a transaction in a second GTID domain changes the digest but not the position.
+    // The file is added if it advances the position or changes the digest. On MariaDB, a transaction in a second GTID
+    // domain changes only the digest.
     if (last > run.last || (after === run.last && lastDigest !== afterDigest)) {
       run.pieces.push({ segment, last, completeToWallMs: run.completeToWallMs });
       Object.assign(run, { last, lastDigest });
@@ -198,8 +200,8 @@ export class History {
 }
 
 /**
- * Sorts files by their start. Among files with the same start, those that do not advance the position come first, and
- * then the longest.
+ * Sorts files by their start position. Among files with the same start, those that do not advance the position come
+ * first. The others follow, longest first.
  */
 function compareSegments(a: Segment, b: Segment): number {
   const advances = ({ after, last }: Segment) => Number(last > after);

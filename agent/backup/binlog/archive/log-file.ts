@@ -82,7 +82,8 @@ export function parseLogHeader(start: Buffer, { format, systemId, unlogged }: Lo
   )
     throw new Error("it does not say which GTIDs came before it");
   const description = Buffer.from(start.subarray(0, descriptionEnd));
-  // The server computes this event's checksum without the in-use flag, as for a closed file.
+  // The in-use flag is cleared, as in a closed file. The event's checksum stays valid, because the server computes it
+  // without that flag.
   description.writeUInt16LE(first.flags & ~IN_USE, MAGIC_BYTES + FLAGS_AT);
   const state = format.decode(second.bytes, systemId, unlogged);
   return { description, hasChecksums, state, bytes: descriptionEnd + second.bytes.length };
@@ -135,8 +136,8 @@ export class LogFile {
   }
 
   /**
-   * Passes each complete transaction from `offset` on to `take`, until `take` returns false. The next call starts with
-   * the declined transaction.
+   * Calls `take` for each complete transaction, starting at `offset`, until `take` returns false. The next scan starts
+   * with the transaction that was declined.
    */
   async scan(take: (transaction: Transaction) => boolean): Promise<"declined" | "end" | "damaged"> {
     const { format, onProgress } = this.#reading;

@@ -1,6 +1,6 @@
 /**
  * Formats and parses the names of archived files. A name describes the file's content, so one directory listing gives
- * the whole history, and appended data is published by a rename.
+ * the whole history. Appended data becomes visible to readers only when the file is renamed to include it.
  */
 
 /** An archived file, which holds consecutive transactions of one timeline. */
@@ -18,7 +18,9 @@ export interface Segment {
   newestWallMs: number;
   /** When the primary last saw its log end at `last`; 0 if it never did. */
   currentWallMs: number;
-  /** The size and the CRC-32 of the stored file. Any data beyond `bytes` is not published yet, and is ignored. */
+  /**
+   * The size and the CRC-32 of the stored file. Data beyond `bytes` belongs to an unfinished append, and is ignored.
+   */
   bytes: number;
   crc: number;
   isCompressed: boolean;

@@ -96,7 +96,7 @@ export class ArchiveProcess {
   }
 }
 
-/** A process that is killed may leave half a line. */
+/** Parses a reply. A line that is not JSON becomes an error reply, because a killed process may leave half a line. */
 function parseReply(line: string): ArchiveReply {
   try {
     return JSON.parse(line) as ArchiveReply;

@@ -73,8 +73,8 @@ export class ArchiveRecovery {
   }
 
   /**
-   * Deletes the files that no kept backup needs. A backup with an unknown system id keeps the files that it would need
-   * in every dataservice's archive.
+   * Deletes the archived files that none of the remaining backups (`kept`) needs. A backup with an unknown system id
+   * could belong to any dataservice, so it is taken into account in every dataservice's archive.
    */
   async prune(kept: readonly ReplayStart[]): Promise<PruneResult> {
     const pruned = { files: 0, bytes: 0 };
@@ -161,8 +161,11 @@ export class ArchiveRecovery {
 }
 
 /**
- * Returns a transaction's commit time, or null if its timestamp was in the future when it was archived. The statement's
- * duration is added only within the file's confirmation time, which only the primary that wrote the transactions sets.
+ * Returns a transaction's commit time: its timestamp plus the duration of its last statement. Returns null if the
+ * timestamp was in the future when it was archived.
+ *
+ * The duration is accurate only in the log of the primary that wrote the transaction. So it is added only if the sum is
+ * not later than the file's `currentWallMs` (with a margin), which only that primary sets.
  */
 function computeCommitTime({ wallMs, tookMs }: Transaction, { newestWallMs, currentWallMs }: Segment): number | null {
   if (wallMs > newestWallMs + MAX_AHEAD_MS) return null;
@@ -170,8 +173,8 @@ function computeCommitTime({ wallMs, tookMs }: Transaction, { newestWallMs, curr
 }
 
 /**
- * Lists the pieces that a backup needs. Errant transactions count towards a MySQL replica's position, so its backup may
- * need files from before that position.
+ * Lists the parts of archived files that a replay from the backup's `state` needs. On MySQL these may begin before the
+ * backup's position, because a replica's errant transactions count towards that position.
  */
 async function listNeededPieces(state: GtidState, history: History, store: ArchiveStore): Promise<SurvivingPiece[]> {
   const pieces = history.findRunAfter(toBackupPosition(state))?.pieces ?? [];

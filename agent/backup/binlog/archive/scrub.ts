@@ -11,7 +11,7 @@ const FILES_PER_ROUND = 1_000;
 const BYTES_PER_ROUND = 2 * 1_048_576;
 /** How long to wait before reading a file again, depending on whether it has grown. */
 const REREAD_AFTER_MS = { unchanged: 86_400_000, grown: 20_000 };
-/** Data that a killed agent appended but never published is truncated after this long. */
+/** If a killed agent appended data but never renamed the file to include it, that data is truncated after this long. */
 const ABANDONED_MS = 600_000;
 
 interface ScrubRecord {
@@ -83,7 +83,7 @@ export class Scrub {
       for await (const _ of this.#store.stored(segment));
       return [];
     } catch (error) {
-      // Retention may have deleted it.
+      // Retention may have deleted the file.
       if ((await this.#store.stat(segment)) === null) return [];
       if (!(error instanceof Damaged)) throw error;
       const damaged = await this.#store.rename(segment, { isDamaged: true });

@@ -46,8 +46,8 @@ export class ArchiveStore {
   }
 
   /**
-   * Creates the archive's directories. `backup_directory` itself is never created, because it may be missing only while
-   * its disk is not mounted.
+   * Creates the archive's directories. `backup_directory` itself is never created: if it is missing, its disk may just
+   * not be mounted.
    */
   async create(): Promise<void> {
     for (const path of [dirname(this.path), this.path])

@@ -1,6 +1,6 @@
 /**
- * Sends the archive process what the agent knows about the server, and reports the state of the archive. No task of the
- * server waits for archiving, except a rebuild that is about to discard the binary log. Spec: BINLOG-1, BINLOG-3
+ * Sends the archive process what the agent knows about the server, and reports the state of the archive. The only task
+ * that waits for archiving is a rebuild, which is about to discard the binary log. Spec: BINLOG-1, BINLOG-3
  */
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { parseLsn, type Position, positionNumber } from "#shared/domain/position.ts";
@@ -16,8 +16,8 @@ import type { ArchivingMember } from "../../messages.ts";
 
 const ROUND_EVERY_MS = 2_000;
 /**
- * A replica archives only transactions that it has had for this long. By then it knows whether they were written on the
- * replica itself.
+ * A replica archives only transactions that it has had for this long. By then the agent knows whether they are errant,
+ * that is, written on the replica itself.
  */
 const TRUST_AFTER_MS = 15_000;
 /**
@@ -26,7 +26,7 @@ const TRUST_AFTER_MS = 15_000;
  */
 const SILENT_MS = 15_000;
 const BEHIND_MS = 30_000;
-/** A gap is reported only if it stays the same for this long. One that another member is filling changes sooner. */
+/** A gap is reported only if it stays the same for this long. A gap that another member is filling changes sooner. */
 const GAP_MS = 10_000;
 const LIST_TIMEOUT_MS = 60_000;
 const HAND_OVER = { everyMs: 100, timeoutMs: 30_000 };
@@ -49,14 +49,20 @@ export class ArchiveWatch implements ArchiveWatcher {
   readonly #storage: BackupStorage;
   #process: ArchiveProcess | null = null;
   #isRequestPending = false;
-  /** The start time of the last round that left nothing to copy, or failed. */
+  /** The start time of the last round that either failed or left nothing to copy. */
   #settledMs = 0;
   #isUrgent = false;
   #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number }) | null = null;
   #failing: { sinceMs: number; detail: string } | null = null;
-  /** When the primary's log was last copied to its end. On any other member, every round resets it. */
+  /**
+   * When the primary's log was last copied to its end. On a member that is not the primary, every round sets it to the
+   * current time.
+   */
   #currentMs = performance.now();
-  /** `names` is the digest of the names in `backup_directory` at the time of the listing. */
+  /**
+   * The cached listing of the backups. `names` is the digest of the names in `backup_directory` at the time of that
+   * listing.
+   */
   #backups: { names: string | null; known: KnownBackup[]; count: number } = { names: null, known: [], count: 0 };
   #isListing = false;
   #listFailure: string | null = null;

@@ -54,8 +54,8 @@ mv ${dumpFile}.part ${dumpFile}
 }
 
 /**
- * Also writes the script that dumps a table. The server's account can modify that script, so the suggested command does
- * not run it as root.
+ * Returns the suggested commands, and writes the script that dumps a table. The server's account can modify that
+ * script, so the suggested command does not run it as root.
  */
 export async function buildAdvice(
   server: RecoveryServer,

@@ -93,8 +93,8 @@ async function findDamage(server: RecoveryServer, table: string, isWide: boolean
   const isError = (line: Row) =>
     /^error$/i.test(columnText(line["Msg_type"])) || (line["Msg_type"] === "status" && line["Msg_text"] !== "OK");
   if (lines.some(isError)) return joinMessages(lines, "Msg_text");
-  // InnoDB's CHECK TABLE does not read overflow pages, and some engines do not support it. Those tables are read with
-  // CHECKSUM TABLE.
+  // The table is also read with CHECKSUM TABLE if its rows may use overflow pages, which InnoDB's CHECK TABLE does not
+  // read, or if its engine does not support CHECK TABLE.
   if (!isWide && lines.some((line) => line["Msg_type"] === "status")) return "";
   const { logFile } = server.work.paths;
   const loggedBytes = (await stat(logFile)).size;

@@ -24,7 +24,10 @@ export interface RecoveryDialect {
   /** The name of the system variable that holds the applied GTIDs. */
   position: string;
   isSame: (gtids: string, others: string) => boolean;
-  /** Returns the statements that make the server a replica at this position, of a source that it never connects to. */
+  /**
+   * Returns the statements that make the server a replica at `gtids`. Its source is a dummy, to which it never
+   * connects.
+   */
   becomeReplica: (gtids: string | null) => string[];
   /** Returns the statement that moves the applier to the start of a relay log. `file` is already quoted. */
   applyFrom: (file: string) => string;

@@ -31,7 +31,7 @@ import { formatGtids, replay } from "./replay.ts";
 import { RecoveryServer, type ServerSizes } from "./server.ts";
 
 const MIB = 2 ** 20;
-/** If the archive ends longer ago than this, it is no longer being written, and the recovery warns. */
+/** If the archive's end is older than this, the archive is assumed to be no longer written, and the recovery warns. */
 const FRESH_MS = 5 * 60_000;
 /**
  * A backup made by an operator's command may contain these files. They would give the recovered server the identity or
@@ -142,9 +142,9 @@ async function recover(recovery: RecoveryContext, work: RecoveryWork): Promise<R
 }
 
 /**
- * Checks for tables whose rows the backup does not contain, or that cannot be decrypted. Version 0.3 accepted backups
- * without the rows of some tables. Such a backup fails a verification, but a recovery only warns and recovers the other
- * tables.
+ * Checks for tables whose rows the backup does not contain, or that cannot be decrypted. Interrex 0.3 accepted backups
+ * that lacked the rows of some tables. Such a backup fails a verification, but a recovery only warns and recovers the
+ * other tables.
  */
 async function checkIncompleteTables(
   server: RecoveryServer,
@@ -165,7 +165,8 @@ async function checkIncompleteTables(
   const volatile = formatVolatileWarning(wanted);
   if (volatile !== null) job.warn(volatile);
   if (server.dialect.engine !== "mysql" || backup.manifest?.keyPlugins.length === 0) return;
-  // MySQL starts without a master key as long as the redo log does not need it, so the tables must be tried.
+  // The encrypted tables are read as a test, because MySQL starts even without their master key unless the redo log
+  // needs it.
   const failure = toKeyringFailure(backup, (await whyUnreadable((sql) => server.query(sql), ignored)) ?? "");
   if (failure) throw failure;
 }
@@ -237,7 +238,8 @@ async function replayTo(
   const untilWallMs = dialect.precisionMs === 0 ? target : target - (target % dialect.precisionMs);
   if (untilWallMs < target)
     job.warn(`the binary log has whole seconds, so its replay ends before ${formatRecoveryTime(untilWallMs)}`);
-  // The transactions in later files were committed after the target, whatever timestamps they carry.
+  // The replay ends with the first file that is complete up to the target. The transactions in later files were
+  // committed after the target, whatever timestamps they carry.
   const needed = replayPlan.files.findIndex(({ completeToWallMs }) => completeToWallMs >= target);
   const files = needed === -1 ? replayPlan.files : replayPlan.files.slice(0, needed + 1);
   return replay(server, { archive, files, gtids, untilWallMs, emptied });

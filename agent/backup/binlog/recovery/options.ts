@@ -2,8 +2,8 @@
  * Works out the options of a recovered server. That server reads none of the host's option files, because they name the
  * member's own files, port and plugins. Only the options needed to read the data are copied from them.
  *
- * They are chosen by an allowlist. An option that is missing from it makes the recovery fail, and the operator can add
- * it. One that was missing from a denylist could overwrite a member's file.
+ * An allowlist selects these options. If it misses one, the recovery fails, and the operator can add the option. If a
+ * denylist missed one, the recovered server could overwrite a member's file.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";

@@ -8,7 +8,10 @@ import type { ReplayPlan } from "../archive/recovery.ts";
 
 export interface BackupChoice {
   backup: StoredBackup;
-  /** Null if the backup's position is unknown until a server is started on it. */
+  /**
+   * The archived files to replay after the backup. Null if the backup's position is unknown until a server is started
+   * on it.
+   */
   log: ReplayPlan | null;
 }
 

@@ -29,7 +29,7 @@ export async function waitForArchiveCatchUp(
 ): Promise<void> {
   const nowWallMs = Date.now();
   const { gtids } = backup;
-  // Version 0.3 wrote no manifest, and kept no archive.
+  // A backup without a manifest is from Interrex 0.3, which did not archive the binary log.
   if (member.backup_archive === false || backup.manifest === null || gtids === null) return;
   if (!(await isPrimaryOf(member, backup.systemId))) return;
   let endWallMs = 0;

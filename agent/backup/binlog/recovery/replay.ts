@@ -2,7 +2,7 @@
  * Replays the archive with the server's own replication applier, by putting each file in place of a relay log. This
  * needs no client program, keeps the GTIDs, and has no limit on the size of a transaction.
  *
- * `START REPLICA UNTIL` takes no time as its target, so the files must be read and cut beforehand anyway.
+ * The files are cut off at the target time beforehand, because `START REPLICA UNTIL` cannot stop at a time.
  */
 import { basename, join } from "node:path";
 import { type LastTransaction, formatRecoveryTime } from "#shared/domain/recovery.ts";
@@ -33,7 +33,10 @@ export interface ReplayOptions {
   emptied: readonly EmptiedTable[];
 }
 
-/** Fails with `ended-early` unless the server reaches the last transaction that was to be applied. Spec: BACKUP-6 */
+/**
+ * Applies the archived files in order, and returns the final GTIDs and the last transaction. Fails with `ended-early`
+ * unless the server reaches the last transaction that was to be applied. Spec: BACKUP-6
+ */
 export async function replay(
   server: RecoveryServer,
   { archive, files, gtids: start, untilWallMs, emptied }: ReplayOptions,
@@ -146,8 +149,9 @@ class Applier {
     const server = this.#server;
     const table = / event on table (.+?); /s.exec(columnText(status["Last_SQL_Error"]))?.[1];
     if (!table || this.#ignored.includes(table)) return false;
-    // The table may have been created or renamed since the backup, so its engine is checked as well as its name. A
-    // table that was converted to another engine is still missing its rows.
+    // The table is ignored if its name is among those without rows in the backup, or if it has one of their storage
+    // engines or MEMORY. The engine matters because the table may have been created or renamed since the backup. The
+    // name matters because a table that was converted to another engine still lacks its rows.
     const engines = ["MEMORY", ...new Set(this.#emptied.map(({ engine }) => engine))];
     const [found] = await server.query(
       `SELECT 1 FROM information_schema.tables

@@ -1,7 +1,7 @@
 /**
  * The server of a recovery. It has no port and no binary log, and all its files are in the recovery's directory.
  *
- * It does not use `skip-grant-tables`, with which it could not replay `CREATE USER`.
+ * It does not use `skip-grant-tables`, because it could then not replay `CREATE USER`.
  */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
@@ -25,7 +25,7 @@ const POLL_EVERY_MS = 50;
  * take.
  */
 const LAUNCH_TIMEOUT_MS = 30_000;
-/** A server that crashes may write a core file first. */
+/** How long to wait for a crashing server to exit. It may write a core file first. */
 const CRASH_TIMEOUT_MS = 300_000;
 /**
  * Queries have practically no timeout, because checking one table may take hours. The caller enforces its deadline
@@ -42,7 +42,8 @@ const SERVER_ID = 0xdf_ff_ff_ff;
 const REPLAY_OPTIONS = [
   "--innodb-flush-log-at-trx-commit=0",
   "--innodb-doublewrite=0",
-  // Otherwise a replayed CREATE TABLE would write to its DATA DIRECTORY, where a member has the same table.
+  // Makes a replayed CREATE TABLE ignore its DATA DIRECTORY clause. On a member's host, that directory holds the
+  // member's own copy of the table.
   "--sql-mode=NO_DIR_IN_CREATE",
 ];
 

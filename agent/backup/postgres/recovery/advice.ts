@@ -34,8 +34,8 @@ END { for (n = 1; n <= NR; n++) {
   if (n == last) printf "%s", held } }`;
 
 /**
- * Also writes the script that dumps a table. The server's account can modify that script, so the suggested command does
- * not run it as root.
+ * Returns the suggested commands, and writes the script that dumps a table. The server's account can modify that
+ * script, so the suggested command does not run it as root.
  */
 export async function buildPostgresAdvice(
   server: PostgresRecoveryServer,

@@ -12,10 +12,13 @@ const EXTENSIONS = ["amcheck", "pg_prewarm"];
 const READING_LOG_PREFIX = "interrex is reading ";
 
 /**
- * Reads every relation. amcheck follows TOAST pointers, and a row constructor decompresses the values. amcheck reads
- * only the B-tree pages that are reachable from the root, and no other kind of index, so pg_prewarm passes all index
- * pages through the server's header and checksum checks. Each table is logged first, in case the server crashes on it.
- * Running out of memory or disk does not count as damage.
+ * Reads every relation.
+ * - Tables: amcheck follows TOAST pointers, and a row constructor decompresses the values.
+ * - Indexes: amcheck reads only B-trees, and only the pages that are reachable from the root. So pg_prewarm also passes
+ *   all index pages through the server's header and checksum checks.
+ *
+ * Each table's name is logged first, in case the server crashes on it. Running out of memory or disk does not count as
+ * damage.
  */
 const READ_ALL = `DO $$
 DECLARE r record; fault text; columns text;

@@ -107,7 +107,10 @@ function readMemberRestoreCommand({ member }: RecoverySource): string | undefine
   return findRestoreCommand((name) => operatorSetting(server, name));
 }
 
-/** Finds the `restore_command`. A freeze empties that setting, and keeps its value in another one. */
+/**
+ * Finds the `restore_command`. While a replica is frozen for an election, the agent empties that setting, and saves its
+ * value in KEPT_RESTORE_COMMAND.
+ */
 function findRestoreCommand(getSetting: (name: string) => string | null | undefined): string | undefined {
   return getSetting("restore_command") || getSetting(KEPT_RESTORE_COMMAND) || undefined;
 }

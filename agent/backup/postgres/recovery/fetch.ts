@@ -33,7 +33,7 @@ export class WalFetcher {
     this.journal = join(this.directory, "asked");
   }
 
-  /** The server runs it in its data directory. */
+  /** The `restore_command` of the recovered server, which runs it in its data directory. */
   readonly command = `sh ../${REPLAY_DIRECTORY}/restore %f %p`;
 
   /** Writes the scripts. `command` has the syntax of `restore_command`. */
@@ -43,8 +43,8 @@ export class WalFetcher {
     const values: Record<string, string> = { "%p": FETCHED_FILE, "%r": "0".repeat(24), "%%": "%", "%f": "\0" };
     const parts = command.replaceAll(/%[pfr%]/g, (placeholder) => values[placeholder] ?? "").split("\0");
     const fetch = `rm -f ${FETCHED_FILE}; sh -c ${parts.map(shellQuote).join('"$1"')} && test -f ${FETCHED_FILE}`;
-    // The script also scans across the segment's start, because a record may begin in the previous segment, which may
-    // belong to another timeline.
+    // The script scans each segment for CREATE TABLESPACE records. Such a record may begin in the previous segment, so
+    // the scan also covers the boundary between the two. That previous segment may belong to another timeline.
     const restore = String.raw`here=../${REPLAY_DIRECTORY}; file=$1; size=${segmentBytes}; per=$((0x100000000 / size))
       told() { echo "$1 $file" >>$here/asked; }
       fetch() { sh $here/fetch "$file"; status=$?; test $status -le 125 || exit $status; return $status; }
@@ -92,8 +92,8 @@ export class WalFetcher {
   }
 
   /**
-   * Copies the withheld segment and its predecessor into the replay directory, from which they are delivered next time.
-   * Returns null if no segment was withheld.
+   * Copies the segment that was withheld because it creates a tablespace, and its predecessor, into the replay
+   * directory. The server gets them from there next time. Returns null if no segment was withheld.
    */
   async takeWithheld(): Promise<{ files: string[]; records: string } | null> {
     const { job, paths } = this.#server.work;

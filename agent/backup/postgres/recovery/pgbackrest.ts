@@ -31,8 +31,8 @@ import { ARCHIVE_NOW_HINT } from "./replay.ts";
 import { findPrograms } from "./server.ts";
 
 /**
- * The disk space for WAL that is kept after it was replayed. More is needed if checkpoints are far apart, so free space
- * is also monitored during the replay.
+ * The disk space to allow for WAL that stays on disk after it was replayed. More is needed if checkpoints are far
+ * apart, so free space is also monitored during the replay.
  */
 export const WAL_BYTES = 256 * 1_024 * 1_024;
 const MAX_NAMED_WINDOWS = 5;
@@ -63,8 +63,8 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
     memoryBytes: estimateMemory(request.isScratch),
     recover: async (work) => {
       const { directory, dataDirectory } = work.paths;
-      // The recovery uses its own spool and lock paths. A restore empties the spool, and an asynchronous archive-get
-      // shares it, and by default it would be the member's.
+      // The recovery uses its own spool and lock paths. By default it would use the member's spool, which the member's
+      // asynchronous archive-get needs, and which a restore empties.
       const privatePathArgs = ["spool", "lock"].map(
         (name) => `--${name}-path=${join(directory, REPLAY_DIRECTORY, name)}`,
       );
@@ -223,7 +223,8 @@ function chooseForLatest(
   if (!reach) throw refuse(newest, `the archive lacks WAL that backup ${newest?.label} needs`);
   if (reach.missing !== null)
     throw refuse(reach.backup, `after backup ${reach.backup.label} it lacks ${reach.missing}, and then continues`);
-  // A later backup proves that the archive should have its WAL, unless a failover has abandoned that backup's timeline.
+  // If a backup on this timeline needs WAL beyond the archive's end, the archive has lost that WAL. Backups on other
+  // timelines prove nothing, because a failover may have abandoned them.
   const isBeyond = ({ wal }: PgbackrestBackup) =>
     wal !== null && Number.parseInt(wal.stop.slice(0, 8), 16) === archiveReach.timeline && wal.stop > reach.lastSegment;
   const laterBackup = backups.findLast(isBeyond);

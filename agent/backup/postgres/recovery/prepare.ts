@@ -33,7 +33,7 @@ const IN_CONTROL_FILE = {
   max_locks_per_transaction: "max_locks_per_xact",
   track_commit_timestamp: "track_commit_timestamp",
 };
-/** The primary may have raised its limit since the backup. */
+/** A lower bound for `max_prepared_transactions`, because the primary may have raised that setting since the backup. */
 const MIN_PREPARED_TRANSACTIONS = 100;
 
 /**
@@ -104,7 +104,8 @@ export async function writeRecoveryConfig(
     max_worker_processes: "0",
     max_logical_replication_workers: "0",
     autovacuum: "off",
-    // With hot standby, no limit could be lower than it ever was on the primary.
+    // With hot standby, PostgreSQL would require settings such as `max_connections` to be at least as high as they ever
+    // were on the primary.
     hot_standby: "off",
     max_connections: "100",
     max_prepared_transactions: String(Math.max(Number(limits["max_prepared_transactions"]), MIN_PREPARED_TRANSACTIONS)),

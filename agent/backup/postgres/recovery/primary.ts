@@ -55,7 +55,7 @@ export async function archiveNow(
   };
   const isPrimarySql = "SELECT NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off'";
   if ((await query(isPrimarySql).catch(() => "")) !== "t") return null;
-  // A replay to a time stops at the first commit after that time, so one is made.
+  // A replay to a time stops at the first commit after that time, so an empty transaction is committed now.
   const commit = target === "latest" ? [] : ["SELECT pg_current_xact_id()"];
   const file = await query(...commit, "SELECT pg_walfile_name(pg_switch_wal() - 1)").catch(() => "");
   if (!/^\w{24}$/.test(file)) return null;

@@ -101,7 +101,10 @@ async function replayCopy(
   return { server, ...end, facts: await inspectAndDisconnect(server, source.user ?? "postgres") };
 }
 
-/** Disables subscriptions permanently. It also finds a superuser, whose name may be unknown on a spare host. */
+/**
+ * Disables subscriptions permanently, and returns facts about the recovered server. These include a superuser to log in
+ * as, because a host without an agent may not know the name of one.
+ */
 async function inspectAndDisconnect(
   server: PostgresRecoveryServer,
   preferred: string,

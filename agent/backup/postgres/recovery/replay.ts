@@ -23,8 +23,8 @@ import { type WalGeometry, TablespaceRedirector } from "./tablespaces.ts";
 
 export const ARCHIVE_NOW_HINT = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
 /**
- * An archive that cannot be listed is probed for more segments at these distances after its apparent end: 1 to 32, then
- * 25% further each time.
+ * If an archive cannot be listed, the recovery looks for segments beyond its apparent end. These are the distances that
+ * it tries, in segments: 1 to 32, then 25% further each time.
  */
 const PROBE_DISTANCES = Array.from({ length: 80 }, (_, index) =>
   index < 32 ? index + 1 : Math.floor(32 * 1.25 ** (index - 31)),
@@ -78,8 +78,8 @@ export class WalReplay {
 
   /**
    * Replays the archive, and leaves the server stopped on a new timeline. `settings` are those of the server that was
-   * backed up. If `beforeLsn` is set, the replay stops before that record, which an earlier replay found between its
-   * last commit and the target.
+   * backed up. If `beforeLsn` is set, the replay stops before that record instead of at the target. It is the start of
+   * an unfinished DROP DATABASE that an earlier replay found.
    */
   async run(settings: Map<string, string>, beforeLsn: string | null): Promise<ReplayEnd> {
     const { target, command, lastSegment } = this.#route;

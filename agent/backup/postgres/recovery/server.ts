@@ -11,7 +11,10 @@ import { OLDEST_MAJOR } from "../../../engine/postgres/server/version.ts";
 
 export const RECOVERY_PORT = 5432;
 const PROGRAMS = ["postgres", "pg_ctl", "pg_controldata", "pg_waldump", "psql"];
-/** A checkpoint of a large server on a slow disk shows no progress for a long time. */
+/**
+ * How long the server may show no progress. It is long, because a checkpoint of a large server on a slow disk shows
+ * none for a long time.
+ */
 const STALL_TIMEOUT_MS = 3_600_000;
 const POLL_EVERY_MS = 200;
 

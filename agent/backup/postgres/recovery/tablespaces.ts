@@ -1,8 +1,10 @@
 /**
- * Redirects tablespaces that are created during a replay. A `CREATE TABLESPACE` record is replayed in the directory
- * that it names. On a spare host that directory is missing, and on a member's host it holds the member's own files,
- * which the replay would overwrite. No setting maps it elsewhere, so the path is replaced in the recovery's copy of the
- * record with the name of a symbolic link that is short enough to fit any record.
+ * Redirects tablespaces that are created during a replay. PostgreSQL replays a `CREATE TABLESPACE` record in the
+ * directory that it names, and no setting maps that elsewhere. On a spare host the directory is missing. On a member's
+ * host it holds the member's own files, which the replay would overwrite.
+ *
+ * So the record is edited in the recovery's copy of the WAL. Its path is replaced with the name of a symbolic link,
+ * which is short enough to fit into any such record.
  *
  * A mount namespace would need privileges that containers and the server's account lack, and the recovered server would
  * keep depending on it.
@@ -21,12 +23,15 @@ const HEADER_BYTES = 24;
 const CHECKSUM_AT = 20;
 const PAGE_HEADER_BYTES = { first: 40, other: 24 };
 /**
- * The lengths of the headers before a record's main data, by their first byte. The last two are directly followed by
- * the data.
+ * The lengths of the headers before a record's main data, by their first byte. The main data directly follows a header
+ * of type 254 or 255.
  */
 const DATA_HEADER_BYTES: Record<number, number> = { 252: 5, 253: 3, 254: 5, 255: 2 };
 const OID_BYTES = 4;
-/** Link names are two base-36 digits, starting at `a0`, because the shortest possible path also has two characters. */
+/**
+ * Link names are two base-36 digits, starting at `a0`. They must fit in place of any path, and the shortest possible
+ * path has two characters.
+ */
 const FIRST_NAME = 10 * 36;
 
 /**
