@@ -11,7 +11,7 @@ export default defineConfig({
           name: "unit",
           include: ["test/**/*.test.ts"],
           exclude: [...LIVE, PACKAGES, "test/unit/worker/**"],
-          setupFiles: ["test/support/runner/processor-time.ts"],
+          setupFiles: ["test/support/runner/cpu-time.ts"],
           testTimeout: 30_000,
         },
       },
@@ -32,7 +32,7 @@ export default defineConfig({
           fileParallelism: false,
           globalSetup: ["test/support/runner/servers.ts"],
           runner: "test/support/runner/skipping.ts",
-          setupFiles: ["test/support/servers/tell-failures.ts", "test/support/servers/pace.ts"],
+          setupFiles: ["test/support/servers/report-failures.ts", "test/support/servers/pace.ts"],
           // The end of a run has only a failure's first line, which should show why an outcome was not ok.
           chaiConfig: { truncateThreshold: 400 },
           // Longer than any wait in a test, which says better what is missing.

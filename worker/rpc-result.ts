@@ -2,9 +2,9 @@
  * What a method of a Durable Object returns: a value or a refusal. A refusal is an expected outcome, not an error, so
  * it is returned as data. The HTTP API turns it into problem details.
  */
-import type { ErrorCode, Problem } from "#shared/protocol/errors.ts";
+import type { ErrorCode, ProblemDetails } from "#shared/protocol/errors.ts";
 
-export interface Refused extends Pick<Problem, "code" | "detail" | "coordinator" | "loss"> {
+export interface Refused extends Pick<ProblemDetails, "code" | "detail" | "coordinator" | "loss"> {
   ok: false;
   /** The agent must fence its server. The HTTP route turns this flag into a signed `fenceOrder`. */
   mustFence?: true;

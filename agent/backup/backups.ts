@@ -3,8 +3,8 @@ import type { Logger } from "pino";
 import type { JobRun } from "#shared/domain/jobs.ts";
 import { extractWarnings } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config/config.ts";
-import type { ArchiveHost, ArchiveWatcher, BackupDriver, CompletedBackup, ServerFacts } from "./driver.ts";
-import { ArchiveWatch } from "./binlog/archive/watch.ts";
+import type { ArchiveHost, ArchiveWatcher, BackupDriver, CompletedBackup, BackupServerFacts } from "./driver.ts";
+import { BinlogArchiveWatcher } from "./binlog/archive/watch.ts";
 import { evaluateRequirements, type EngineCheck } from "../engine/requirements.ts";
 import { Deadline } from "../os/deadline.ts";
 import { measureDirectory } from "../os/files.ts";
@@ -74,11 +74,15 @@ export class Backups {
     const directory = this.#directory;
     if (engine === "postgres" || directory === null) return this.#driver.watchArchive?.(archiveHost);
     if (!isEnabled) return undefined;
-    return new ArchiveWatch({ dataDirectory, runAs: this.#driver.runAs, applicationName: this.#host }, archiveHost, {
-      path: directory.path,
-      isCompressed: this.#server.backup_compression === "zstd",
-      list: (job) => directory.list(job),
-    });
+    return new BinlogArchiveWatcher(
+      { dataDirectory, runAs: this.#driver.runAs, applicationName: this.#host },
+      archiveHost,
+      {
+        path: directory.path,
+        isCompressed: this.#server.backup_compression === "zstd",
+        list: (job) => directory.list(job),
+      },
+    );
   }
 
   endSessions(): Promise<void> {
@@ -176,7 +180,7 @@ export class Backups {
    * Reads the server's version and settings for the manifest. A failure is only a warning, because `backup_command` may
    * be able to back up a server that cannot be queried.
    */
-  async #describe(job: Job): Promise<ServerFacts> {
+  async #describe(job: Job): Promise<BackupServerFacts> {
     const unknown = { version: null, systemId: null, gtids: null, serverOptions: [], keyPlugins: [] };
     const facts = await this.#driver.describe?.(job).catch((error: Error) => {
       if (!job.signal.aborted)

@@ -56,7 +56,7 @@ export interface ArchiveWatcher {
   closeGaps?: GapCloser | undefined;
 }
 
-export type ServerFacts = Omit<BackupManifest, "engine" | "consistentWallMs">;
+export type BackupServerFacts = Omit<BackupManifest, "engine" | "consistentWallMs">;
 
 export interface BackupDriver {
   tool: NativeBackupTool;
@@ -69,7 +69,7 @@ export interface BackupDriver {
    */
   examine?: (job: Job, output: string) => Promise<void>;
   /** Collects the facts for the manifest of a backup in `backup_directory`. Called before the tool runs. */
-  describe?: (job: Job) => Promise<ServerFacts>;
+  describe?: (job: Job) => Promise<BackupServerFacts>;
   /** Deletes the part of the archive that none of these backups needs. */
   pruneArchive?: (
     job: Job,

@@ -62,7 +62,7 @@ export interface ConnectorOptions {
   /** A monotonic clock in ms. The send times passed to `setRoute` must come from the same clock. */
   now: () => number;
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
-  onTrouble: () => void;
+  onProblem: () => void;
   /**
    * Called when a step that a switch waits for is complete: new writers are being held, or the preparation has
    * finished, or all moving sessions have been saved or restored. `report` has the details.
@@ -103,17 +103,17 @@ export class Connector {
 
   constructor(options: ConnectorOptions) {
     this.#options = options;
-    this.#troubleSignal = new ThrottledSignal(TROUBLE_INTERVAL_MS, options.onTrouble);
+    this.#troubleSignal = new ThrottledSignal(TROUBLE_INTERVAL_MS, options.onProblem);
     const { listenHost, listenPort, readOnlyPort, dialTimeoutMs, lookup, now, log } = options;
     const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL, carriers = [] } = options;
     const holdTimeoutMs = options.holdTimeoutMs ?? DEFAULT_HOLD_TIMEOUT_MS;
-    const onTrouble = (): void => this.#troubleSignal.raise();
+    const onProblem = (): void => this.#troubleSignal.raise();
     let sessions = 0;
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
     this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#notifyIfMovesDone()) : null;
     this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
     const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins };
-    const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
+    const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onProblem, log };
     this.#readWrite = new Listener({
       ...common,
       service: "read-write",

@@ -63,7 +63,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   /** A monotonic clock in ms. The send times passed to `setRoute` must come from the same clock. */
   now: () => number;
   /** A dial failed or a server ended a session. */
-  onTrouble: () => void;
+  onProblem: () => void;
   log: ConnectorLog;
 }
 
@@ -152,7 +152,7 @@ export class Listener<State, AnyRoute extends Route> {
     this.#route = options.rules.initial;
     this.#pace = new AdmissionPacer(options.now());
     const { first, longest } = EARLY_END_BACKOFF_MS;
-    this.#earlyEnds = new ThrottledSignal(first, options.onTrouble, longest);
+    this.#earlyEnds = new ThrottledSignal(first, options.onProblem, longest);
     this.#context = this.#makeContext();
     const listening = { allowHalfOpen: true, noDelay: true, pauseOnConnect: true };
     this.#server = createServer(listening, (client) => this.#accept(withKeptBuffer(client)));
@@ -536,7 +536,7 @@ export class Listener<State, AnyRoute extends Route> {
     const failure = `${member}: ${why}`;
     if (failure !== this.#lastFailure) this.#warn({ member, why }, "a server failed a client");
     this.#lastFailure = failure;
-    if (this.#isListening) this.#options.onTrouble();
+    if (this.#isListening) this.#options.onProblem();
   }
 
   /** Spec: LOG-1 */

@@ -145,13 +145,13 @@ export function checkToJson(check: EngineCheck): CheckJson {
   return { code, name, ok, detail: formatFinding(check), ...rest };
 }
 
-type Settings = Readonly<Record<string, string>>;
+type ServerSettings = Readonly<Record<string, string>>;
 
 /** A setting for which the server accepts values that would break a dataservice. */
 export interface SettingLimit {
   name: string;
   /** Not called if the server has no such setting. */
-  isBroken: (value: string, all: Settings) => boolean;
+  isBroken: (value: string, all: ServerSettings) => boolean;
   /** The consequence of such a value. */
   harm: string;
   /** A value that works. */
@@ -163,8 +163,8 @@ export interface SettingLimit {
 /** Turns a SettingLimit into a requirement. `remedy` describes how to change a setting on this engine. Spec: FOUND-5 */
 export function toLimitRequirement(
   { name, isBroken, harm, wanted, isShown }: SettingLimit,
-  remedy: (name: string, wanted: string, all: Settings) => string,
-): Requirement<{ settings: Settings }> {
+  remedy: (name: string, wanted: string, all: ServerSettings) => string,
+): Requirement<{ settings: ServerSettings }> {
   return {
     code: name.replaceAll("_", "-"),
     line: name,

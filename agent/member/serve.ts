@@ -202,7 +202,7 @@ export async function serve(deps: {
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
       onConnectorOrders: (orders, isWatched) => connector?.applyOrders(orders, isWatched),
-      processTroubles: processes.troubles,
+      processProblems: processes.troubles,
       onLogEvent: throttleRenewals((reason) => {
         logEvent(log, reason, config.log_format);
         exits?.handleEvent(reason);

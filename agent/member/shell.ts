@@ -58,7 +58,7 @@ export interface HostPorts {
   keep: (durable: MemberState["durable"], fsync: boolean) => void;
   connectorReport: () => ConnectorReport | null;
   serverExit?: () => Poll["serverExit"];
-  processTroubles?: () => Poll["processes"];
+  processProblems?: () => Poll["processes"];
   /** Receives the routes of a reply. `sentBootMs` is when its poll was sent, on the boot clock. */
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
   onConnectorOrders: (orders: ConnectorOrders, isWatched: boolean) => void;
@@ -126,7 +126,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         rebuild: ports.rebuilds && { method: ports.rebuilds.method, losses: ports.rebuilds.retention.losses },
         backup: contain("the report on backups", () => ports.backups?.report),
         serverExit: ports.serverExit?.(),
-        processes: ports.processTroubles?.(),
+        processes: ports.processProblems?.(),
         jobs: ports.jobs?.report,
         profile: contain("the server's profile", () => profile?.report()),
         agentKeys: ports.agentKeys,

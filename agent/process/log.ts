@@ -10,7 +10,7 @@ import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { describeMemberEvent } from "./event-sentences.ts";
 import { pause } from "../os/wait.ts";
 
-type LogFormat = "json" | "text";
+type AgentLogFormat = "json" | "text";
 
 const STDERR = 2;
 /** The buffer holds hours of an idle agent's log, or minutes during an incident. */
@@ -97,7 +97,7 @@ class FileStream extends Writable {
 export function logEvent(
   log: Pick<Logger, "debug" | "info" | "warn" | "error">,
   event: MemberLogEvent,
-  format: LogFormat,
+  format: AgentLogFormat,
 ): void {
   const { kind, ...data } = event;
   const [level, message] = describeMemberEvent(event);
@@ -128,7 +128,7 @@ export function throttleRenewals(
 }
 
 /** The options that make pino write this format to stderr. */
-export function buildLoggerOptions(format: LogFormat, host: string): LoggerOptions {
+export function buildLoggerOptions(format: AgentLogFormat, host: string): LoggerOptions {
   if (format === "json") return { base: { host } };
   const isForJournal = isJournal(STDERR, process.env);
   return { base: null, hooks: { streamWrite: (line) => formatTextLine(line, isForJournal) } };

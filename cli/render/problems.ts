@@ -8,19 +8,19 @@ import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { sanitize } from "./text.ts";
 import { formatWatchNotice } from "#shared/protocol/watch.ts";
 
-type Problem = NonNullable<Status["problems"]>[number];
+type StatusProblem = NonNullable<Status["problems"]>[number];
 
 const MIN_WIDTH = 40;
 const BULLET = "* ";
 
 /** Renders each problem as a sentence with its remedy below it. Empty if there are no problems. */
-export function renderProblems(problems: readonly Problem[], width: number): string {
+export function renderProblems(problems: readonly StatusProblem[], width: number): string {
   return problems.length === 0 ? "" : ["", "PROBLEMS:", ...bulleted(problems, width), ""].join("\n");
 }
 
 /** Renders a bulleted list of sentences, each with its remedy below it. */
 export function bulleted(
-  sentences: readonly Pick<Problem, "detail" | "remedy">[],
+  sentences: readonly Pick<StatusProblem, "detail" | "remedy">[],
   width: number,
   bullet = BULLET,
 ): string[] {

@@ -66,7 +66,7 @@ export const ERRORS = {
 export type ErrorCode = keyof typeof ERRORS;
 
 /** RFC 9457 problem details. `detail` names the field, the value and the remedy. */
-export interface Problem {
+export interface ProblemDetails {
   type: string;
   title: string;
   status: number;
@@ -84,7 +84,7 @@ export interface Problem {
   fenceOrder?: string;
 }
 
-export function problem(code: ErrorCode, detail: string): Problem {
+export function problem(code: ErrorCode, detail: string): ProblemDetails {
   const { status, retryable, title } = ERRORS[code];
   return { type: `urn:interrex:error:${code}`, title, status, code, detail, retryable };
 }

@@ -6,12 +6,12 @@ import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
 import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
-import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
+import { problem, type ErrorCode, type ProblemDetails } from "#shared/protocol/errors.ts";
 import type { RpcResult } from "../rpc-result.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
 
 /** The fields that some refusals have besides their code and detail. */
-type ProblemExtras = Pick<Problem, "coordinator" | "loss" | "fenceOrder">;
+type ProblemExtras = Pick<ProblemDetails, "coordinator" | "loss" | "fenceOrder">;
 
 /** Thrown to end a request with the problem that has this code. */
 export class HttpProblem extends Error {

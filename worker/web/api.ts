@@ -6,7 +6,7 @@
  * always comes from the coordinator that it calls, so the schemas would only make it larger.
  */
 import type { Dataservices, Events, OperationStatus, Samples, Status } from "#shared/protocol/api.ts";
-import type { Problem } from "#shared/protocol/errors.ts";
+import type { ProblemDetails } from "#shared/protocol/errors.ts";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
 import type { CommandRequest } from "../../cli/client.ts";
 import { streamText } from "../../cli/stream-text.ts";
@@ -21,7 +21,7 @@ export class Refused extends Error {
   readonly code: string;
   readonly isRetryable: boolean;
 
-  constructor({ code, detail, retryable }: Pick<Problem, "detail" | "retryable"> & { code: string }) {
+  constructor({ code, detail, retryable }: Pick<ProblemDetails, "detail" | "retryable"> & { code: string }) {
     super(detail);
     this.name = "Refused";
     this.code = code;
@@ -100,7 +100,7 @@ export function describeApiError(error: unknown): string {
 
 async function parseRefusal(response: Response): Promise<Refused> {
   try {
-    const { code, detail, retryable } = (await response.json()) as Problem;
+    const { code, detail, retryable } = (await response.json()) as ProblemDetails;
     return new Refused({ code, detail, retryable });
   } catch {
     const detail = `The answer has the status ${response.status} and does not come from a coordinator.`;

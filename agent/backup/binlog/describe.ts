@@ -1,6 +1,6 @@
 /** Collects the facts about a server that a recovery of its backup on another host needs. */
 import { basename } from "node:path";
-import type { ServerFacts } from "../driver.ts";
+import type { BackupServerFacts } from "../driver.ts";
 import { columnText, type QueryFn } from "../../engine/binlog/connection/connection.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
 
@@ -22,7 +22,7 @@ const COMPONENT_SQL =
  * Reads the server's version, identity, plugins and settings for the manifest. It runs before the backup begins, so on
  * MySQL the backup contains all of `gtids`. On MariaDB `gtids` is null, because the backup tool records the position.
  */
-export async function describeServer(query: QueryFn, engine: Dialect["engine"]): Promise<ServerFacts> {
+export async function describeServer(query: QueryFn, engine: Dialect["engine"]): Promise<BackupServerFacts> {
   const isMysql = engine === "mysql";
   const [service = {}] = await query(
     `SELECT CAST(id AS CHAR) AS id, @@version AS version${isMysql ? ", @@global.gtid_executed AS gtids" : ""} FROM interrex.service`,

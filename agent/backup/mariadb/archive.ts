@@ -7,7 +7,7 @@ import {
   shortDigest,
   type Gtid as ArchivedGtid,
   type GtidState,
-  type LogFormat,
+  type BinlogFormat,
   type HistoryPoint,
 } from "../binlog/archive/format.ts";
 import { HEADER_BYTES, QUERY } from "../../engine/binlog/log/events.ts";
@@ -28,7 +28,7 @@ import {
   getGtidTimeline,
 } from "../../engine/mariadb/gtid.ts";
 
-export const MARIADB_LOG: LogFormat = {
+export const MARIADB_LOG: BinlogFormat = {
   stateEvent: { type: GTID_LIST, flags: 0 },
   decode: (event) => new MariadbGtidState(parseGtidList(event)),
   parse: (text) => new MariadbGtidState(parseGtids(text)),

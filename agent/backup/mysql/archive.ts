@@ -1,6 +1,12 @@
 /** MySQL's binary log format, for the archive. A position is a count of GTIDs. */
 import { parseLsn } from "#shared/domain/position.ts";
-import { shortDigest, type Gtid, type GtidState, type LogFormat, type HistoryPoint } from "../binlog/archive/format.ts";
+import {
+  shortDigest,
+  type Gtid,
+  type GtidState,
+  type BinlogFormat,
+  type HistoryPoint,
+} from "../binlog/archive/format.ts";
 import {
   parseBeginEvent,
   PREVIOUS_GTIDS,
@@ -22,7 +28,7 @@ import {
 /** LOG_EVENT_IGNORABLE_F marks an event that a reader may skip. */
 const IGNORABLE = 0x80;
 
-export const MYSQL_LOG: LogFormat = {
+export const MYSQL_LOG: BinlogFormat = {
   stateEvent: { type: PREVIOUS_GTIDS, flags: IGNORABLE },
   decode: (event, systemId, unlogged) =>
     new MysqlGtidState(union(parsePreviousGtids(event), parseGtidSet(unlogged)), systemId),

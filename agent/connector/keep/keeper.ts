@@ -44,16 +44,16 @@ export interface KeptEnds extends SessionEnds {
   onCutLater?: (reason: CutReason, why: string) => void;
 }
 
-export interface Account {
+export interface SessionAccount {
   user: string;
   database: string;
 }
 
 export interface KeepingOptions {
   /** Looks up an account's password for this server in `password_file`. Returns undefined if no line matches. */
-  passwordFor: (account: Account, server: Pick<Channel, "target">) => string | undefined;
+  passwordFor: (account: SessionAccount, server: Pick<Channel, "target">) => string | undefined;
   /** Called when the server has refused the password that `password_file` has for this account. */
-  onOutdated?: (account: Account) => void;
+  onOutdated?: (account: SessionAccount) => void;
   /**
    * The names in `keep_settings`: custom settings that no catalog lists, and that a session may have set without the
    * connector noticing.
@@ -93,7 +93,7 @@ export interface Keeper {
    */
   readonly blocker: CutReason | null;
   /** The account whose line in `password_file` is needed to log in at the next server, or null if none is needed. */
-  readonly passwordFileAccount?: Account | null;
+  readonly passwordFileAccount?: SessionAccount | null;
   /**
    * Identifies the catalog (what is known about the database's stored code) that `save` needs. Sessions with the same
    * key share one. It is null before the login.

@@ -2,9 +2,9 @@
  * Detects before a switch that `password_file` no longer has an account's line, or has become unusable. Spec: KEEP-6
  */
 import type { Upstream } from "#shared/domain/messages.ts";
-import type { Account, KeepingOptions } from "./keeper.ts";
+import type { SessionAccount, KeepingOptions } from "./keeper.ts";
 
-export type IsPasswordMissing = (account: Account, target: Upstream) => boolean;
+export type IsPasswordMissing = (account: SessionAccount, target: Upstream) => boolean;
 
 /**
  * Caches the result for each account, because every lookup searches the file. Accounts beyond `maxAccounts` are assumed

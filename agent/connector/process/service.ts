@@ -71,7 +71,7 @@ export class ConnectorService {
       protocol: keys.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
       lookup: makeSystemNameService(log).lookup,
       now: chunkClock(bootNowMs),
-      onTrouble: () => agent.send({ kind: "trouble" }),
+      onProblem: () => agent.send({ kind: "trouble" }),
       // Deferred until all routes of the reply have taken effect.
       onHeld: () => queueMicrotask(() => this.#sendStatus(true)),
       log,

@@ -11,7 +11,7 @@ import {
 } from "../configuration.ts";
 import { managedFile, toOptionName } from "./config/files.ts";
 import { columnText, type ServerConnection } from "./connection/connection.ts";
-import { readPassword, type Option } from "./connection/option-file.ts";
+import { readPassword, type ParsedOption } from "./connection/option-file.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
 import { parseReleaseSeries, readServerOptionFiles, splitOffOptions } from "./server/option-files.ts";
@@ -69,7 +69,7 @@ async function read(
   const given = (await queryNames(SQL[engine].given))
     .map(toOptionName)
     .filter((name) => name in running && !isManaged(name));
-  const stored = Object.entries(persisted?.(dataDirectory) ?? {}).map(([name, value]): Option => [
+  const stored = Object.entries(persisted?.(dataDirectory) ?? {}).map(([name, value]): ParsedOption => [
     toOptionName(name),
     value,
   ]);
@@ -80,7 +80,7 @@ async function read(
     libraries: await findLibraryPackages(new Map(files.filter(([, path]) => existsSync(path)))),
     locales: [],
     running,
-    options: [...fromFiles, ...stored, ...given.map((name): Option => [name, running[name] ?? ""])],
+    options: [...fromFiles, ...stored, ...given.map((name): ParsedOption => [name, running[name] ?? ""])],
     managed,
     files: [],
   };

@@ -33,7 +33,7 @@ import type {
 import { Supervisor } from "../supervisor.ts";
 import { tryFindServerProcess, serverProcesses } from "../../os/processes.ts";
 import { assertOk, Refusal } from "../refusal.ts";
-import { awaitOldProcess, type FenceLimits } from "./server/stop.ts";
+import { waitForOldProcess, type FenceLimits } from "./server/stop.ts";
 import { UpstreamWatch } from "../watches.ts";
 import { listLogFiles } from "./log/files.ts";
 import { LogTail } from "./log/tail.ts";
@@ -424,7 +424,7 @@ class BinlogDriver implements Driver {
 
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
     this.#sessionBlock.abandon();
-    return awaitOldProcess(this.#options.dataDirectory, deadline, () =>
+    return waitForOldProcess(this.#options.dataDirectory, deadline, () =>
       this.#withExtraConnection((connection) => isReadOnly({ connection, deadline })),
     );
   }

@@ -29,7 +29,7 @@ export interface Setting extends Pick<SettingLimit, "wanted" | "harm"> {
   isGiven?: true;
 }
 
-type Settings = Readonly<Record<string, Setting>>;
+type SettingRules = Readonly<Record<string, Setting>>;
 
 /** The highest `max_connect_errors` that MariaDB accepts. */
 export const MAX_CONNECT_ERRORS = 4_294_967_295;
@@ -49,7 +49,7 @@ const LOGS_UPDATES: Setting = {
 };
 const EXEC_MODE: Setting = { wanted: "STRICT", harm: "a replica hides that its rows differ", guarantees: ["G5"] };
 
-function restartOnlySetting(name: string, wanted: string, harm: string, guarantees: Guarantee[]): Settings {
+function restartOnlySetting(name: string, wanted: string, harm: string, guarantees: Guarantee[]): SettingRules {
   const remedy = `Remove ${name} from the server's option files, and restart it.`;
   return { [name]: { wanted, harm, guarantees, remedy } };
 }
@@ -79,7 +79,7 @@ function atLeast(minimum: number, wanted: string, harm: string): Setting {
   return { wanted, isBroken: isBelow(minimum), harm };
 }
 
-const COMMON: Settings = {
+const COMMON: SettingRules = {
   log_bin: {
     wanted: "binlog",
     isBroken: (value) => value === "OFF",
@@ -115,7 +115,7 @@ const UNLIMITED = "18446744073709551615";
  * Some of these limits matter because `mariadb-backup` reads all variables and the status with the server's session
  * defaults.
  */
-const MARIADB: Settings = {
+const MARIADB: SettingRules = {
   ...COMMON,
   log_slave_updates: LOGS_UPDATES,
   gtid_strict_mode: { wanted: "1", harm: "a replica applies transactions out of order", guarantees: ["G5"], ...LIVE },
@@ -140,7 +140,7 @@ const MARIADB: Settings = {
   max_session_mem_used: atLeast(16 * MB, "9223372036854775807", "the server cancels statements of mariadb-backup"),
 };
 
-const MYSQL: Settings = {
+const MYSQL: SettingRules = {
   ...COMMON,
   log_replica_updates: LOGS_UPDATES,
   ...restartOnlySetting("persisted_globals_load", "1", "a start by hand is not read-only", ["G6"]),

@@ -3,11 +3,11 @@
  */
 import { statSync } from "node:fs";
 import type { Host } from "./host.ts";
-import type { Account, ServerFacts, ReplicationStream } from "./server.ts";
+import type { SystemAccount, ServerFacts, ReplicationStream } from "./server.ts";
 import { SetupError, hostPath } from "../../os/file-changes.ts";
 
 /** Returns the system account that owns a data directory. */
-export async function findOwnerAccount(host: Host, dataDirectory: string): Promise<Account> {
+export async function findOwnerAccount(host: Host, dataDirectory: string): Promise<SystemAccount> {
   const stat = statSync(hostPath(host, dataDirectory), { throwIfNoEntry: false });
   if (stat === undefined) {
     const createCommand = `install -d -m 700 -o ACCOUNT -g ACCOUNT ${dataDirectory}`;

@@ -38,7 +38,7 @@ export interface ServerFacts {
   /** Null if the server finds its configuration file by itself. */
   configFile: string | null;
   /** The account that owns the data directory. */
-  account: Account;
+  account: SystemAccount;
   role: "primary" | "replica" | "down";
   /** The server from which this replica streams. */
   upstream: { host: string; port: number } | null;
@@ -63,7 +63,7 @@ export interface ServerFacts {
   hasTimedOut?: boolean;
 }
 
-export interface Account {
+export interface SystemAccount {
   name: string;
   uid: number;
   gid: number;

@@ -302,7 +302,7 @@ export interface QueuedCommand {
 }
 
 /** Client sessions are blocked for a switch, and replication continues. The block ends by itself after `forMs`. */
-export interface SessionBlock {
+export interface SessionBlockState {
   base: Clocks;
   forMs: number;
 }
@@ -312,7 +312,7 @@ export type MemberPhase =
   /** The server is read-only or down, and will never again write in any epoch that it has attempted. */
   | { kind: "closed"; running: RunningTask | null; queued: QueuedCommand | null }
   | { kind: "opening"; epoch: Epoch; running: RunningTask }
-  | { kind: "open"; epoch: Epoch; running: RunningTask | null; sessionBlock: SessionBlock | null }
+  | { kind: "open"; epoch: Epoch; running: RunningTask | null; sessionBlock: SessionBlockState | null }
   /**
    * The server is being made unable to write. Once that is certain, the epoch `releases` is released, and with
    * `restart` the server is started read-only. With `isGentle` the agent only waits for the old processes to exit

@@ -44,7 +44,7 @@ import type {
   MemberState,
   MemberStep,
   ServerView,
-  SessionBlock,
+  SessionBlockState,
   TaskKind,
 } from "./state.ts";
 import { startSyncTaskIfNeeded, finishSync, recordSyncSet } from "./sync.ts";
@@ -166,7 +166,7 @@ export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | nul
   return deadlines.length === 0 ? null : Math.min(...deadlines);
 }
 
-function sessionBlockLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
+function sessionBlockLeftMs({ base, forMs }: SessionBlockState, clocks: Clocks): number {
   return Math.max(0, forMs - largestElapsedMs(base, clocks));
 }
 

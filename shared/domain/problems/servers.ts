@@ -21,11 +21,11 @@ const SERVER_EXAMPLE = {
 type AutoRebuildFacts = { isAutomatic?: boolean };
 /** Set if the server does not respond or its disk is completely full, so that it cannot purge its binary logs. */
 type StuckServerFacts = { isStuck?: boolean };
-export type ServerFacts = typeof SERVER_EXAMPLE &
+export type ServerProblemFacts = typeof SERVER_EXAMPLE &
   AutoRebuildFacts &
   StuckServerFacts &
   SyncReplicaFacts & { primary?: string };
-const serverRow = defineRows<ServerFacts>(SERVER_EXAMPLE);
+const serverRow = defineRows<ServerProblemFacts>(SERVER_EXAMPLE);
 const MARIADB = { engine: "MariaDB", log: "binary log" };
 
 /**
@@ -52,12 +52,12 @@ function buildRepairCommands(
 
 const VACUUM_EXAMPLE = "Run `vacuumdb --all ...` on its host, as the server's account.";
 
-const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
+const hasWal = ({ log }: ServerProblemFacts): boolean => log === "WAL";
 
 /** The severity of a problem that keeps clients from writing if the member is the primary. */
-const criticalOnPrimary = ({ isPrimary }: ServerFacts): Severity => (isPrimary ? "critical" : "warning");
+const criticalOnPrimary = ({ isPrimary }: ServerProblemFacts): Severity => (isPrimary ? "critical" : "warning");
 
-function freeSpaceRemedy(facts: ServerFacts): string {
+function freeSpaceRemedy(facts: ServerProblemFacts): string {
   const makeRoom = "Free space there: enlarge the file system, or remove files that are not the server's.";
   if (hasWal(facts)) return `${makeRoom} Never delete files in pg_wal.`;
   return facts.isStuck === true
@@ -67,8 +67,8 @@ function freeSpaceRemedy(facts: ServerFacts): string {
 
 /** The texts of a problem whose whole message comes from the agent. */
 export const AS_REPORTED = {
-  detail: ({ member, said }: ServerFacts) => `${member}: ${said}`,
-  remedy: ({ advice }: ServerFacts) => advice,
+  detail: ({ member, said }: ServerProblemFacts) => `${member}: ${said}`,
+  remedy: ({ advice }: ServerProblemFacts) => advice,
 };
 
 export const SERVER_PROBLEMS = {

@@ -7,7 +7,7 @@ import { median } from "../../support/harness/figures.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { hasDrivers } from "../../support/runner/lacking.ts";
+import { hasDrivers } from "../../support/runner/missing-tools.ts";
 import { type Application, WAIT } from "./application.ts";
 import { EXAMPLES } from "./clients.ts";
 import { openMysqlShop, openPostgresShop, type Shop } from "./shops.ts";

@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { ORACLE_MYSQL, POSTGRES_JS, PYTHON } from "../../support/runner/lacking.ts";
+import { ORACLE_MYSQL, POSTGRES_JS, PYTHON } from "../../support/runner/missing-tools.ts";
 
 export const ORDERS_PER_ROUND = 6;
 

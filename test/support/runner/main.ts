@@ -12,7 +12,7 @@ import { FETCH_VARIABLE, NEWEST_POSTGRES, provideAll } from "../harness/provide.
 import { BUNDLED_VARIABLE } from "../harness/rex.ts";
 import { type Job, buildQueue } from "./jobs.ts";
 import { Journal } from "./journal.ts";
-import { isOldNode, describeMissingTools } from "./lacking.ts";
+import { isOldNode, describeMissingTools } from "./missing-tools.ts";
 import { countLanes, runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
 import { shardNamed, SHARDS, buildShards } from "./shards.ts";

@@ -92,7 +92,7 @@ export class Rig {
       protocol: protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
       keeping,
       now: () => performance.now(),
-      onTrouble: () => {},
+      onProblem: () => {},
       onHeld: this.#changed,
       log,
     });

@@ -1,7 +1,7 @@
 /** Requests that nobody would send, by whoever holds which token: answered in the documented shape, and without a trace when refused. */
 import { env } from "cloudflare:workers";
 import { afterEach, beforeEach, expect, vi } from "vitest";
-import { ERRORS, type Problem } from "#shared/protocol/errors.ts";
+import { ERRORS, type ProblemDetails } from "#shared/protocol/errors.ts";
 import { mutated, runsOf } from "../../tools/fuzz/mutate.ts";
 import { it } from "./fixtures.ts";
 import { ADMIN, ask, CREATE, pass, stored } from "./service.ts";
@@ -104,7 +104,7 @@ it(
           if (response.status < 400) return;
           expect(await kept()).toEqual(before);
           if (asked === "HEAD") return;
-          const { code, status } = JSON.parse(text) as Problem;
+          const { code, status } = JSON.parse(text) as ProblemDetails;
           expect([code, status]).toEqual([code, ERRORS[code].status]);
           expect(response.headers.get("Content-Type")).toBe("application/problem+json");
         },

@@ -3,7 +3,7 @@ import { env, exports } from "cloudflare:workers";
 import { runInDurableObject } from "cloudflare:test";
 import { expect, vi } from "vitest";
 import type { Created, EventLine, Events, OperationStatus, Status } from "#shared/protocol/api.ts";
-import { ERRORS, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
+import { ERRORS, type ErrorCode, type ProblemDetails } from "#shared/protocol/errors.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { endStream, ScriptedMember, type Send } from "./members.ts";
 
@@ -29,7 +29,7 @@ export function ask(path: string, { method, token = ADMIN, body, headers: more }
 
 /** The response is this refusal, in the documented shape; returns its detail. */
 export async function refusedWith(response: Response, code: ErrorCode): Promise<string> {
-  const problem = await response.json<Problem>();
+  const problem = await response.json<ProblemDetails>();
   expect(problem).toMatchObject({ code, status: ERRORS[code].status, type: `urn:interrex:error:${code}` });
   expect(response.status).toBe(ERRORS[code].status);
   expect(response.headers.get("Content-Type")).toBe("application/problem+json");

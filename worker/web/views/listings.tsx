@@ -13,7 +13,7 @@ import { renderWarnings, formatJobSize } from "../../../cli/render/jobs.ts";
 import { shellLine } from "../../../cli/render/production.ts";
 import { formatClock } from "../format.ts";
 import type { ResourceSource } from "../resource.ts";
-import { Panel, type Row, Table } from "./panel.tsx";
+import { Panel, type PanelRow, Table } from "./panel.tsx";
 import { Remedy, Sentence } from "./problems.tsx";
 
 const NOTHING_SET =
@@ -29,7 +29,7 @@ const formatElapsed = ({ startedWallMs, endedWallMs }: Backup | OperationStatus)
 
 const JOB_HEADS = ["Began", "Member", "State", "Took"];
 
-function jobRow(job: Backup, ...more: Row["cells"]): Row {
+function jobRow(job: Backup, ...more: PanelRow["cells"]): PanelRow {
   const { id, startedWallMs, member, state, code, label, detail } = job;
   const about = <div>{[label, preformatted(`${detail}\n${renderWarnings(job)}`)]}</div>;
   return {
@@ -38,7 +38,8 @@ function jobRow(job: Backup, ...more: Row["cells"]): Row {
   };
 }
 
-const backupRow = (backup: Backup): Row => jobRow(backup, formatJobSize(backup), resultCell(backup.verified ?? "none"));
+const backupRow = (backup: Backup): PanelRow =>
+  jobRow(backup, formatJobSize(backup), resultCell(backup.verified ?? "none"));
 
 function backupList({ backups, archive }: BackupList) {
   if (backups.length === 0 && !archive) return <Remedy text="There is no backup yet: `rex backup` takes one." />;
@@ -123,7 +124,7 @@ export function Configuration({ source }: { source: ResourceSource }) {
   );
 }
 
-const productionRow = ({ topic, lacks, detail, commands }: ProductionItem): Row => ({
+const productionRow = ({ topic, lacks, detail, commands }: ProductionItem): PanelRow => ({
   key: topic,
   cells: [
     topic,
@@ -140,7 +141,7 @@ export function Production({ source }: { source: ResourceSource }) {
   return <Panel title="Readiness for production" source={source} path="production" show={productionTable} />;
 }
 
-function operationRow(operation: OperationStatus): Row {
+function operationRow(operation: OperationStatus): PanelRow {
   const { op, kind, command = kind, requestedBy, by, state, code, startedWallMs, transcript } = operation;
   const steps = transcript.length > 0 && (
     <details>

@@ -22,13 +22,13 @@ export function Panel<T>({ title, source, path, show }: PanelProps<T>) {
   );
 }
 
-export interface Row {
+export interface PanelRow {
   key: string | number;
   cells: Child[];
 }
 
 /** On a narrow screen each row becomes a block, in which each cell shows its column heading. */
-export function Table({ heads, rows }: { heads: string[]; rows: Row[] }) {
+export function Table({ heads, rows }: { heads: string[]; rows: PanelRow[] }) {
   if (rows.length === 0) return null;
   return (
     <table>

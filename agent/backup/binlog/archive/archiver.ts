@@ -8,7 +8,7 @@ import { basename } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { listLogFiles } from "../../../engine/binlog/log/files.ts";
 import { Copier, type BinlogSource, type WantedRange } from "./copier.ts";
-import { shortDigest, type LogFormat, type HistoryPoint } from "./format.ts";
+import { shortDigest, type BinlogFormat, type HistoryPoint } from "./format.ts";
 import type { BackupPosition, History, Hole } from "./history.ts";
 import { EncryptedLog, LogFile } from "./log-file.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
@@ -76,7 +76,7 @@ export interface ArchiverOptions {
   backupDirectory: string;
   host: string;
   isCompressed: boolean;
-  format: LogFormat;
+  format: BinlogFormat;
   systemId: string;
   onProgress: () => void;
   fileBytes?: number;

@@ -58,7 +58,7 @@ export interface TransactionStart {
   endsWith: (event: BinlogEvent, bytes: number, hasChecksums: boolean) => boolean;
 }
 
-export interface LogFormat {
+export interface BinlogFormat {
   /** The type and flags of the event that lists the GTIDs before a file. */
   stateEvent: { type: number; flags: number };
   /** Decodes that event. `unlogged` lists the GTIDs that the server has, but that no file of its log mentions. */

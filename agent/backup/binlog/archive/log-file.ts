@@ -18,7 +18,7 @@ import {
   LENGTH_AT,
   MAGIC_BYTES,
 } from "../../../engine/binlog/log/events.ts";
-import type { TransactionStart, Gtid, GtidState, LogFormat } from "./format.ts";
+import type { TransactionStart, Gtid, GtidState, BinlogFormat } from "./format.ts";
 
 export const CHUNK_BYTES = 1_048_576;
 const END_POSITION_AT = 13;
@@ -28,7 +28,7 @@ const START_ENCRYPTION = 164;
 
 /** The settings for reading the binary logs of one dataservice. */
 export interface LogReadOptions {
-  format: LogFormat;
+  format: BinlogFormat;
   systemId: string;
   /** GTIDs that the server has, and that no file of its log mentions. */
   unlogged: string;

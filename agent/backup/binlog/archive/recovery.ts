@@ -2,7 +2,7 @@
  * Carries out the requests of `read.ts` (plan, fetch and prune) inside the archive process. Spec: BINLOG-2, BINLOG-4
  */
 import { readdir, rm, writeFile } from "node:fs/promises";
-import type { GtidState, LogFormat } from "./format.ts";
+import type { GtidState, BinlogFormat } from "./format.ts";
 import type { BackupPosition, History, SurvivingPiece } from "./history.ts";
 import { appendRange, LogFile, type ByteRange, type Transaction } from "./log-file.ts";
 import { MAX_AHEAD_MS, formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
@@ -14,9 +14,9 @@ export function toBackupPosition(state: GtidState): BackupPosition {
 
 export class ArchiveRecovery {
   readonly #backupDirectory: string;
-  readonly #format: LogFormat;
+  readonly #format: BinlogFormat;
 
-  constructor(backupDirectory: string, format: LogFormat) {
+  constructor(backupDirectory: string, format: BinlogFormat) {
     this.#backupDirectory = backupDirectory;
     this.#format = format;
   }

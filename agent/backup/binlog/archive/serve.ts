@@ -6,7 +6,7 @@ import { setPriority } from "node:os";
 import { createInterface } from "node:readline";
 import type { RunAs } from "../../../os/account.ts";
 import { Archiver } from "./archiver.ts";
-import type { LogFormat } from "./format.ts";
+import type { BinlogFormat } from "./format.ts";
 import type { ArchiveLocation, ArchiveReply, ArchiveRequest } from "./process.ts";
 import { ArchiveRecovery } from "./recovery.ts";
 
@@ -14,7 +14,7 @@ const PROGRESS_EVERY_MS = 1_000;
 /** This gives the process a lower priority than the server, and a higher one than a backup. */
 const NICENESS = 5;
 
-export async function serve(formats: Record<ArchiveLocation["engine"], LogFormat>): Promise<void> {
+export async function serve(formats: Record<ArchiveLocation["engine"], BinlogFormat>): Promise<void> {
   // The process kills itself, because a normal exit would wait for threads that hang on the storage.
   const lines = createInterface({ input: process.stdin }).once("close", () => process.kill(process.pid, "SIGKILL"));
   let handle: ((request: ArchiveRequest) => Promise<unknown>) | undefined;
@@ -35,7 +35,7 @@ export async function serve(formats: Record<ArchiveLocation["engine"], LogFormat
   }
 }
 
-function createHandler(backupDirectory: string, format: LogFormat): (request: ArchiveRequest) => Promise<unknown> {
+function createHandler(backupDirectory: string, format: BinlogFormat): (request: ArchiveRequest) => Promise<unknown> {
   const recovery = new ArchiveRecovery(backupDirectory, format);
   let archiver: Archiver | undefined;
   let lastHeartbeatMs = 0;

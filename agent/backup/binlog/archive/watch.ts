@@ -43,7 +43,7 @@ interface BackupStorage {
   ) => Promise<{ path: string; gtids: string | null; systemId: string | null; consistentWallMs: number }[]>;
 }
 
-export class ArchiveWatch implements ArchiveWatcher {
+export class BinlogArchiveWatcher implements ArchiveWatcher {
   readonly #server: ArchivedServer;
   readonly #host: ArchiveHost;
   readonly #storage: BackupStorage;

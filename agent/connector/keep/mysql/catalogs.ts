@@ -3,7 +3,7 @@
  * have changed them. Spec: KEEP-7
  */
 import { SharedQueryCache } from "../shared-query-cache.ts";
-import { type MysqlQueries, quoteIdentifier, type Row } from "./queries.ts";
+import { type MysqlQueries, quoteIdentifier, type TextRow } from "./queries.ts";
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import { type StoredProgram, StoredCode } from "./stored-code.ts";
 
@@ -33,12 +33,12 @@ interface AccountOverview {
 
 /** Each connector has one instance. */
 export class MysqlCatalogs {
-  readonly #ddlCounters = new SharedQueryCache<Row[]>(DDL_COUNTERS_TTL_MS);
+  readonly #ddlCounters = new SharedQueryCache<TextRow[]>(DDL_COUNTERS_TTL_MS);
   readonly #overviews = new SharedQueryCache<AccountOverview>(CACHE_TTL_MS);
   readonly #code = new SharedQueryCache<StoredCode>(CACHE_TTL_MS);
 
   /** Returns the stored code for a session. The row holds its DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
-  async get(queries: MysqlQueries, [database, ...account]: Row): Promise<StoredCode> {
+  async get(queries: MysqlQueries, [database, ...account]: TextRow): Promise<StoredCode> {
     const { member } = queries;
     const ddlCounters = await this.#ddlCounters.get(member, () => queries.rows("SHOW STATUS", DDL_COUNTERS_SQL));
     const key = JSON.stringify([member, account, ddlCounters]);
@@ -82,7 +82,7 @@ async function queryStoredCode(
   );
 }
 
-function parsePrograms(rows: Row[] = []): StoredProgram[] {
+function parsePrograms(rows: TextRow[] = []): StoredProgram[] {
   return rows.map(([name, kind, text]) => ({
     name: name ?? "",
     kind: kind ?? "",

@@ -3,7 +3,7 @@
  * and only SET NAMES sets them. The results' collation appears in column definitions, and on MariaDB parameters get the
  * client's collation. Spec: KEEP-1
  */
-import { asBytes, assignment, OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type Row } from "./queries.ts";
+import { asBytes, assignment, OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type TextRow } from "./queries.ts";
 
 /** SET NAMES rejects these character sets, so they always have their default collation. */
 const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32)$/;
@@ -59,7 +59,7 @@ function buildSetNames(characterSet: string, collation: string): string {
  * Returns the client's collation and the default collation of its character set. The row is empty if no statement can
  * be prepared.
  */
-async function queryClientCollation(queries: MysqlQueries): Promise<Row> {
+async function queryClientCollation(queries: MysqlQueries): Promise<TextRow> {
   // With `character_set_connection` equal to the client's, the parameter is not converted and keeps its collation.
   const sql = `SET @${OWN_VARIABLE} = ?`;
   const read = `SELECT ${asBytes(`COLLATION(@${OWN_VARIABLE})`)}, ${asBytes("@@collation_connection")} LIMIT 1`;

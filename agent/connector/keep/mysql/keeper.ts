@@ -6,7 +6,7 @@ import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
 import type { Channel } from "../channel.ts";
 import {
-  type Account,
+  type SessionAccount,
   RECONNECT_HINT,
   type Keeper,
   type KeepingOptions,
@@ -148,7 +148,7 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.isIdle ?? false;
   }
 
-  get passwordFileAccount(): Account | null {
+  get passwordFileAccount(): SessionAccount | null {
     const session = this.#session;
     return session?.credentials.needsPasswordFile ? toAccount(session.hello) : null;
   }
@@ -227,6 +227,6 @@ class MysqlKeeper implements Keeper {
   }
 }
 
-function toAccount({ user, database }: HandshakeResponse): Account {
+function toAccount({ user, database }: HandshakeResponse): SessionAccount {
   return { user: user.toString(), database: database.toString() };
 }

@@ -19,11 +19,11 @@ export const OWN_VARIABLE = "interrex_keep_sessions";
 const MAX_STATE_BYTES = 8_388_608;
 const NULL = 0xfb;
 
-export type Row = (string | null)[];
+export type TextRow = (string | null)[];
 
 export interface MysqlQueryResult {
   columns: Buffer[];
-  rows: Row[];
+  rows: TextRow[];
   status: number;
   /** The statement id from a COM_STMT_PREPARE_OK. */
   statementId: number;
@@ -105,7 +105,7 @@ export class MysqlQueries {
     return results;
   }
 
-  async rows(description: string, sql: string): Promise<Row[]> {
+  async rows(description: string, sql: string): Promise<TextRow[]> {
     return (await this.query(description, [sql]))[0]?.rows ?? [];
   }
 
@@ -151,8 +151,8 @@ export function toValueMap(result: MysqlQueryResult | undefined): Map<string, st
   return new Map(result?.rows.map(([name, value]) => [name ?? "", value ?? null]));
 }
 
-function parseTextRow(payload: Buffer): Row {
-  const cells: Row = [];
+function parseTextRow(payload: Buffer): TextRow {
+  const cells: TextRow = [];
   for (let at = 0; at < payload.length;) {
     const { value, end } = readLengthEncoded(payload, at);
     const isNull = payload[at] === NULL;

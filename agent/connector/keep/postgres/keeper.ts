@@ -6,7 +6,7 @@ import { encodeRefusal } from "../../refusal.ts";
 import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
-  type Account,
+  type SessionAccount,
   RECONNECT_HINT,
   type Keeper,
   type KeepingOptions,
@@ -95,7 +95,7 @@ class PostgresKeeper implements Keeper {
     return null;
   }
 
-  #registerIds(server: Channel, { user }: Account, key: Buffer | null): void {
+  #registerIds(server: Channel, { user }: SessionAccount, key: Buffer | null): void {
     const { ids } = this.#shared;
     const at = locateSession(server, key);
     const cancelKeys = key ? { shown: key.toString("hex"), current: key.toString("hex") } : undefined;
@@ -127,7 +127,7 @@ class PostgresKeeper implements Keeper {
     return this.#shared.states.findBlocker(this.#activity.traces);
   }
 
-  get passwordFileAccount(): Account | null {
+  get passwordFileAccount(): SessionAccount | null {
     return this.#admitted?.needsPasswordFile ? this.#admitted.startup : null;
   }
 

@@ -56,19 +56,19 @@ const BEFORE_COMMENT = /^(?:[^#'"]|"(?:\\.|[^"\\])*(?:"|\\?$)|'(?:\\.|[^'\\])*(?
 const ESCAPES: Readonly<Record<string, string>> = { b: "\b", n: "\n", r: "\r", s: " ", t: "\t" };
 
 /** An option's name as it is written, and its value, which is null if the line has no `=`. */
-export type Option = [name: string, value: string | null];
+export type ParsedOption = [name: string, value: string | null];
 
 /**
  * Reads the options of one or several groups, in file order. Group names are case-insensitive. Throws if `file` cannot
  * be read.
  */
-export function readGroup(file: string, group: string | readonly string[], depth = 0): Option[] {
+export function readGroup(file: string, group: string | readonly string[], depth = 0): ParsedOption[] {
   return parseGroup(readFileSync(file, "utf8"), group, depth);
 }
 
-function parseGroup(text: string, group: string | readonly string[], depth: number): Option[] {
+function parseGroup(text: string, group: string | readonly string[], depth: number): ParsedOption[] {
   const names = new Set<unknown>([group].flat().map((name) => name.toLowerCase()));
-  const options: Option[] = [];
+  const options: ParsedOption[] = [];
   let isInGroup = false;
   // Some editors begin a file with a byte order mark.
   const lines = text.replace(/^\uFEFF/, "").split("\n");
@@ -81,7 +81,7 @@ function parseGroup(text: string, group: string | readonly string[], depth: numb
 }
 
 /** Follows an `!include` or `!includedir` directive. Unreadable files are skipped. */
-function readIncluded(line: string, group: string | readonly string[], depth: number): Option[] {
+function readIncluded(line: string, group: string | readonly string[], depth: number): ParsedOption[] {
   const [, isDirectory, path] = /^!\s*include(dir)?\s+(.+)$/.exec(line) ?? [];
   if (path === undefined) return [];
   const inDirectory = () =>
@@ -100,7 +100,7 @@ function orEmpty<T>(read: () => T[]): T[] {
   }
 }
 
-export function parseOptionLine(line: string): Option {
+export function parseOptionLine(line: string): ParsedOption {
   const text = BEFORE_COMMENT.exec(line)?.[0] ?? "";
   const at = text.indexOf("=");
   if (at === -1) return [trimmed(text), null];

@@ -26,13 +26,13 @@ const LOCATION_OPTIONS = ["datadir", "socket", "pid_file", "port"];
 const MAX_NAMED = 8;
 
 /** Values by variable name. */
-type Settings = Record<string, string>;
+type SettingTexts = Record<string, string>;
 
 interface StartSnapshot {
   /** The modification time of the server's Unix socket, which distinguishes one start from the next. */
   atMs: number;
   /** A digest of each value, because some are passwords. */
-  digests: Settings;
+  digests: SettingTexts;
 }
 
 export class PendingSettings {
@@ -133,10 +133,10 @@ export class PendingSettings {
   }
 
   /** Reads the settings that the next start would use. */
-  #read(version: string): Settings {
+  #read(version: string): SettingTexts {
     const { configFile, dataDirectory } = this.#options;
     const { engine, persisted } = this.#dialect;
-    const settings: Settings = {};
+    const settings: SettingTexts = {};
     for (const [name, value] of serverOptions({ engine, version, configFile })) {
       settings[name] = [...(isList(name) && name in settings ? [settings[name]] : []), value].join();
     }
@@ -167,7 +167,7 @@ export function serverOptions(server: {
   ]);
 }
 
-function computeDigests(settings: Settings): Settings {
+function computeDigests(settings: SettingTexts): SettingTexts {
   const hashValue = (value: string) => createHash("sha256").update(normaliseValue(value)).digest("hex");
   return Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, hashValue(value)]));
 }

@@ -54,7 +54,7 @@ export function isAcknowledgerSql(column: string, replicationUser: string): stri
 }
 
 /** An account, as it appears in `mysql.user`. */
-interface Account {
+interface AcknowledgerAccount {
   user: string;
   host: string;
 }
@@ -131,7 +131,7 @@ export async function listAcknowledgerStreams(control: Control): Promise<{ id: n
   return rows.map((row) => ({ id: Number(row["id"]), user: columnText(row["user"]) }));
 }
 
-async function listReplicationAccounts(control: Control): Promise<Account[]> {
+async function listReplicationAccounts(control: Control): Promise<AcknowledgerAccount[]> {
   const { replicationUser } = control.options;
   const rows = await runQuery(
     control,
@@ -141,7 +141,7 @@ async function listReplicationAccounts(control: Control): Promise<Account[]> {
 }
 
 /** Returns the account's CREATE USER statement, or the empty string if the account does not exist. */
-async function showCreateUser(control: Control, account: Account): Promise<string> {
+async function showCreateUser(control: Control, account: AcknowledgerAccount): Promise<string> {
   try {
     const [row = {}] = await runQuery(control, `SHOW CREATE USER ${quotedName(account)}`);
     return columnText(Object.values(row)[0]);
@@ -178,6 +178,6 @@ function formatUserPart(user: string): string {
   return `\`${user}\`@`;
 }
 
-function quotedName({ user, host }: Account): string {
+function quotedName({ user, host }: AcknowledgerAccount): string {
   return `${quoteString(user)}@${quoteString(host)}`;
 }

@@ -1,6 +1,6 @@
 /** Reads a server's option files directly, because `--print-defaults` masks passwords and splits values. */
 import { existsSync } from "node:fs";
-import { readGroup, type Option } from "../connection/option-file.ts";
+import { readGroup, type ParsedOption } from "../connection/option-file.ts";
 
 const DEFAULT_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
 const GROUPS = { mariadb: ["mariadb", "mariadbd", "client-server", "galera"], mysql: [] };
@@ -18,7 +18,7 @@ export function readServerOptionFiles(
   engine: keyof typeof GROUPS,
   series: string,
   configFile: string | null,
-): Option[] {
+): ParsedOption[] {
   const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
   const files = configFile === null ? DEFAULT_FILES.filter((path) => existsSync(path)) : [configFile];
   return files.flatMap((path) => readGroup(path, groups));
@@ -35,8 +35,11 @@ export function isList(variable: string): boolean {
  * Splits off the options that come from `lines`. These belong to a file that is read late, so the last occurrence of
  * each name is taken.
  */
-export function splitOffOptions(all: readonly Option[], lines: readonly string[]): [others: Option[], these: Option[]] {
-  const [others, these] = [[...all], [] as Option[]];
+export function splitOffOptions(
+  all: readonly ParsedOption[],
+  lines: readonly string[],
+): [others: ParsedOption[], these: ParsedOption[]] {
+  const [others, these] = [[...all], [] as ParsedOption[]];
   for (const line of lines) {
     const at = others.findLastIndex(([name]) => name === line.split("=")[0]?.trim());
     if (at >= 0) these.push(...others.splice(at, 1));

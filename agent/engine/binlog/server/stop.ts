@@ -54,7 +54,7 @@ export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promis
  * when both find the same single process, and the server said between them that it is read-only. Fails with `writable`,
  * `not-in-time`, `cannot-see-processes`. Spec: POLICY-5
  */
-export function awaitOldProcess(
+export function waitForOldProcess(
   dataDirectory: string,
   deadline: Deadline,
   isReadOnly: () => Promise<boolean>,

@@ -9,7 +9,7 @@ import { Probe } from "../probe/probe.ts";
 import { isWithoutData } from "../rebuild/clone.ts";
 import { TLS_REQUIREMENTS } from "./accounts.ts";
 import { ARCHIVE_REQUIREMENTS, ARCHIVE_SETTING_REQUIREMENTS, readArchiveSettings } from "./archive.ts";
-import { queryServerFacts, type CheckedServer, type ServerFacts } from "./facts.ts";
+import { queryServerFacts, type CheckedServer, type CheckedServerFacts } from "./facts.ts";
 import { POSTGRES_HOST_REQUIREMENTS } from "./host.ts";
 import { LOGIN_REQUIREMENTS } from "./logins.ts";
 import { MANAGERS_LIBRARY, OTHER_MANAGER } from "./managers.ts";
@@ -67,7 +67,7 @@ async function checkRunning(
   surroundings: Promise<ClusterContext | null>,
 ): Promise<EngineCheck[]> {
   const connection = new ServerConnection(target);
-  let facts: ServerFacts;
+  let facts: CheckedServerFacts;
   try {
     facts = await queryServerFacts(connection).finally(() => connection.discard());
   } catch (error) {

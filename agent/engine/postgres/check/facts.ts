@@ -26,7 +26,7 @@ export interface SlotFacts {
   survivesFailover: boolean | null;
 }
 
-export interface ServerFacts {
+export interface CheckedServerFacts {
   major: number;
   missingFunctions: string[];
   /** In the base units of `pg_settings`. */
@@ -60,11 +60,12 @@ export interface ServerFacts {
 }
 
 /** Another member's server that accepted a replication connection from this host. */
-export interface ReachedMember extends Pick<OtherMember, "name" | "role">, Pick<ServerFacts, "systemId" | "settings"> {
+export interface ReachedMember
+  extends Pick<OtherMember, "name" | "role">, Pick<CheckedServerFacts, "systemId" | "settings"> {
   /** The target for an ordinary connection to a database, as pg_rewind and the slot synchronization worker make. */
   target: ConnectionTarget;
   /** The result of logging in at `target`. Null if rebuilds use a clone, so that no login was tried. */
-  databaseLogin: Pick<ServerFacts, "readers"> | { error: unknown } | null;
+  databaseLogin: Pick<CheckedServerFacts, "readers"> | { error: unknown } | null;
 }
 
 export interface OtherServers {
@@ -75,7 +76,8 @@ export interface OtherServers {
 }
 
 /** Everything that the requirements of a running server are evaluated against. */
-export type CheckedServer = ServerFacts & OtherServers & { options: PostgresOptions; among: ClusterContext | null };
+export type CheckedServer = CheckedServerFacts &
+  OtherServers & { options: PostgresOptions; among: ClusterContext | null };
 
 export const CAN_READ_FILES_SQL = REWIND_FUNCTIONS.map(
   (f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`,
@@ -125,14 +127,14 @@ const BAD_LINES_SQL = `
 const RULES_SQL = "SELECT to_jsonb(r) AS rule FROM pg_hba_file_rules r";
 
 /** Rejects with the PostgreSQL or socket error if the server does not answer. */
-export async function queryServerFacts(connection: ServerConnection): Promise<ServerFacts> {
+export async function queryServerFacts(connection: ServerConnection): Promise<CheckedServerFacts> {
   const deadline = new Deadline(FACTS_TIMEOUT_MS);
   const query = (sql: string): Promise<Row[]> => connection.queryWithin(sql, deadline.remainingMs);
   const [state = {}] = await query(STATE_SQL);
   const [settings = {}] = await query(SETTINGS_SQL);
   const slots = await query(SLOTS_SQL);
   const rules = await unlessForbidden(query(RULES_SQL).then((rows) => rows.map((row) => parseHbaRow(row))));
-  const badLines = await unlessForbidden(query(BAD_LINES_SQL) as Promise<NonNullable<ServerFacts["badLines"]>>);
+  const badLines = await unlessForbidden(query(BAD_LINES_SQL) as Promise<NonNullable<CheckedServerFacts["badLines"]>>);
   // This query comes last because it can be slow, and a timeout closes the connection.
   const [size] = await connection.queryWithin(SIZE_SQL, SIZE_TIMEOUT_MS).catch(() => []);
   return {
@@ -147,7 +149,7 @@ export async function queryServerFacts(connection: ServerConnection): Promise<Se
     isInRecovery: state["in_recovery"] === true,
     systemId: String(state["system_id"]),
     unloggedTables: Number(state["unlogged"]),
-    unarchived: state["unarchived"] as ServerFacts["unarchived"],
+    unarchived: state["unarchived"] as CheckedServerFacts["unarchived"],
     archivedMs: typeof state["archived_ms"] === "number" ? state["archived_ms"] : null,
     slots: slots.map(parseSlotRow),
     streams: state["streams"] as Record<string, string>,

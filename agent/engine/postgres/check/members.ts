@@ -29,7 +29,7 @@ import {
   type OtherServers,
   READERS_SQL,
   type CheckedServer,
-  type ServerFacts,
+  type CheckedServerFacts,
 } from "./facts.ts";
 import { explainLoginError, setWithRestart } from "./remedies.ts";
 import { SLOT_SYNC_SETTINGS, listFailoverSlots } from "./slot-copies.ts";
@@ -121,7 +121,7 @@ export const MEMBER_REQUIREMENTS: Requirement<CheckedServer>[] = [
   },
 ];
 
-function checkSameCluster({ target, systemId, settings }: ReachedMember, own: ServerFacts): CheckFinding {
+function checkSameCluster({ target, systemId, settings }: ReachedMember, own: CheckedServerFacts): CheckFinding {
   const major = Math.floor(Number(settings["server_version_num"]) / 10_000);
   if (major !== own.major)
     return failing(`it is PostgreSQL ${major}, and this server ${own.major}`, "upgrade the older one");
@@ -134,7 +134,7 @@ function checkSameCluster({ target, systemId, settings }: ReachedMember, own: Se
  * Starts querying the other members' servers, and returns without waiting. All members use the same replication role.
  */
 export function queryOtherServers(
-  facts: ServerFacts,
+  facts: CheckedServerFacts,
   options: PostgresOptions,
   among: ClusterContext | null,
 ): OtherServers {
@@ -177,7 +177,10 @@ export function queryOtherServers(
  * Lists the members to query. If no other agent has reported yet, a replica still knows its primary from
  * `primary_conninfo`.
  */
-function listMembersToQuery({ settings, isInRecovery }: ServerFacts, among: ClusterContext | null): OtherMember[] {
+function listMembersToQuery(
+  { settings, isInRecovery }: CheckedServerFacts,
+  among: ClusterContext | null,
+): OtherMember[] {
   const others = among?.others ?? [];
   const server = isInRecovery ? parseConninfoEndpoint(settings["primary_conninfo"] ?? "") : null;
   if (server === null || others.some((other) => other.server !== null)) return others;
@@ -206,7 +209,7 @@ async function identify(
 
 function tryDatabaseLogin(target: ConnectionTarget): Promise<ReachedMember["databaseLogin"]> {
   return new ServerConnection(target).queryOnce(READERS_SQL, MEMBER_TIMEOUT_MS).then(
-    ([row]) => ({ readers: (row?.["readers"] ?? {}) as ServerFacts["readers"] }),
+    ([row]) => ({ readers: (row?.["readers"] ?? {}) as CheckedServerFacts["readers"] }),
     (error: unknown) => ({ error }),
   );
 }

@@ -14,7 +14,7 @@ import { ServerConnection, type Row } from "../connection/connection.ts";
 import { parseConninfo } from "../connection/conninfo-params.ts";
 import type { PostgresOptions } from "../options.ts";
 import { memberSlotName } from "../replication/slots.ts";
-import { MEMBER_TIMEOUT_MS, type ReachedMember, type CheckedServer, type ServerFacts } from "./facts.ts";
+import { MEMBER_TIMEOUT_MS, type ReachedMember, type CheckedServer, type CheckedServerFacts } from "./facts.ts";
 import { explainLoginError, RELOAD_SQL, setWithReload, setWithRestart } from "./remedies.ts";
 
 export const FIRST_TO_SYNCHRONISE_SLOTS = 17;
@@ -26,7 +26,7 @@ export const SLOT_SYNC_SETTINGS = ["sync_replication_slots", "hot_standby_feedba
 const COPIES_SQL = "SELECT slot_name, temporary FROM pg_replication_slots WHERE synced AND invalidation_reason IS NULL";
 
 /** Returns the names of the failover slots, or none if the server is a standby. */
-export function listFailoverSlots({ isInRecovery, slots }: ServerFacts): string[] {
+export function listFailoverSlots({ isInRecovery, slots }: CheckedServerFacts): string[] {
   return isInRecovery ? [] : slots.filter((slot) => slot.survivesFailover === true).map(({ name }) => name);
 }
 

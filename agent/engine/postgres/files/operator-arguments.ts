@@ -29,10 +29,10 @@ const PACKAGE_SETTINGS = [...Object.keys(AUTH_FILES), "external_pid_file", "unix
 const PATRONI_MARKER_FILE = "patroni.dynamic.json";
 
 type ServerPaths = Pick<PostgresOptions, "dataDirectory" | "configFile">;
-type Settings = Map<string, string>;
+type SettingMap = Map<string, string>;
 
 interface StartArguments {
-  settings: Settings;
+  settings: SettingMap;
   /** The arguments that are not named settings. */
   others: string[];
 }
@@ -86,13 +86,13 @@ function operatorSettings({ dataDirectory, configFile }: ServerPaths): StartArgu
  * Drops the named command-line settings that the files also set. The files must win, because that is where the operator
  * changes them.
  */
-function preferFileValues(settings: Settings, files: SettingsFile[], names: string[]): void {
+function preferFileValues(settings: SettingMap, files: SettingsFile[], names: string[]): void {
   for (const name of names) if (findSettingValue(files, name) !== null) settings.delete(name);
 }
 
 /** The arguments of the last start, without the agent's own. */
 function readLastStartArguments(dataDirectory: string): StartArguments {
-  const settings: Settings = new Map();
+  const settings: SettingMap = new Map();
   const others: string[] = [];
   const args = parsePostmasterOpts(readIfExists(join(dataDirectory, "postmaster.opts")) ?? "");
   const ownFrom = args.indexOf(FIRST_OWN_SETTING);
@@ -128,17 +128,17 @@ function isUpgrade(others: string[]): boolean {
   return others.includes("-b");
 }
 
-function pickFileSettings(settings: Settings): Settings {
+function pickFileSettings(settings: SettingMap): SettingMap {
   return new Map([...settings].filter(([name]) => name.endsWith("_file")));
 }
 
-function addSetting(settings: Settings, text: string): void {
+function addSetting(settings: SettingMap, text: string): void {
   const at = text.indexOf("=");
   if (at > 0) settings.set(text.slice(0, at).replaceAll("-", "_").toLowerCase(), text.slice(at + 1));
 }
 
 /** `-D` may name the directory of the configuration, which in turn names the data directory. */
-function applyDirectoryOption(settings: Settings, directory: string, dataDirectory: string): void {
+function applyDirectoryOption(settings: SettingMap, directory: string, dataDirectory: string): void {
   const file = join(directory, "postgresql.conf");
   if (isAbsolute(directory) && !isSameDirectory(directory, dataDirectory) && existsSync(file))
     setConfigurationPaths(settings, file);
@@ -148,7 +148,7 @@ function applyDirectoryOption(settings: Settings, directory: string, dataDirecto
  * The server looks for `pg_hba.conf` and `pg_ident.conf` in the `-D` directory. The agent passes the data directory as
  * `-D`, so it must explicitly name the files next to `postgresql.conf`.
  */
-function setConfigurationPaths(settings: Settings, file: string): void {
+function setConfigurationPaths(settings: SettingMap, file: string): void {
   settings.set("config_file", file);
   const files = readSettingsFiles(file);
   for (const [name, fileName] of Object.entries(AUTH_FILES)) {

@@ -19,7 +19,7 @@ import { unfinishedUpgrade } from "../files/unfinished-upgrade.ts";
 import { WalEndScanner } from "../wal/end-scanner.ts";
 import { OutOfTime, withTimeout } from "../../../os/deadline.ts";
 import {
-  ArchiveWatch,
+  ArchiveReceptionWatch,
   computeWalEnd,
   hasReplayedLocalWal,
   isWalEndCertain,
@@ -91,7 +91,7 @@ export class Probe {
   readonly #target: ConnectionTarget;
   readonly #staleDefaults = new StaleDefaults();
   readonly #subscriptions = new Subscriptions();
-  readonly #archive = new ArchiveWatch();
+  readonly #archive = new ArchiveReceptionWatch();
   readonly #restores: RestoreWatch;
   readonly #rest: ReplayIdleTimer;
   readonly #commits: CommitWatch;

@@ -92,7 +92,7 @@ const LATENESS_MS = 1_000;
  * after the end of its stream, by which time it has tried all its sources. With a slow archive it never sleeps, so the
  * time that its replay has been idle decides instead.
  */
-export class ArchiveWatch {
+export class ArchiveReceptionWatch {
   #state: "idle" | "streaming" | { endedMs: number } = "idle";
 
   mayReceive(reception: WalReception, nowMs = performance.now()): boolean {

@@ -11,7 +11,7 @@ import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { readHostFacts } from "../../../engine/configuration.ts";
 import { managedChanges } from "../../../engine/binlog/config/files.ts";
-import type { Option } from "../../../engine/binlog/connection/option-file.ts";
+import type { ParsedOption } from "../../../engine/binlog/connection/option-file.ts";
 import { isList, readServerOptionFiles, splitOffOptions } from "../../../engine/binlog/server/option-files.ts";
 import { queryGlobalVariables } from "./administrator.ts";
 import type { SetupDialect, GlobalVariables } from "./dialect.ts";
@@ -55,12 +55,12 @@ export async function adopt(
   const { configFile, account } = found.facts;
   const optionFile = new ManagedOptionFile(host, configFile, ADOPTED);
   const path = join(dirname(optionFile.path), ADOPTED.file);
-  const read = (): Option[] => readServerOptionFiles(dialect.engine, primary.series, configFile);
+  const read = (): ParsedOption[] => readServerOptionFiles(dialect.engine, primary.series, configFile);
   // Ignore the options in the adopted file itself, which an interrupted setup may already have written.
   const [inFiles] = splitOffOptions(read(), readIfExistsForSetup(path)?.split("\n") ?? []);
   const own = toValueMap(inFiles);
   const setByAgent = new Set(Object.keys(dialect.startSettings).map(toVariableName));
-  const isAdopted = ([option, value]: Option): boolean => {
+  const isAdopted = ([option, value]: ParsedOption): boolean => {
     const name = toVariableName(option);
     const isPath = /(?:^|[=;])\//.test(value ?? "") && !name.startsWith("init_");
     return (
@@ -76,14 +76,14 @@ export async function adopt(
   const keys = chooseKeyOptions(input, primaryValues, own);
   const running: GlobalVariables = found.facts.role === "down" ? {} : await queryGlobalVariables(found.facts);
   // Whether this host's unused server already has this value without any option.
-  const isDefault = ([name, value]: Option): boolean =>
+  const isDefault = ([name, value]: ParsedOption): boolean =>
     !own.has(name) &&
     running[name] === value &&
     !primary.options.some(([other, was]) => toVariableName(other) === name && was !== value);
   const options = selectChangedOptions(
     [
       // An option that only this host's files set gets the value that the primary runs with.
-      ...[...own.keys()].flatMap((name): Option[] =>
+      ...[...own.keys()].flatMap((name): ParsedOption[] =>
         primaryValues.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
       ),
       ...primary.options.filter((option) => !isDefault(option)),
@@ -130,28 +130,28 @@ export async function adopt(
 }
 
 /** Maps each variable to its value. If an option is repeated, the last one wins. */
-function toValueMap(options: readonly Option[]): Map<string, string | null> {
+function toValueMap(options: readonly ParsedOption[]): Map<string, string | null> {
   return new Map(options.map(([name, value]) => [toVariableName(name), value]));
 }
 
 /** Returns the options of `wanted` that are not overridden by a later one, and that `inFiles` does not already have. */
-function selectChangedOptions(wanted: readonly Option[], inFiles: readonly Option[]): Option[] {
+function selectChangedOptions(wanted: readonly ParsedOption[], inFiles: readonly ParsedOption[]): ParsedOption[] {
   const own = toValueMap(inFiles);
   return wanted.filter(([option, value], at) => {
     const name = toVariableName(option);
-    const isSame = ([other]: Option) => toVariableName(other) === name;
+    const isSame = ([other]: ParsedOption) => toVariableName(other) === name;
     if (isList(name)) return !inFiles.some((each) => isSame(each) && each[1] === value);
     return wanted.findLastIndex(isSame) === at && own.get(name) !== value;
   });
 }
 
-function formatLooseOption([name, value]: Option): string {
+function formatLooseOption([name, value]: ParsedOption): string {
   const escaped = value?.replaceAll(/["\\]/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\r", "\\r");
   const text = escaped === undefined ? "" : ` = ${/^[\w.,:+/-]+$/.test(escaped) ? escaped : `"${escaped}"`}`;
   return `loose-${toVariableName(name)}${text}`;
 }
 
-function assertInEffect(written: readonly Option[], now: ReadonlyMap<string, string | null>, path: string): void {
+function assertInEffect(written: readonly ParsedOption[], now: ReadonlyMap<string, string | null>, path: string): void {
   const overridden = [...toValueMap(written)].filter(([name, value]) => !isList(name) && now.get(name) !== value);
   if (overridden.length === 0) return;
   const names = overridden.map(([name]) => name).join(",");

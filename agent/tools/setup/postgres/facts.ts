@@ -13,7 +13,7 @@ import {
 import { isTimeout } from "../../../os/deadline.ts";
 import { findOwnerAccount, inferReplicationUser } from "../accounts.ts";
 import type { Host } from "../host.ts";
-import type { Account, LocalServer, ServerFacts, ReplicationStream } from "../server.ts";
+import type { SystemAccount, LocalServer, ServerFacts, ReplicationStream } from "../server.ts";
 import { hostPath } from "../../../os/file-changes.ts";
 
 const QUERY_TIMEOUT_MS = 5_000;
@@ -73,7 +73,7 @@ const FACTS_SQL = `
 function parseFactsRow(
   host: Host,
   row: Row,
-  { server, account }: { server: LocalServer; account: Account },
+  { server, account }: { server: LocalServer; account: SystemAccount },
 ): Partial<ServerFacts> {
   const configFile = String(row["config_file"]);
   const replicas = row["replicas"] as ReplicationStream[];
@@ -92,7 +92,7 @@ function parseFactsRow(
   };
 }
 
-function readFactsFromFiles(host: Host, server: LocalServer, account: Account): ServerFacts {
+function readFactsFromFiles(host: Host, server: LocalServer, account: SystemAccount): ServerFacts {
   const { dataDirectory, starter } = server;
   const packaged =
     starter.kind === "debian" ? `/etc/postgresql/${starter.version}/${starter.cluster}/postgresql.conf` : null;

@@ -125,9 +125,9 @@ export class Stage {
     this.#runningSinceMs = performance.now();
   }
 
-  /** The next call of `onTrouble`. */
+  /** The next call of `onProblem`. */
   get trouble(): Promise<void> {
-    return inTime(this.#trouble.promise, "onTrouble");
+    return inTime(this.#trouble.promise, "onProblem");
   }
 
   async connector(options: Partial<ConnectorOptions> = {}): Promise<{ connector: Connector; port: number }> {
@@ -153,7 +153,7 @@ export class Stage {
       holdTimeoutMs: 2_000,
       dialTimeoutMs: 500,
       now: () => this.nowMs + Math.max(0, performance.now() - this.#runningSinceMs),
-      onTrouble: () => {
+      onProblem: () => {
         this.troubles += 1;
         this.#trouble.resolve();
         this.#trouble = Promise.withResolvers();

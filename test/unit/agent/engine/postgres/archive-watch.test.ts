@@ -1,6 +1,6 @@
 /** When a standby with an archive can receive no more WAL. */
 import { expect, test } from "vitest";
-import { ArchiveWatch, type WalReception } from "../../../../../agent/engine/postgres/wal/end-of-log.ts";
+import { ArchiveReceptionWatch, type WalReception } from "../../../../../agent/engine/postgres/wal/end-of-log.ts";
 
 const PAUSING: WalReception = {
   streams: false,
@@ -13,7 +13,7 @@ const HELD: WalReception = { ...PAUSING, hasArchive: false, isArchiveHeld: true 
 
 // Spec: FREEZE-1
 test("a standby whose stream ends while its archive is held receives until it has asked that archive", () => {
-  const watch = new ArchiveWatch();
+  const watch = new ArchiveReceptionWatch();
   expect(watch.mayReceive(HELD, 0)).toBe(false);
   expect(watch.mayReceive({ ...HELD, streams: true }, 100)).toBe(true);
   expect(watch.mayReceive(HELD, 9_000)).toBe(true);

@@ -7,7 +7,7 @@ import {
   type KnownBackup,
   type RoundResult,
 } from "../../../../../../agent/backup/binlog/archive/archiver.ts";
-import type { Gtid, GtidState, LogFormat } from "../../../../../../agent/backup/binlog/archive/format.ts";
+import type { Gtid, GtidState, BinlogFormat } from "../../../../../../agent/backup/binlog/archive/format.ts";
 import { ArchiveRecovery } from "../../../../../../agent/backup/binlog/archive/recovery.ts";
 import { crc32 } from "../../../../../../agent/engine/binlog/log/events.ts";
 import { primaryServerId } from "../../../../../../agent/engine/binlog/replication/server-id.ts";
@@ -135,7 +135,7 @@ export class World {
   readonly archive = join(this.backupDirectory, "archive", SYSTEM_ID);
   readonly backups: (KnownBackup & { log: Written[] })[] = [];
   readonly engine: EngineName;
-  readonly format: LogFormat;
+  readonly format: BinlogFormat;
   readonly isCompressed: boolean;
   readonly recovery: ArchiveRecovery;
   readonly members: Member[] = [];
