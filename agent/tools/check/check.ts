@@ -46,10 +46,13 @@ export const HOST_REQUIREMENTS: Record<string, RequirementInfo[]> = {
   "The backups": BACKUP_REQUIREMENTS,
 };
 
-/** One part of the check: its name for progress messages, and the promise of its findings. */
+/** One part of the check: its name for progress messages, and its pending results. */
 type Part = [string, Promise<EngineCheck[]>];
 
-/** Prints the findings (or one JSON document). The exit status is 0 when nothing stops a failover. */
+/**
+ * Runs all checks and prints their results, as text or as one JSON document. Returns the exit status: 0 if no check has
+ * failed, even if there are warnings.
+ */
 export async function checkAgent(config: AgentConfig, { json }: { json: boolean }): Promise<number> {
   const checks = await agentChecks(config, (pending) => process.stderr.write(`waiting for ${pending.join(" and ")}\n`));
   const ok = checks.every((check) => check.ok);
@@ -65,8 +68,8 @@ function toDocumentedJson(line: EngineCheck): CheckJson[] {
 }
 
 /**
- * Returns all findings, in the order of the checks. `onWait` is called each second with the names of the parts that are
- * still running. Throws a ConfigError if the agent could not even start. Spec: FOUND-5
+ * Runs all checks and returns their results in a fixed order. `onWait` is called each second with the names of the
+ * parts that are still running. Throws a ConfigError if the agent could not even start. Spec: FOUND-5
  */
 export async function agentChecks(
   config: AgentConfig,
@@ -77,7 +80,7 @@ export async function agentChecks(
   const engine = server && (await makeEngine(server, host, log));
   const pending = new Set<string>();
   const timer = setInterval(() => onWait([...pending]), PROGRESS_EVERY_MS);
-  /** Turns a part that fails or hangs into one failed check, so that the other findings are still shown. */
+  /** Turns a part that fails or hangs into one failed check, so that the results of the other parts are still shown. */
   const runPart = async ([name, checks]: Part): Promise<EngineCheck[]> => {
     pending.add(name);
     try {

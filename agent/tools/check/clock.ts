@@ -1,6 +1,6 @@
 /**
- * Compares this host's clock with another's. No lease depends on it, but the measured age of a replica's data does, and
- * so do certificates and the comparison of logs after a failover.
+ * Compares this host's clock with another host's. Leases do not need the clocks to agree. But a difference falsifies
+ * the measured age of a replica's data, and affects certificates and the comparison of logs after a failover.
  */
 import { type CheckFinding, warning, passing } from "../../engine/requirements.ts";
 

@@ -1,4 +1,7 @@
-/** The process in which an agent checks its host (`on-request.ts`). It prints the results as JSON. */
+/**
+ * The child process in which a running agent checks its host. It is started by `agent/member/jobs/check.ts`, and prints
+ * the results as JSON.
+ */
 import { createInterface } from "node:readline";
 import type { CheckJobInput } from "../../member/jobs/check.ts";
 import { checkResults } from "./results.ts";

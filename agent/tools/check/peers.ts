@@ -1,6 +1,6 @@
 /**
- * Checks that this host reaches the other members' agents, and that their clocks agree with its own. An agent refuses
- * an unsigned request, but its response still has a `Date` header.
+ * Checks that this host reaches the other members' agents, and that their clocks agree with its own. The check sends an
+ * unsigned request. The other agent refuses it, but the response shows that it is reachable, and has a `Date` header.
  */
 import { AGENT_DOWN_CODES } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -45,7 +45,7 @@ export const PEERS: Requirement<PeerProbe[]>[] = [
   },
 ];
 
-/** Never rejects. */
+/** Checks the agent of every other member in `view`. Never rejects. */
 export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
   const probes = view?.members.flatMap(({ member, agent }) =>
     agent && member !== view.host ? [probePeer(member, agent)] : [],

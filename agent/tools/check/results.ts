@@ -9,7 +9,10 @@ import type { CheckJobInput } from "../../member/jobs/check.ts";
 
 const RESTART = "systemctl restart interrex-agent";
 
-/** Spec: VALIDATE-2 */
+/**
+ * Checks this host, and returns its failures and then its warnings, as many as fit in a report. The priority check is
+ * dropped if the agent has its high priority (`isAhead`), because this process does not inherit it. Spec: VALIDATE-2
+ */
 export async function checkResults({ config, configPath, isAhead }: CheckJobInput): Promise<CheckResult[]> {
   const checks = await checkRunningAndWritten(config, configPath);
   const results = checks
@@ -57,8 +60,8 @@ async function runChecks(config: AgentConfig): Promise<EngineCheck[]> {
 }
 
 /**
- * Downgrades a timeout to a warning, because on an overloaded host it says nothing about the requirement. The agent's
- * own probes and polls detect what really hangs.
+ * Downgrades a check that failed by a timeout to a warning. On an overloaded host, a timeout does not show that
+ * anything is misconfigured. The agent's own probes and polls detect what really hangs.
  */
 function downgradeTimeout(check: EngineCheck): EngineCheck {
   if (check.ok || !check.hasTimedOut) return check;

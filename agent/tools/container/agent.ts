@@ -6,7 +6,10 @@ import { repeat } from "../../os/wait.ts";
 import { agentFile, type Host } from "../setup/host.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
-/** The delay before a restart. It is much shorter than a lease, so that the new agent can still renew it. */
+/**
+ * The delay before a restart. It is much shorter than a lease, so that the new agent can renew the lease before it
+ * expires.
+ */
 const RESTART_DELAY_MS = 200;
 /** An agent that exits sooner than this with `EXIT_CANNOT_START` counts as a failed start. */
 const STARTUP_MS = 10_000;
@@ -15,8 +18,8 @@ const EXIT_CANNOT_START = 1;
 
 export class SupervisedAgent {
   /**
-   * Resolves after `stop()`. Rejects with a SetupError if the agent repeatedly fails to start, unless a database server
-   * is running, which would die with the container.
+   * Resolves after `stop()`. Rejects with a SetupError if the agent repeatedly fails to start. While a database server
+   * is running the restarts go on instead, because the server would die with the container.
    */
   readonly done: Promise<void>;
   readonly #stopping = new AbortController();

@@ -13,8 +13,8 @@ import { putFile, SetupError, readIfExistsForSetup } from "../../os/file-changes
 
 const SOCKET_DIRECTORY = "/run/mysqld";
 /**
- * The name sorts after the option files copied from the primary and before the agent's files. The server reads them in
- * that order.
+ * The option file that holds the options from the container's command. The server reads option files in the order of
+ * their names. This name sorts after the files copied from the primary, and before the agent's files.
  */
 const COMMAND_FILE = "yy-command.cnf";
 

@@ -29,8 +29,8 @@ export interface Image {
   /** Throws a SetupError if the agent could not run a server of this image, or of this data directory. */
   assertCompatible: (data: string | null) => void;
   /**
-   * Removes the pid and lock files of an earlier container, and makes the next start use the container's command. The
-   * server must be down.
+   * Removes the pid and lock files of an earlier container, and makes the server's next start use the options in the
+   * container's command. The server must be down.
    */
   beforeStart: () => void;
   /** Arranges that setup and the agent can log in. The server must be down. */

@@ -1,6 +1,6 @@
 /**
- * A container's first start: it reads its join line, gets its data, and lets setup do the rest. Each step can safely be
- * interrupted.
+ * A container's first start: it reads its join line (this host's line in the output of `rex create --join`), gets its
+ * data, and lets setup do the rest. Each step can safely be interrupted.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -70,7 +70,7 @@ export async function joinDataservice(container: Container, cliOptions: SetupOpt
   const source = chooseDataSource(volume, image, view);
   if (source === "copy") return copyFromPrimary(host, volume, server, memberOptions);
   if (source === "initialise") {
-    // This fails without root's password, so it comes before anything is created.
+    // This throws if root's password is not in the environment, so it is called before anything is created.
     if (image.engine !== "postgres") await image.allowAgentLogin();
     host.write(`${view.host} is the first primary, and has no data: the base image makes a database\n`);
     volume.begin();
@@ -113,7 +113,8 @@ async function copyFromPrimary(
     await runSetup(host, options);
   };
   await retry({ everyMs, deadline: new Deadline(JOIN_TIMEOUT_MS) }, attempt, (error) => error instanceof SetupFailed);
-  // Setup started the copy without the container's command. Stop it, so that the next start uses the command.
+  // Setup started the new replica without the options in the container's command. Stop it, so that it is started again
+  // with them.
   if (server.image.engine === "postgres") await server.stop();
 }
 
@@ -140,8 +141,9 @@ function waitForJoinLine(host: Host, cliOptions: SetupOptions): Promise<{ line: 
 }
 
 /**
- * Throws if this member has reported before. The coordinator would refuse a new agent under a known name, and the old
- * volume may hold the only copy of a commit.
+ * Throws if an agent has already polled the coordinator under this member's name. The coordinator would refuse a new
+ * agent under that name, and the member's old volume may hold the only copy of a commit. Also throws if this is a
+ * member and the dataservice has no primary.
  */
 export function assertNewMember({ host: name, members, primary, isMember }: HostView, file: string): void {
   if (members.some(({ member, server }) => member === name && server !== null))

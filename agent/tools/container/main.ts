@@ -2,9 +2,10 @@
  * `rex agent container`: the entry point of a member's or router's container. See
  * docs/internals/decisions.md#a-members-container-is-a-host-with-one-volume.
  *
- * The base image's own entry point creates the first database, so that its variables and scripts keep working. The
- * shell that starts this program acts as init, because no base image has one. A new container on the same kernel has
- * the same boot id and clocks as the old one, so a stored lease is still counted correctly.
+ * The base image's own entry point creates the first database, so that the image's environment variables and init
+ * scripts keep working. No base image has an init process, so the shell that starts this program acts as one. A new
+ * container on the same kernel has the same boot ID and clocks as the old one, so the time left on a stored lease is
+ * still computed correctly.
  */
 import { chmodSync, readFileSync } from "node:fs";
 import { hostname } from "node:os";
@@ -42,8 +43,8 @@ const SWITCH_SHARE = 0.6;
 const CAP_NET_ADMIN = 1n << 12n;
 
 /**
- * `command` holds the server's arguments. The exit status is 0 after a stop by a signal, and 1 if something prevents
- * the start.
+ * Runs the container until it is stopped, and then exits the process. `command` holds the server's arguments. The exit
+ * status is 0 after a stop by a signal, and 1 if something prevents the start.
  */
 export async function containerMain(cliOptions: SetupOptions, command: string[]): Promise<never> {
   const host = ownHost();
@@ -148,7 +149,10 @@ function mayChangeFirewall(): boolean {
   return (BigInt(`0x${ambient}`) & CAP_NET_ADMIN) !== 0n;
 }
 
-/** Runs the agent until the container is stopped. A primary is switched first. Spec: SERVICE-1 */
+/**
+ * Runs the agent until the container is stopped. If this member is the primary then, it asks for a switch to another
+ * member before it stops. Spec: SERVICE-1
+ */
 async function supervise(
   { host, volume, server: installed }: Container,
   values: ConfigValues,
@@ -168,9 +172,11 @@ async function supervise(
 }
 
 /**
- * Replaces any leftover service order. An order expires at a reboot, but a new container has the same boot ID as the
- * old one. After a clean stop the server is started under every policy. After a crash the policy decides, because the
- * end of a dead primary's log may still be needed. Spec: SERVICE-3
+ * Asks the agent to start the server, under any policy, if the last container stopped it cleanly. After a crash the
+ * policy decides instead, because the end of a dead primary's log may still be needed.
+ *
+ * A start or stop request that the last container left in `files` is deleted first. On a host such a request expires at
+ * the reboot, but a new container has the same boot ID as the old one. Spec: SERVICE-3
  */
 async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void> {
   const { wasStopped } = files;
@@ -184,8 +190,8 @@ async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void>
 }
 
 /**
- * Waits for the bootstrap. Until then no agent restarts the server, so the container exits if the server does.
- * Afterwards the server is configured always to start read-only. Spec: FOUND-9
+ * Waits for the bootstrap, and then configures the server always to start read-only. Throws if the server exits before
+ * the bootstrap, which ends the container: until then no agent would restart the server. Spec: FOUND-9
  */
 async function waitForBootstrap(
   host: Host,

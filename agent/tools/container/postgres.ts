@@ -17,16 +17,17 @@ const COMMAND_TIMEOUT_MS = 30_000;
 /** The timeout of the server's run in single-user mode. It is long because the run may begin with crash recovery. */
 const SINGLE_USER_TIMEOUT_MS = 3_600_000;
 /**
- * If POSTGRES_USER is set, the image creates no role `postgres`. The role has no password, so it cannot log in from
- * other hosts.
+ * Creates the role `postgres`, which the image does not create if POSTGRES_USER is set. The role gets no password, so
+ * it cannot log in from other hosts.
  */
 const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
 
 export function postgresImage(program: string, { data, configuration }: Volume, command: string[]): Image {
   const port = Number(parseCommandSettings(command).get("port") ?? process.env["PGPORT"] ?? 5432);
-  // pg_rewind needs wal_log_hints. With it on the command line, setup need not write to a configuration file that may
-  // be mounted read-only. Without listen_addresses a new replica would listen on its advertised address, which behind a
-  // published port is not an address of the container.
+  // pg_rewind needs wal_log_hints. It is set on the command line so that setup need not write to a configuration file,
+  // which may be mounted read-only.
+  // Without listen_addresses, a new replica would listen on the address by which other hosts reach it. Behind a
+  // published port, the container does not have that address.
   const args = ["-c", "wal_log_hints=on", "-c", "listen_addresses=*", ...command];
   const startArgs = ["-D", data, ...args, "-p", String(port)];
   return {
@@ -82,8 +83,9 @@ export function parseCommandSettings(command: readonly string[]): Map<string, st
 }
 
 /**
- * Returns the arguments that raise a standby's limits to those of its primary, without which it would not start. The
- * primary may still run with the limits of an earlier command.
+ * Returns the arguments that raise a standby's limits, such as max_connections, to its primary's values. With lower
+ * values the standby would not start. They can be lower because the primary may still run with the limits of an earlier
+ * container command.
  */
 function raisedLimits(program: string, data: string, startArgs: string[]): string[] {
   if (!existsSync(join(data, "standby.signal"))) return [];

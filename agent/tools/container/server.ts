@@ -43,8 +43,8 @@ export class ContainerServer {
   }
 
   /**
-   * Copies the server's log file to the container's output. The output is kept, so the file is truncated when it grows
-   * large.
+   * Copies new lines of the server's log file to the container's output. Because they are stored there, the file can be
+   * truncated when it grows large.
    */
   forwardLog(): void {
     closeSync(openSync(this.#log, "a", 0o600));

@@ -16,8 +16,8 @@ import { SetupError } from "../../os/file-changes.ts";
 /** How long to wait for the lock. A container that was just killed may not have exited yet. */
 const LOCK_TIMEOUT_MS = 3_000;
 /**
- * The names in the volume that are not the base image's data. MariaDB and MySQL never put a hyphen into the name of a
- * database's directory, so a database cannot match.
+ * Matches the entries of the volume that are not data left by the base image: Interrex's own files, and lost+found. No
+ * database directory can match, because MariaDB and MySQL never put a hyphen into its name.
  */
 const RESERVED_NAMES = /^(?:server-(?:data|options)\b|agent-(?:state|config)$|container\.lock$|lost\+found$)/;
 
@@ -40,9 +40,12 @@ export function inVolume(host: Host, volume = ownVolume()): Host {
 
 export class Volume {
   readonly path: string;
-  /** The data directory. It is below the mount point, because a rebuild puts a copy next to it. */
+  /**
+   * The data directory. It is a subdirectory of the mount point, because a rebuild creates a second data directory next
+   * to it.
+   */
   readonly data: string;
-  /** The last directory of option files that MariaDB and MySQL read. */
+  /** The directory of option files that MariaDB and MySQL read after all others. */
   readonly options: string;
   readonly state: string;
   readonly configuration: string;
@@ -77,7 +80,10 @@ export class Volume {
       mkdirSync(each, { recursive: true, mode: 0o700 });
   }
 
-  /** Throws if the data directory cannot be read. */
+  /**
+   * Whether the data directory has content, other than the remains of an unfinished initialisation or copy. Throws if
+   * it cannot be read.
+   */
   get hasData(): boolean {
     return !existsSync(this.#unfinished) && listIfExists(this.data).length > 0;
   }
@@ -114,8 +120,8 @@ export class Volume {
   }
 
   /**
-   * Makes one of the directories of `formerData` the data directory, using only renames. If this is interrupted,
-   * `formerData` finds the data again.
+   * Moves `former`, a directory that `formerData` has found, to `data`. It only renames, and never copies. If this is
+   * interrupted, `formerData` finds the data again.
    */
   takeOver(former: string): void {
     this.begin();

@@ -32,8 +32,8 @@ export interface ParsedLog {
 }
 
 /**
- * Runs `tail`, because a read in this process could hang on a failed disk. The first line of a long file is incomplete,
- * and is dropped.
+ * Returns the last lines of a file. It runs `tail`, because a read in this process could hang on a failed disk. If the
+ * file is longer than TAIL_BYTES, the first line read is incomplete, and is dropped.
  */
 export async function readTail(path: string): Promise<LogLine[]> {
   const args = ["-c", String(TAIL_BYTES), "--", path];
@@ -87,8 +87,8 @@ export function parseServerLog(engine: EngineName, lines: readonly LogLine[]): P
 }
 
 /**
- * Of `log_line_prefix`, only a leading time and process ID are kept. The continuation lines of a message begin with a
- * tab, and do not match.
+ * Matches a PostgreSQL log line, and captures its prefix, level and message. Of `log_line_prefix`, only a leading time
+ * and process ID are captured. The continuation lines of a message begin with a tab, and do not match.
  */
 const POSTGRES_LINE =
   /^(?!\t)(\d{4}-\d\d-\d\d [\d:.]{8,12} [-+\w]{1,5}(?: \[\d+\])?)?.*?\b(DEBUG|LOG|INFO|NOTICE|WARNING|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT|STATEMENT|QUERY|LOCATION): {2}(?:[\dA-Z]{5}: )?(.*)/;

@@ -45,7 +45,10 @@ const PART_TIMEOUT_MS = 20_000;
 /** The timeout for scanning a program for its messages. In some packages `mysqld` is hundreds of MB in size. */
 const PROGRAM_TIMEOUT_MS = 120_000;
 
-/** The keys of `agent.toml` whose values are names, paths and addresses. Commands and the token are not among them. */
+/**
+ * The keys of `agent.toml` whose values are names, paths or addresses, and may be shown. The keys for shell commands
+ * and for the token do not match.
+ */
 const NAMING_KEY =
   /^(?:dataservice|host|coordinator|proxy|database|unit|run_as|on_role_change)$|user$|_(?:file|directory|name|stanza)$/;
 
@@ -139,7 +142,10 @@ async function addOwnLog(
   );
 }
 
-/** Collects the agent's parts. Its configuration is collected even if the agent would refuse to start with it. */
+/**
+ * Collects the agent's configuration, logs, state and checks, and the information about its server. The configuration
+ * is collected even if the agent would refuse to start with it.
+ */
 async function addAgent(
   collection: DiagCollection,
   { agentConfig, agentLog }: DiagRequest,
@@ -232,8 +238,8 @@ function findNewestLog(path: string): string {
 }
 
 /**
- * Builds the redactor from the messages of Interrex and the server. If a server program cannot be read, the only effect
- * is that more text is withheld.
+ * Builds the redactor, whose allowlist consists of the message texts in the programs of Interrex and of the server. If
+ * a server program cannot be read, the only effect is that more text is withheld.
  */
 async function buildRedactor(collection: DiagCollection, server: ServerConfig | null): Promise<Redactor> {
   const errors = [...getSystemErrorMap().values()];

@@ -28,7 +28,7 @@ export class Phrases {
   /** Sequences of three words that contain a number or a numeric placeholder. */
   readonly #numbered = new Set<string>();
 
-  /** To save memory, only phrases whose words occur in `text` are stored. */
+  /** `text` is everything that will be redacted. To save memory, only phrases whose words occur in it are stored. */
   constructor(text: string) {
     const words = (text.replaceAll(/\\[nt"]/g, " ").match(WORD) ?? []).map(normalizeWord);
     this.#wanted = new Set([SLOT, ...words, ...words.flatMap((word) => word.split(/[-_.:/]/))]);
@@ -65,7 +65,8 @@ export class Phrases {
   async readSource(path: string): Promise<void> {
     const source = (await readFile(path, "utf8")).replaceAll(COMMENT, "").replaceAll("\\\n", "");
     for (const line of source.replaceAll(/\\[nt`"]/g, " ").split("\n")) {
-      // The line is also learnt unchanged, because a `${...}` placeholder may contain strings of its own.
+      // Each line is learnt as it is, and again with every `${...}` replaced by SLOT. The first form is needed because
+      // a `${...}` may contain strings of its own.
       this.learn(line);
       if (line.includes("${")) this.learn(line.replaceAll(/\$\{(?:[^{}]|\{[^{}]*\})*\}/g, SLOT));
     }

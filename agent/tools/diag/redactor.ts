@@ -1,7 +1,9 @@
 /**
- * Redacts text by allowlist: it keeps what is known to be harmless, and replaces the rest with `?`. Messages of servers
- * and tools quote statements, keys and values in more ways than a denylist could cover. So a word is kept only if a
- * program contains it in the same phrase, and a number only where that phrase has one.
+ * Redacts text by allowlist: it keeps what is known to be harmless, and replaces the rest with `?`. A denylist would
+ * not do, because servers and tools quote statements, keys and values in too many ways.
+ *
+ * A word is kept only if a message in the program of Interrex or of the server has it next to the same word (see
+ * `phrases.ts`). A number is kept only where such a message has a number or a placeholder for one.
  */
 import { redactPasswords, redactSecrets } from "#shared/domain/secret-text.ts";
 import { type Phrases, normalizeWord, SLOT, WORD } from "./phrases.ts";
@@ -21,7 +23,10 @@ const SERVER_FILE =
 const BEFORE_DATA =
   /\b(?:select\s|(?:insert|replace)\s+(?:ignore|into)\b|update\s+\S+\s+set\b|delete\s+from\b|values\s*\(|call\s+\S+\(|query\b[^:]{0,24}:|statement:|was running:|parameters:|tuple:|physical record|event scheduler: \[|key \(|row contains)/i;
 const QUOTED = /(?<![\p{L}\p{N}])(['"])(.*?)(?:\1(?![\p{L}\p{N}])|$)/u;
-/** The quoted text after these words is a name, not a value, so it ends at the next closing quote. */
+/**
+ * Matches the words after which a server quotes a name, not a value. A name ends at the next closing quote, whereas a
+ * value is taken to run to the last one.
+ */
 const BEFORE_NAME = /\b(?:executing transaction|in log|relay log|db:|user:|host:) $/;
 const CLOSING_QUOTE = /['"](?![\p{L}\p{N}])/gu;
 const SECRET_KEY = /^(?:key|mac)$|(?:secret|password|token)$/i;
@@ -70,7 +75,7 @@ export class Redactor {
     return redacted.replaceAll(/\?(?:[^\p{L}\p{N}()]*\?)+/gu, WITHHELD);
   }
 
-  /** Whether one of the programs contains this word, for example as the name of a setting. */
+  /** Whether this word occurs in the programs of Interrex or of the server, for example as the name of a setting. */
   knows(name: string): boolean {
     return this.#phrases.hasWord(name);
   }

@@ -61,7 +61,8 @@ export async function readServerSettings(server: ServerConfig): Promise<ServerSe
 }
 
 /**
- * Withholds the values that may be secret. That includes unknown settings, because those of a plugin may hold anything.
+ * Withholds the values that may be secret. That includes the values of unknown settings, because a plugin's settings
+ * may hold anything.
  */
 export function redactSettings({ engine }: ServerConfig, settings: ServerSettings, redactor: Redactor): ServerSettings {
   const isHarmless = (name: string, value: string): boolean =>

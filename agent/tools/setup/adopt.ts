@@ -1,6 +1,6 @@
 /**
- * Fetches the primary's configuration for a host that is about to become its copy, and plans how this host adopts it.
- * Spec: PEER-6
+ * For a host whose server is about to become a copy of the primary: fetches the primary's configuration, and plans to
+ * apply it on this host. Spec: PEER-6
  */
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -15,7 +15,10 @@ import { getSoftware } from "./software.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import { formatTasks } from "./tasks.ts";
 
-/** How long to retry. An agent that has only just reported to the coordinator may not have the peer key yet. */
+/**
+ * How long to retry the fetch. The primary's agent may have only just started polling, and may not yet have the key
+ * with which agents authenticate each other.
+ */
 const FETCH_TIMEOUT_MS = 5_000;
 const RETRY_INTERVAL_MS = 500;
 
@@ -33,7 +36,10 @@ export interface AdoptionPlan extends Omit<Adoption, "blockers"> {
 
 const NOTHING = { details: [], write: () => {}, hasRules: false };
 
-/** Changes nothing. Throws a SetupError that lists every requirement that this host does not meet. */
+/**
+ * Plans to apply the primary's configuration on this host. Changes nothing. Throws a SetupError that lists every
+ * requirement that this host does not meet.
+ */
 export async function planAdoption(host: Host, request: AdoptionRequest): Promise<AdoptionPlan> {
   const { found, view, options, login } = request;
   const own = new Set(options.ownSettings);

@@ -52,7 +52,10 @@ export function checkLibraries({ primary }: AdoptionInput, isInstalled: (name: s
   return [{ why, lines: packages.size === 0 ? [] : [`apt-get install ${[...packages].join(" ")}`] }];
 }
 
-/** `name` is the setting that sizes the buffer pool. A host with as much memory as the primary is never refused. */
+/**
+ * Returns a task for the operator if the primary's buffer pool is too large for this host's memory. `name` is the
+ * setting that sizes the pool. A host with as much memory as the primary always passes.
+ */
 export function checkMemory({ primary, keeps }: AdoptionInput, name: string): Task[] {
   const { memoryBytes } = readHostFacts();
   const isEnough = primary.bufferBytes <= memoryBytes * MAX_BUFFER_SHARE || memoryBytes >= primary.memoryBytes * 0.98;
@@ -63,9 +66,10 @@ export function checkMemory({ primary, keeps }: AdoptionInput, name: string): Ta
 }
 
 /**
- * Decides which key and certificate files to use, because they are never copied between hosts. This host uses the
- * primary's path if it has a file there, and otherwise its own. `named` holds the primary's paths by setting, and `own`
- * returns this host's path.
+ * Decides which key and certificate files this host's settings name. The files themselves are never copied between
+ * hosts. If a file exists here at the primary's path, that path is used. Otherwise this host keeps its own file, and if
+ * it has none, setup is blocked. `named` holds the primary's paths by setting, and `own` returns this host's path for a
+ * setting.
  */
 export function chooseKeyFiles(
   { keeps }: AdoptionInput,

@@ -45,8 +45,8 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
   const dueFile = join(String(configured.top["state_directory"] ?? host.state), DUE_FILE);
   const planSchedule = async (tasks: Task[]): Promise<Plan> => {
     const restart = isPostgres ? await archiveRestart(host, found) : { changes: [], tasks: [] };
-    // The check warns that `archive_mode` needs a restart. That advice is dropped if this plan already covers the
-    // restart.
+    // The agent's check warns that `archive_mode` needs a restart. That warning is dropped if this plan already
+    // restarts the server, or asks the operator to.
     const isRestarted = restart.changes.length + restart.tasks.length > 0;
     const remaining = tasks.filter(
       ({ requirement, isAdvice }) => !(isRestarted && isAdvice && requirement === "server-configuration"),
@@ -68,7 +68,10 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
   return changes.length > 0 ? { found: [intro], changes, tasks: [], next: { what, plan: planAgent } } : planAgent();
 }
 
-/** Refuses a missing storage directory instead of creating it, because most likely its file system is not mounted. */
+/**
+ * Plans to create the dataservice's backup directory below `storage`. Throws if `storage` itself is missing, because
+ * most likely its file system is not mounted.
+ */
 async function storageChanges(
   host: Host,
   { server, facts: { account } }: FoundServer,

@@ -50,7 +50,10 @@ export async function queryUnitState(host: Host, verb: "is-enabled" | "is-active
 export interface Plan {
   /** What was found, one sentence each. */
   found: string[];
-  /** The changes, in order. The host can be rebooted after any of them, and the server comes back. */
+  /**
+   * The changes, in the order in which they are applied. If the host is rebooted between any two of them, the database
+   * server still starts.
+   */
   changes: Change[];
   /** What the operator must do by hand. */
   tasks: Task[];

@@ -52,8 +52,9 @@ function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record
 }
 
 /**
- * Returns those of `keys` that are set, as absolute paths. The agent resolves paths relative to its configuration file,
- * and setup also writes that file to other directories.
+ * Returns the values of those `keys` that are set, as absolute paths. The agent resolves a relative path against the
+ * directory of its configuration file. That would go wrong when setup writes a trial configuration to another
+ * directory.
  */
 function resolvePaths(host: Host, table: ConfigTable, keys: readonly string[]): ConfigTable {
   const named = keys.filter((key) => typeof table[key] === "string");
@@ -86,8 +87,8 @@ export function readToken(host: Host, { tokenFile: givenPath }: SetupOptions): s
 export function writeToken(host: Host, token: string): Change[] {
   const path = tokenFile(host);
   const [present, { rotated }] = [readIfExistsForSetup(path)?.trim(), readRotated(host.state)];
-  // If the operator reuses a join line, its token is one that the agent has since exchanged. The newer token must not
-  // be overwritten.
+  // The operator may paste an old join line again, whose token the agent has since exchanged for a newer one. The newer
+  // token must not be overwritten.
   const isExchanged =
     present !== undefined &&
     present !== token &&

@@ -78,7 +78,8 @@ function renderTable(table: ConfigTable, prefix: string): string[] {
 
 function renderValue(value: ConfigValue): string {
   if (typeof value !== "string") return String(value);
-  // Keeps a command that contains quotes readable.
+  // A value with double quotes, such as a shell command, is put in single quotes if possible, so that it needs no
+  // escapes.
   return value.includes('"') && !/['\p{Cc}]/u.test(value) ? `'${value}'` : JSON.stringify(value);
 }
 

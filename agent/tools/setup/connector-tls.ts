@@ -16,14 +16,14 @@ const FLAGS = {
   tlsNames: "--tls-name",
 } as const;
 
-/** Returns the first of these flags that was given. */
+/** Returns the first of `FLAGS` that was given on the command line. */
 export function findSessionFlag(options: SetupOptions): string | undefined {
   return Object.entries(FLAGS).find(([name]) => options[name as keyof typeof FLAGS] !== undefined)?.[1];
 }
 
 /**
- * Returns the `[connector]` table with these flags applied. Throws a SetupError if they conflict with the table or with
- * each other.
+ * Returns the `[connector]` table with the command-line options in `FLAGS` applied. Throws a SetupError if they
+ * conflict with the table or with each other.
  */
 export function applySessionFlags(before: ConfigTable, options: SetupOptions): ConfigTable {
   const { keepSessions, clientTls, tlsCert, tlsKey, tlsNames } = options;
@@ -97,7 +97,10 @@ export function clientTlsNotes(configured: ConfigValues | null, { tables }: Conf
   ];
 }
 
-/** Advises terminating TLS after `--keep-sessions FILE`, which does not change the TLS mode. */
+/**
+ * Advises the operator to let the connector terminate TLS. This is needed after `--keep-sessions FILE`, which, unlike
+ * `--keep-sessions` alone, does not turn that on.
+ */
 export function clientTlsAdvice({ keepSessions, clientTls }: SetupOptions, { tables }: ConfigValues): Task[] {
   if (typeof keepSessions !== "string" || clientTls !== undefined || terminatesTls(tables["connector"])) return [];
   const why = "a switch cuts sessions that their clients encrypt, as most drivers do: let TLS end in the connector";

@@ -1,8 +1,8 @@
 /**
  * Turns an unused server into a replica, by copying the primary with the engine's `provision`.
  *
- * Setup makes a host's first copy, and the coordinator does not order it: to the coordinator, an empty data directory
- * looks the same as a disk that is not mounted.
+ * A host's first copy is started by setup, never by the coordinator. The coordinator could not tell an empty data
+ * directory from a disk that is not mounted.
  */
 import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
 import { dirname } from "node:path";
@@ -43,7 +43,9 @@ interface CopyInput {
   found: FoundServer;
   values: () => ConfigValues;
   token: string;
-  /** The coordinator's view, in which the primary's agent has already reported. */
+  /**
+   * The coordinator's view of the dataservice. It must already contain the addresses of the primary's agent and server.
+   */
   view: HostView;
   adopted: AdoptionPlan;
 }
@@ -54,8 +56,8 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   const software = getSoftware(found.server);
   const apply = async (): Promise<void> => {
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
-    // If the extension fails and the join line expires, the clone is kept, and a new line completes the setup.
-    // Spec: TOKEN-8
+    // Asks the coordinator to extend the validity of this host's join line, so that it does not expire during a long
+    // copy. If it expires anyway, the copied data stays, and a new join line completes the setup. Spec: TOKEN-8
     const extendJoinLine = () => announce(config, "joining", ANNOUNCE_TIMEOUT_MS);
     await extendJoinLine();
     await pollWhilePending(copy(config), ANNOUNCE_EVERY_MS, extendJoinLine);
@@ -63,7 +65,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   const copy = async (config: AgentConfig): Promise<void> => {
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
     if (!primary) throw new SetupError(["the dataservice has no primary just now: run this command again"]);
-    // Without systemd the copy writes its error log to the state directory, before any agent has created it.
+    // Without systemd, the new replica writes its error log to the state directory, which no agent has created yet.
     mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
     const release = await software.holdLog(config, primary);
     await setAside(host, found, unit)
@@ -111,8 +113,8 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
 }
 
 /**
- * Renames the unused data directory and creates an empty one. A copy refuses to replace a server of another system, and
- * with an empty directory an interrupted copy can simply be repeated.
+ * Stops the unused server, renames its data directory, and creates an empty one. `provision` would refuse to overwrite
+ * data with another system identifier. With an empty directory, an interrupted copy can also simply be repeated.
  */
 async function setAside(host: Host, found: FoundServer, unit: string | null): Promise<void> {
   const { dataDirectory, mainProcess } = found.server;

@@ -11,8 +11,9 @@ import { fetchCopy } from "../../member/peer/copy.ts";
 import { unlockData } from "../../os/lock.ts";
 
 /**
- * Creates an engine whose `provision` fetches from the agents that `view` names. The data directory must exist, and may
- * be empty. `close` unlocks it for the agent. Throws a ConfigError as `makeEngine` does.
+ * Creates an engine whose `provision` can fetch a copy from another member's agent, at the address in `view`. The data
+ * directory must exist, and may be empty. `close` releases the lock on it, so that the agent can use it. Throws a
+ * ConfigError as `makeEngine` does.
  */
 export async function engineForCopy(config: AgentConfig, view: HostView, log: Logger): Promise<Engine> {
   if (!config.server) throw new RangeError(`the configuration of '${config.host}' has no [server]`);

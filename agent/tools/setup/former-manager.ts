@@ -83,8 +83,8 @@ function findUnitsToStop(host: Host, server: LocalServer, found: ManagerPresence
 }
 
 /**
- * systemd deletes a unit's runtime directories when it stops, and PostgreSQL 13 and 14 keep their statistics there.
- * Returns a function that recreates them. Throws if stopping the unit would kill the server.
+ * Notes the runtime directories of `units`, and returns a function that recreates them. systemd deletes them when a
+ * unit stops, but PostgreSQL 13 and 14 keep their statistics there. Throws if stopping the units would kill the server.
  */
 async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() => void> {
   const settings = await systemctl(host, "show", "--property=KillMode,RuntimeDirectory", ...units);

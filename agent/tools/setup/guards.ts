@@ -58,7 +58,7 @@ export function assertWillNotFence({
 const TICK_MS = 10;
 const START_FIELD = 22;
 
-/** Null when no agent runs. */
+/** Returns the process ID of the agent that uses this state directory, or null if none runs. */
 export function agentPid(stateDirectory: string): number | null {
   const holder = existsSync(stateDirectory) ? findRunningAgent(stateDirectory) : null;
   const pid = /\d+/.exec(holder ?? "")?.[0];

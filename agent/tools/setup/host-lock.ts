@@ -10,8 +10,9 @@ import { SetupError } from "../../os/file-changes.ts";
 
 const RETRY_EVERY_MS = 200;
 /**
- * This makes ten minutes on a real host. The unit that runs setup after the bootstrap often collides with a setup that
- * the operator has started, and must not fail.
+ * The wait for the lock, as a multiple of `startTimeoutMs`: ten minutes on a real host. It is long because a systemd
+ * unit runs setup again after the bootstrap. That run often collides with one that the operator has started, and must
+ * not fail.
  */
 const TIMEOUT_FACTOR = 20;
 

@@ -10,7 +10,9 @@ import type { EngineCheck } from "../../engine/requirements.ts";
 const COMMAND_TIMEOUT_MS = 120_000;
 
 export interface Host {
-  /** Prefix of every path that a package or the system defines; empty on the host itself. */
+  /**
+   * Tests use this to put a prefix before every path that a package or the system defines. It is empty on a real host.
+   */
   root: string;
   /** The directory of Interrex's own configuration: `agent.toml`, the token and `before.json`. */
   configuration: string;

@@ -27,12 +27,15 @@ import type { Task } from "./tasks.ts";
 const KEY_GROUPS = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];
 
 export interface Inherited {
-  /** `server.host` still holds the old host's address. */
+  /** The old host's configuration. `server.host` still holds the old host's address. */
   values: ConfigValues;
   tasks: Task[];
 }
 
-/** Keys that name a program, or a file that is missing on this host, are left to the operator. */
+/**
+ * Converts the replaced host's keys (`legacy`) into configuration values for this host. Keys that name a program, or a
+ * file that is missing on this host, are left out, and are listed in a task for the operator.
+ */
 export function inherit(host: Host, legacy: InheritedConfig): Inherited {
   const { [STANZA_KEYS.directory]: _, [STANZA_KEYS.days]: __, ...keys } = legacy.keys;
   const isUnavailable = ([key, value]: [string, AgentKeys[string]]): boolean =>
@@ -53,8 +56,8 @@ export function inherit(host: Host, legacy: InheritedConfig): Inherited {
 }
 
 /**
- * Sets up the pgBackRest stanza, because the server gets the primary's `archive_command` and `restore_command`, which
- * need it.
+ * Configures the replaced host's pgBackRest stanza on this host. The server gets the primary's `archive_command` and
+ * `restore_command`, which need that stanza.
  */
 export function inheritStanza(
   host: Host,
@@ -70,13 +73,16 @@ export function inheritStanza(
   return configChanges(host, found, { stanza, directory, days });
 }
 
-/** Returns the options that `--join` adds to those on the command line. */
+/** Returns the options that `--join` takes over from the replaced host, in addition to those on the command line. */
 export function getInheritedOptions({ legacy, streamTag }: HostView, cliOptions: SetupOptions): SetupOptions {
   const rebuild = cliOptions.rebuild ?? legacy?.keys["server.rebuild"];
   return { legacy, streamTag, ...(typeof rebuild === "string" && { rebuild }) };
 }
 
-/** Apply this before the agent starts, because the agent looks for the timer at startup. */
+/**
+ * Plans to enable the backup timer if the replaced host had it. Apply this before the agent starts, because the agent
+ * looks for the timer at startup.
+ */
 export async function inheritTimer(
   host: Host,
   legacy: InheritedConfig | undefined,
@@ -94,7 +100,7 @@ export async function inheritTimer(
 
 /**
  * Writes a fresh agent state that marks the data as a new copy. Call it before the copy, while the data directory is
- * empty. An agent that the coordinator already knows keeps its state.
+ * empty. Does nothing if this member's agent has already polled the coordinator.
  */
 export function beginStateWithCopy({ state_directory, dataservice, host }: AgentConfig, { members }: HostView): void {
   if (members.some(({ member, server }) => member === host && server !== null)) return;

@@ -43,7 +43,10 @@ interface JoinContext {
   fetchView: () => Promise<HostView>;
 }
 
-/** `text` holds the join line of this host. */
+/**
+ * Parses this host's join line, and fetches the coordinator's CA if the line has its fingerprint. The line is in
+ * `text`. It is printed by `rex create --join`, and holds the coordinator's address and this host's name and token.
+ */
 export async function createJoinContext(host: Host, cliOptions: SetupOptions, text: string): Promise<JoinContext> {
   const { coordinator, fingerprint, dataservice, host: name, token } = findJoinLine(text, cliOptions.host);
   assertLineIsForHost(host, { dataservice, host: name }, readConfigured(host));
@@ -72,7 +75,7 @@ export async function planJoin(host: Host, cliOptions: SetupOptions, text: strin
   const configured = readConfigured(host);
   const view = await context.fetchView();
   Object.assign(options, getInheritedOptions(view, cliOptions));
-  // A host that has joined before only gets the new address and token.
+  // A host that has joined before only gets the coordinator's address and the token from the new join line.
   if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, options);
   await assertNameIsFree(host, view);
   if (view.isMember && view.watched === true) return planWatcher(host, context);
@@ -141,7 +144,7 @@ async function planRouter(host: Host, { options, files, fetchView }: JoinContext
   return beforeSetup(host, { found, changes: files() }, { ...ports, ...options, engine, isWithoutServer: true });
 }
 
-/** Spec: FOUND-13 */
+/** Plans the join of a member whose agent only watches its server. Spec: FOUND-13 */
 async function planWatcher(host: Host, { options, files }: JoinContext): Promise<Plan> {
   const found = await findServer(host, options, null);
   if (found === null)
@@ -235,8 +238,8 @@ function planWaitForPrimary(host: Host, context: JoinContext, primary: string): 
 }
 
 /**
- * Whether there is room for a second copy next to the data directory. A rebuild by clone repairs more cases than a
- * rewind, and discards nothing.
+ * Whether there is room for a second copy next to the data directory, which a rebuild by clone needs. Setup prefers a
+ * clone to a rewind, because it repairs more cases and discards nothing.
  */
 export async function hasRoomForCopy(dataDirectory: string): Promise<boolean> {
   const directory = realpathSync(dataDirectory);
@@ -255,8 +258,8 @@ function hasPrimary({ members, primary }: HostView): boolean {
 }
 
 /**
- * Throws if another host already has this name. A second agent under one name would take both hosts out of service, and
- * the coordinator refuses an agent with a new state.
+ * Throws if another host already has this name. Two agents under one name would take both hosts out of service. The
+ * coordinator also refuses an agent that comes with a fresh state under a known name.
  */
 async function assertNameIsFree(host: Host, { host: name, members, primary }: HostView): Promise<void> {
   const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};

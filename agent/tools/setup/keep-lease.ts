@@ -25,9 +25,10 @@ export function leaseLeftMs(stateDirectory: string): number | null {
 }
 
 /**
- * Returns when the agent has stored the long lease. Throws a SetupError if setup cannot reach the coordinator, because
- * the restarted agent would not reach it either. If only the running agent cannot reach it, the restart is the fix, so
- * this only warns. Spec: LEASE-11
+ * Requests the long lease, and waits until the agent has stored it. Throws a SetupError if setup cannot reach the
+ * coordinator, because the restarted agent would not reach it either. If setup reaches it but the lease does not
+ * arrive, this only warns: the running agent cannot reach the coordinator, and the restart is the fix for that.
+ * Spec: LEASE-11
  */
 export async function keepLease(host: Host, stateDirectory: string): Promise<void> {
   if (leaseLeftMs(stateDirectory) === null) return;

@@ -23,7 +23,10 @@ export function setupMain(options: SetupOptions, runOptions: RunPlanOptions, hos
   return runPlan(host, { ...runOptions, mayAsk }, async () => planJoin(host, options, await readJoinLine(join)));
 }
 
-/** systemd would interpret 1 and 2 as the server's own exit statuses. */
+/**
+ * The exit status of a failed `rex agent service`. It is not 1 or 2, because the server's unit takes those for the
+ * server's own exit statuses, and counts them as success.
+ */
 const UNAVAILABLE = 69;
 
 export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Promise<number> {

@@ -129,7 +129,8 @@ export async function waitUntilAddressKnown(
     const { server, agent } = view?.members.find(({ member }) => member === config.host) ?? {};
     if (!view) return "the coordinator does not answer";
     if (!server || !agent || server.host !== address) return `the coordinator does not know the address ${address} yet`;
-    // Behind NAT a host may be unable to reach its own public address.
+    // Skip the connection test if the agent listens on another address. The host may be behind NAT, and unable to reach
+    // its own public address.
     if (getListenAddress(values) !== address) return "";
     for (const each of found.facts.role === "down" ? [agent] : [agent, server])
       if (!(await acceptsConnections(each))) return `nothing answers at ${hostAndPort(each.host, each.port)}`;

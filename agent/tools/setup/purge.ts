@@ -16,8 +16,9 @@ import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
 import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
 
 /**
- * These are deleted even without `--purge`. The first three would let the host still authenticate to its peers, or as
- * its connector. From the last, a later agent would write outdated settings again.
+ * These are deleted even without `--purge`. With the first three, the host could still authenticate to the other
+ * agents, or as its connector. The last holds server settings, which a later agent would apply although they are
+ * outdated by then.
  */
 const SENSITIVE_FILES = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
 /**
@@ -39,7 +40,7 @@ const AGENT_FILES = new Set([
   "inherited-slots",
 ]);
 
-/** Also matches the temporary files that a crash during a write leaves behind. */
+/** Whether a purge deletes this file. That includes the temporary files that a crash during a write leaves behind. */
 function isAgentFile(name: string): boolean {
   const finalName = name.replace(/\.(?:new|interrex)$/, "");
   return AGENT_FILES.has(finalName) || CONNECTOR_SOCKET.test(finalName) || /^reserve\.\d+$/.test(finalName);
@@ -80,8 +81,8 @@ export function removeIfEmpty(directory: string): void {
 }
 
 /**
- * Throws a SetupError if the other members still depend on this one, or might. Returns true only if this is known to be
- * the last member with an agent. A host that the coordinator no longer knows may always leave.
+ * Throws a SetupError if the other members still depend on this one, or might. Otherwise returns whether this is known
+ * to be the last member with an agent. Never throws for a host that the coordinator no longer knows.
  */
 export async function checkSafeToPurge(
   host: Host,

@@ -45,7 +45,8 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
   const leaving = { member, before: readOriginalState(host), isBootstrapped: state?.founded === true, isLast };
   const changes = [
     ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
-    // From here on the host can reboot at any time, and the server comes back.
+    // After this change the package starts the server again, so the server comes back even if the host reboots during
+    // the remaining changes.
     ...(found ? await planStartByPackage(host, found.server.starter, leaving.before?.wasEnabled ?? true) : []),
     ...backupTimerChanges(host, null),
     ...(await socketChanges(host, [])),
@@ -87,8 +88,8 @@ async function findConfiguredServer(host: Host, configured: ConfigValues): Promi
 }
 
 /**
- * Throws on a primary, except under the policy MAINTENANCE. Without its agent, another member takes over within seconds
- * and the guardian kills this server.
+ * Throws if this server is the primary, unless the policy is MAINTENANCE. Once its agent is gone, another member would
+ * take over within seconds, and the guardian would kill this server.
  */
 function assertNotActivePrimary({ top }: ConfigValues, state: MemberDurable | null, found: FoundServer | null): void {
   if (!state?.founded || found?.facts.role !== "primary" || state.policy === "maintenance") return;
@@ -110,7 +111,7 @@ async function stopUnits(host: Host, names: string[]): Promise<Change[]> {
   const changes: Change[] = [];
   for (const unit of names) {
     if (readIfExistsForSetup(join(host.units, unit)) === null) continue;
-    // Stopping this unit would stop the server.
+    // The shutdown unit is only disabled, because stopping it would stop the server.
     const mayStop = unit !== units.SHUTDOWN_UNIT;
     const isActive = mayStop && (await queryUnitState(host, "is-active", unit)) === "active";
     if (!isActive && (await queryUnitState(host, "is-enabled", unit)) !== "enabled") continue;
@@ -157,7 +158,7 @@ function tasksAfter(
 ): Task[] {
   const software = found && getSoftware(found.server);
   const all = (found && software?.tasksAfter(found, leaving.isBootstrapped, leaving.isLast)) ?? [];
-  // Advice applies only to a server that no other manager takes back.
+  // Leave out the advice on running the server unmanaged if its former manager, such as Patroni, is to take it back.
   const tasks = all.filter(({ isAdvice }) => !(leaving.hasManager && isAdvice === true));
   if (
     found &&

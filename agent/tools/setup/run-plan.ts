@@ -17,8 +17,8 @@ export interface RunPlanOptions {
 }
 
 /**
- * Resolves the path of `rex`, because a symbolic link may later point to another version, and the unit must name this
- * one.
+ * Describes the host or container in which this process runs. The path of `rex` is resolved, because the units must
+ * name this version, and a symbolic link may later point to another.
  */
 export function ownHost(): Host {
   return inVolume(thisHost(realpathSync(process.argv[1] ?? "")));

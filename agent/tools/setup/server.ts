@@ -112,8 +112,8 @@ export interface Software {
    */
   assertManageable: (host: Host, found: FoundServer, checks: readonly EngineCheck[]) => void;
   /**
-   * Throws a SetupError if another manager controls the server. It is called only before changes are applied, so that
-   * the plan can still be shown.
+   * Throws a SetupError if another failover manager controls the server. It is called when a plan is about to be
+   * applied, not while it is made, so that the plan can still be shown.
    */
   assertNoOtherManager?: (found: FoundServer, checks: readonly EngineCheck[]) => void;
   /**
@@ -140,8 +140,8 @@ export interface Software {
    */
   inherit?: (host: Host, found: FoundServer, view: HostView) => Promise<Inheritance>;
   /**
-   * The part of `inherit` that also applies if the manager was stopped before setup: its slots, and whether it would
-   * have promoted this server.
+   * The part of `inherit` that is needed even if the former manager was stopped before setup. It deals with the slots
+   * that the manager has left, and checks whether the manager was told never to promote this server.
    */
   inheritRole?: (host: Host, found: FoundServer, view: HostView) => Promise<Omit<Inheritance, "passwordFile">>;
   /** Plans the settings, access rules and replication account with which any member can replicate from any other. */
@@ -149,15 +149,18 @@ export interface Software {
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;
   /**
-   * Returns the password with which replicas log in to `server`. It is derived from the coordinator's password `given`,
-   * or else read from this host's password file.
+   * Returns the password with which replicas log in to `server`. It is derived from `given`, the password that the
+   * coordinator provides. If that is null, it is read from this host's password file.
    */
   passwordFor: (found: FoundServer, login: { user: string; given: string | null; server: Endpoint }) => string;
-  /** Admits the replication account that `arrange` creates from the networks in `allow`. */
+  /**
+   * Plans the access rules that let the replication account, which `arrange` creates, log in from the networks in
+   * `allow`.
+   */
   admit: (host: Host, found: FoundServer, allow: string[] | undefined) => Change[];
   /**
-   * Restricts the Unix socket to administrators, as the lease firewall requires, if that locks nobody out or if
-   * `isWanted` is set.
+   * Plans to restrict the Unix socket to administrators, because the lease firewall cannot block it. Unless `isWanted`
+   * is set, this is done only if it locks nobody out.
    */
   restrictSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
   /** Makes the primary retain its log for a copy. Returns a function that releases the log. */
@@ -196,9 +199,12 @@ export interface Arrangement {
 export interface Arranged {
   changes: Change[];
   tasks: Task[];
-  /** The checks for `assertNoOtherManager`, because the agent's own checks cannot run yet. */
+  /**
+   * The check results to pass to `assertNoOtherManager`. They are made here because the agent's own checks cannot run
+   * yet.
+   */
   checks?: EngineCheck[];
-  /** The options that then go into the agent's configuration. */
+  /** The options that must go into the agent's configuration as a result of these changes. */
   options: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }
 

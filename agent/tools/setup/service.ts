@@ -39,7 +39,10 @@ interface ServiceContext {
   switchMs: number;
 }
 
-/** Throws a SetupError that says which command to run instead. `switchMs` is how long a stop waits for a switch. */
+/**
+ * Starts, stops or reloads the server. If that fails, throws a SetupError that says what the operator can do.
+ * `switchMs` is how long a stop waits for a switch.
+ */
 export async function runServiceCommand(host: Host, verb: ServiceVerb, switchMs = TIMEOUTS_MS.switch): Promise<void> {
   const configured = readConfigured(host);
   const [engine, directory] = [getConfiguredEngine(configured), configured?.tables["server"]?.["data_directory"]];
@@ -58,7 +61,8 @@ export async function runServiceCommand(host: Host, verb: ServiceVerb, switchMs 
 }
 
 /**
- * Asks the agent for a switch first, but stops the server whatever the agent or the coordinator does. Spec: SERVICE-1
+ * Stops the server. It first asks the agent to have the primary switched to another member, but goes on after a timeout
+ * even if the agent or the coordinator does not respond. Spec: SERVICE-1
  */
 async function stop(service: ServiceContext): Promise<void> {
   const { host, files, software, dataDirectory, hasAgent, hasProcess } = service;
@@ -94,8 +98,8 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   const { stdout } = await host.run("systemctl", ["is-system-running"]);
   const isBoot = ["initializing", "starting"].includes(stdout.trim());
   const isStarted = () => files.isAnswered("start");
-  // After a crash the policy decides whether the server starts, because the end of a dead primary's log may still be
-  // needed.
+  // At a boot after a crash, do not ask for a start. The policy decides whether the server starts, because the end of a
+  // dead primary's log may still be needed.
   if (isBoot && !files.wasStopped) return files.withdraw();
   files.give("start");
   try {
@@ -105,7 +109,8 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
       TIMEOUTS_MS.process,
       () => isStarted() || hasProcess(),
     );
-    // The first process may be `postgres -C`, with which the agent reads a setting before it starts the server.
+    // The first process may be only the short-lived `postgres -C`, with which the agent reads a setting before it
+    // starts the server. So for a while, the absence of a process does not mean that the start has failed.
     const launch = new Deadline(hasBegun ? TIMEOUTS_MS.launch : 0);
     const isOver = () => isStarted() || (launch.isExpired && !hasProcess());
     const recovery = new DiskProgress(() => serverProcesses(dataDirectory));
@@ -114,8 +119,8 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
       if (!isBoot && recovery.hasAdvanced()) deadline.restart();
       return isOver() || deadline.isExpired;
     });
-    // At boot this succeeds even if the server has not started, because a failed unit would not hand the primary over
-    // when it is stopped.
+    // At boot, report success even if the server has not started. Otherwise the unit would be in the state `failed`,
+    // and stopping it later would not switch the primary to another member.
     if (isStarted() || isBoot) return;
   } finally {
     files.withdraw();

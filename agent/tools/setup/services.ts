@@ -62,7 +62,10 @@ export async function planServices(
 interface AgentRestart {
   stateDirectory: string;
   isChanged: boolean;
-  /** The connector must be stopped, because systemd cannot bind a port that the connector holds. */
+  /**
+   * Whether the connector must be stopped too. That is so if the socket unit is new or changed, because systemd cannot
+   * bind a port on which the connector listens.
+   */
   endsConnector: boolean;
   /** Describes how the agent's restart affects clients. */
   effect: string;
@@ -143,7 +146,10 @@ function manualStartTasks(host: Host, { stateDirectory, isChanged, effect }: Age
   return [{ why: `${why}. So that the primary's lease cannot expire meanwhile, first run`, lines: [MAINTENANCE] }];
 }
 
-/** The agent's unit is enabled before it is started, and started before the agent takes over the server's start. */
+/**
+ * Plans to enable and start the units, and to restart the agent if its files have changed. The agent's unit is enabled
+ * first and then started. Both happen before the job of starting the server passes to the agent.
+ */
 async function planEnableUnits(
   host: Host,
   texts: { name: string }[],
@@ -183,8 +189,9 @@ async function waitUntilAgentRuns(host: Host, stateDirectory: string): Promise<v
 }
 
 /**
- * Waits until the agent has recorded that its new configuration is in effect. Until then the old connector serves new
- * clients. A timeout is not an error, because the disk may be too full for the record.
+ * Waits until the agent has recorded in its state directory that its new configuration is in effect. Until then the old
+ * connector serves new clients. A timeout is not an error, because the disk may be too full for the agent to write that
+ * record.
  */
 async function waitUntilConfigInEffect({ startTimeoutMs }: Host, stateDirectory: string): Promise<void> {
   const deadline = new Deadline(Math.min(startTimeoutMs, IN_EFFECT_TIMEOUT_MS));

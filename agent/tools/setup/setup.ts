@@ -70,7 +70,8 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
   const timer = await inheritTimer(host, options.legacy, values);
   const checks = await checkTrialConfig(host, values, token);
   const software = found && getSoftware(found.server);
-  // Warnings do not stop the setup of a copy: it has the primary's settings, with which the dataservice already runs.
+  // If this server is a copy of the primary, warnings do not stop the setup. It has the primary's settings, with which
+  // the dataservice already runs.
   const isCopy = state !== null && isCopyIncarnation(state.incarnation);
   const blockingChecks = checks.filter(({ level }) => !isCopy || level !== "warning");
   if (found && !isBootstrapped) software?.assertManageable(host, found, blockingChecks);

@@ -15,8 +15,8 @@ export function socketAddresses({ tables }: ConfigValues): string[] {
 }
 
 /**
- * Stopping the socket unit does not affect the running connector, which keeps its ports. The agent's next start starts
- * the unit again.
+ * Plans to write the socket unit, or to delete it if `addresses` is empty. An active unit is stopped first. That does
+ * not affect the running connector, which keeps its ports. The unit is started again with the agent's next start.
  */
 export async function socketChanges(host: Host, addresses: string[]): Promise<Change[]> {
   const path = join(host.units, SOCKET_UNIT);

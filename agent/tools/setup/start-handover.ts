@@ -16,8 +16,9 @@ import type { Starter } from "./before.ts";
 import * as units from "./units.ts";
 
 /**
- * Until the dataservice is bootstrapped the package starts the server, because no agent does so before then. After the
- * bootstrap, a path unit runs setup again to complete the handover. Spec: FOUND-9
+ * Plans to pass the job of starting the server from its package to the agent. No agent starts a server before the
+ * dataservice is bootstrapped, so until then this only installs a systemd path unit. That unit runs setup again after
+ * the bootstrap, which completes the handover. Spec: FOUND-9
  */
 export async function planStartHandover(
   host: Host,
@@ -33,7 +34,7 @@ export async function planStartHandover(
       what: `take ${path} away: its work is done`,
       details: [],
       apply: async () => {
-        // The path unit's service also runs setup, and may have removed the unit already.
+        // Ignore an error if the path unit is gone. The setup that this unit triggers may have removed it already.
         const unlessGone = (error: unknown): void => {
           if (readIfExistsForSetup(join(host.units, path)) !== null) throw error;
         };
@@ -45,7 +46,7 @@ export async function planStartHandover(
     return { changes: [...(isBootstrapped ? handover : []), ...(isWaiting ? [removePathUnit] : [])], tasks: [] };
   }
   const dataservice = String(values.top["dataservice"]);
-  // A server with an empty data directory is started once it has data.
+  // Do not ask the operator to start a server whose data directory is still empty. It is started once it has data.
   const isDown = found.server.mainProcess === null && !isEmptyDirectory(host, found.server.dataDirectory);
   const tasks = isDown ? [startServerTask(starter, dataservice)] : [];
   if (!host.hasSystemd) {
@@ -69,8 +70,9 @@ export async function planStartHandover(
 }
 
 /**
- * Triggers the handover if the bootstrap happened while setup was running. The path unit misses a bootstrap before it
- * is enabled, or while its service is running. `wasBootstrapped` is the state when setup made its plan.
+ * Triggers the handover if the bootstrap happened while setup was running. The path unit that normally triggers it
+ * misses a bootstrap that happens before the unit is enabled, or while its service is running. `wasBootstrapped` is the
+ * state when setup made its plan.
  */
 export async function takeOverAfterBootstrap(
   host: Host,
@@ -79,7 +81,7 @@ export async function takeOverAfterBootstrap(
 ): Promise<void> {
   if (wasBootstrapped || !host.hasSystemd || readIfExistsForSetup(join(host.units, units.TAKEOVER_UNIT)) === null)
     return;
-  // If that service is the one running this command, the restart ends it and starts it again.
+  // This process may itself be running in that unit. The restart then ends it, and runs setup again.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }
 

@@ -30,8 +30,8 @@ export async function planStartByAgent(host: Host, found: FoundServer): Promise<
 }
 
 /**
- * Redirects the server's unit to the agent with a drop-in. Earlier versions masked the unit or disabled the cluster
- * instead, which is undone once the drop-in is in effect.
+ * Plans a systemd drop-in with which the server's unit asks the agent to start and stop the server. Earlier versions of
+ * Interrex masked the unit or disabled the Debian cluster instead. That is undone once the drop-in is in effect.
  */
 async function redirectUnit(
   host: Host,
@@ -55,7 +55,8 @@ async function redirectUnit(
       : []),
   ];
   const unmasking = await allowUnitStart(host, starter, true);
-  // Inactive units are started, because neither a package nor the host's shutdown stops a unit that is not active.
+  // Start the units that are inactive, unless the server was stopped on purpose. A package's scripts and the host's
+  // shutdown stop only active units.
   const isStopped = new OrderFiles(host.state).order === "stop";
   const inactive: string[] = [];
   for (const each of isStopped ? [] : [unit, ...(debianDropIn ? [DEBIAN_UNIT] : [])])
@@ -79,7 +80,10 @@ function getDropInPaths(host: Host, starter: Exclude<Starter, { kind: "nobody" }
   return starter.kind === "debian" ? [dropInPath(starter.unit), dropInPath(DEBIAN_UNIT)] : [dropInPath(starter.unit)];
 }
 
-/** `wasEnabled` says whether the unit originally started the server at boot. */
+/**
+ * Plans to give the job of starting the server back to its package. `wasEnabled` says whether the unit originally
+ * started the server at boot.
+ */
 export async function planStartByPackage(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
   if (starter.kind === "nobody") return [];
   const files = getDropInPaths(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
@@ -108,7 +112,8 @@ async function allowUnitStart(host: Host, starter: Starter, wasEnabled: boolean)
     case "unit": {
       const { unit } = starter;
       const now = host.hasSystemd ? await queryUnitState(host, "is-enabled", unit) : "";
-      // A unit is disabled before it is masked, and setup may have been interrupted in between.
+      // Earlier versions disabled the unit and then masked it. They may have been interrupted in between, so a unit
+      // that is only disabled is handled too.
       if (now !== "masked" && !(now === "disabled" && wasEnabled)) return [];
       const args = [...(now === "masked" ? ["unmask"] : []), ...(wasEnabled ? ["enable"] : [])];
       const apply = async (): Promise<void> => {

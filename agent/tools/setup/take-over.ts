@@ -24,14 +24,15 @@ export async function planTakeOver(host: Host, options: SetupOptions): Promise<P
   const { server } = detected;
   const software = getSoftware(server);
   const stopManager = planStopManager(host, server);
-  // If the manager has run again since an earlier takeover, it has rewritten its own rules, so the takeover is
-  // repeated.
+  // A host that was already taken over needs only an ordinary setup. But if the former manager has run again since, it
+  // has rewritten its rules, and the takeover is repeated.
   if (!isWatching(configured) && stopManager.length === 0) return planSetup(host, options);
   if (detected.facts.role === "down")
     throw new SetupError([`${software.title} ${server.name} is down: have it started, then run this command again`]);
   const view = await fetchHostView(host, configured, readToken(host, options));
   const isPrimary = detected.facts.role === "primary";
-  // With two writable servers, the replication account would be created on both.
+  // Refuse a writable server other than the dataservice's primary, because setup would create the replication account
+  // on both.
   if (isPrimary && view.watched === true && view.primary !== view.host) {
     throw new SetupError([
       `${software.title} ${server.name} accepts writes, and is not the one primary that the dataservice sees. Nothing was changed.`,
@@ -52,7 +53,8 @@ export async function planTakeOver(host: Host, options: SetupOptions): Promise<P
         : null,
     allow: options.allow,
   });
-  // The manager is not stopped yet, because it is still needed for the restart that these tasks ask for.
+  // If the operator must still do something, such as restart the server, end here. The former manager keeps running,
+  // because it is needed for that restart.
   if (arranged.tasks.some(({ isAdvice }) => isAdvice !== true)) {
     const unready = new SetupError([
       "this host is not ready, and its agent still only watches:",

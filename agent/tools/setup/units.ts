@@ -24,7 +24,10 @@ const HEADER = [
   "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
 ];
 
-/** Capabilities that neither the agent nor its children may have. An archive command may need the others. */
+/**
+ * Capabilities that neither the agent nor its children may have. All other capabilities stay, because an archive
+ * command may need them.
+ */
 const NEVER_NEEDED = "CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_BOOT CAP_SYS_TIME CAP_MAC_ADMIN CAP_MAC_OVERRIDE";
 
 export interface UnitFacts {
@@ -47,8 +50,8 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "Wants=network-online.target",
     "After=network-online.target",
     ...(hasSocket ? [`Wants=${SOCKET_UNIT}`, `After=${SOCKET_UNIT}`] : []),
-    // A watch-only agent does not require the data directory's mount. systemd would mount it, and that is up to the
-    // server's manager.
+    // The unit of a watch-only agent does not require the data directory's file system. Otherwise systemd would mount
+    // it, which is the job of the server's current manager.
     formatRequiredMounts(facts.watchesOnly === true ? { ...facts, dataDirectory: null } : facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
@@ -136,7 +139,10 @@ function formatRequiredMounts({ stateDirectory, dataDirectory }: UnitFacts): str
   return `RequiresMountsFor=${paths.map((path) => `"${path.replaceAll("%", "%%")}"`).join(" ")}`;
 }
 
-/** This unit stops before the agent's. It works even if the server has no unit of its own, or that unit has failed. */
+/**
+ * Builds the unit that stops the server when the host shuts down. systemd stops it before the agent's unit. It works
+ * even if the server has no unit of its own, or if that unit has failed.
+ */
 export function shutdownUnit(host: Host, facts: UnitFacts): string {
   return text([
     ...HEADER,
@@ -161,8 +167,10 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
 }
 
 /**
- * Red Hat's scripts around MariaDB and MySQL assume that the unit has started the server. One waits a minute for the end of a server
- * that the agent has left running, and then fails the unit. Debian's script after a start stays: it upgrades the system tables.
+ * Matches the scripts that Red Hat's units run after starting or stopping MariaDB and MySQL. The drop-in disables them,
+ * because they assume that the unit itself has started the server. One waits a minute for the exit of a server that the
+ * agent has left running, and then fails the unit. Debian's script after a start is not disabled, because it upgrades
+ * the system tables.
  */
 const RED_HAT_SCRIPTS = /^(Exec(?:Start|Stop)Post=)[-+!]*\/usr\/libexec\/(?:mysql|mariadb)-/gm;
 
@@ -207,8 +215,8 @@ export function serverDropIn(
 }
 
 /**
- * Makes Debian's `postgresql.service` pull in `unit`. It stands for all clusters, but by itself starts only those whose
- * `start.conf` says `auto`.
+ * Builds the drop-in with which Debian's `postgresql.service` also starts `unit`. `postgresql.service` stands for all
+ * clusters, but by itself starts only those whose `start.conf` says `auto`.
  */
 export function wantingDropIn(unit: string): string {
   return text([...HEADER, "[Unit]", `Wants=${unit}`]);

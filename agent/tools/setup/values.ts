@@ -138,7 +138,8 @@ function keepOperatorKeys(before: ConfigTable | undefined, found: ConfigTable): 
 }
 
 /**
- * These keys are dropped in a takeover, because an agent manages its server with other accounts than it watches with.
+ * These keys are dropped when a watch-only agent begins to manage its server, because it then uses different database
+ * accounts.
  */
 const WATCH_ONLY_KEYS = new Set(["watch_only", "user", "replication_user", "password_file"]);
 
@@ -203,8 +204,8 @@ function firstFree(port: number, taken: Set<number>): number {
 }
 
 /**
- * Throws if a newly chosen port is in use, because before the bootstrap an agent that cannot listen does not start. An
- * unchanged port is in use by the agent itself.
+ * Throws if a newly chosen port is in use. Before the bootstrap, an agent that cannot listen does not start. Unchanged
+ * ports are not checked, because the agent itself listens on them.
  */
 function assertPortsFree(
   wanted: ConfigTable | null,

@@ -21,10 +21,11 @@ export function isWatching(values: ConfigValues | null): boolean {
   return values?.tables["server"]?.["watch_only"] === true;
 }
 
-/** The keys of `[server]` with which a host begins to watch. */
+/** Returns the keys of `[server]` that a new watch-only agent needs. */
 export function watchKeys({ server }: FoundServer, { replicationUser }: SetupOptions): ConfigTable {
-  // The check logs in as the replicas would. The operator's replication account is not used, because failed logins
-  // without its password could lock it.
+  // On MariaDB and MySQL, the agent's check tries to log in with the replication account. Unless the operator names
+  // one, use Interrex's default account and not the detected one. Failed logins without its password could lock the
+  // operator's account.
   const isGuessed = server.engine !== "postgres" && replicationUser === undefined;
   return { watch_only: true, ...(isGuessed && { replication_user: DEFAULT_REPLICATION_USER }) };
 }

@@ -1,6 +1,7 @@
 /**
- * The agents of `rex coordinator check`: the real state machine, shell and connection to the coordinator, over simulated
- * servers. They store nothing and listen on no port: nudges and promises are calls within this process.
+ * The simulated agents that `rex coordinator check` runs against a coordinator. They use the real state machine, shell
+ * and connection to the coordinator, but their database servers are simulated. They store nothing and listen on no
+ * port: messages between them are calls within this process.
  */
 import { randomUUID } from "node:crypto";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
@@ -140,7 +141,7 @@ function firstStep({ name, server }: SimulatedHost, { dataservice, fenceMs }: Op
   return begin(durable, { ...live, leaseFirewall: { ...NO_LEASE_FIREWALL, isEnabled: true } }, clocks());
 }
 
-/** This does not read /proc, because the console also runs on systems without it. */
+/** Reads the clocks without /proc, unlike a real agent, because the console also runs on systems that have no /proc. */
 function clocks(): Clocks {
   const monoMs = Math.round(performance.now());
   return { monoMs, bootMs: monoMs, wallMs: Date.now() };

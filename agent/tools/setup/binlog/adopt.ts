@@ -20,8 +20,8 @@ import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-chan
 import type { Task } from "../tasks.ts";
 
 /**
- * The name sorts after the package's files and an operator's usual ones, and before the agent's. The server reads them
- * in that order.
+ * The option file for the primary's options. The server reads option files in the order of their names. This name sorts
+ * after the package's files and an operator's usual ones, and before the agent's.
  */
 const ADOPTED = { file: "y-from-primary.cnf", title: "the primary's configuration" };
 const HEADER = [
@@ -30,8 +30,8 @@ const HEADER = [
 ];
 
 /**
- * Host-specific options that are not server variables, and options that setup or the agent sets in addition to the
- * dialect's `startSettings`.
+ * Options that are not copied from the primary. Some are host-specific and are not server variables. The others are set
+ * by setup or the agent, although they are not in the dialect's `startSettings`.
  */
 const NOT_ADOPTED =
   /^(?:user|chroot|(?:skip_|disable_)?log_bin|log_basename|skip_networking|skip_grant_tables|max_connect_errors|gtid_domain_id|slave_connections_needed_for_purge|(?:plugin_)?(?:wsrep|mysqlx|group_replication).*|log_slave_updates|slave_preserve_commit_order)$/;
@@ -75,7 +75,7 @@ export async function adopt(
   const primaryValues = toValueMap(primary.options);
   const keys = chooseKeyOptions(input, primaryValues, own);
   const running: GlobalVariables = found.facts.role === "down" ? {} : await queryGlobalVariables(found.facts);
-  // Whether this host's unused server already has this value without any option.
+  // Whether the option can be left out, because this host's freshly installed server already has that value by default.
   const isDefault = ([name, value]: ParsedOption): boolean =>
     !own.has(name) &&
     running[name] === value &&
@@ -134,7 +134,10 @@ function toValueMap(options: readonly ParsedOption[]): Map<string, string | null
   return new Map(options.map(([name, value]) => [toVariableName(name), value]));
 }
 
-/** Returns the options of `wanted` that are not overridden by a later one, and that `inFiles` does not already have. */
+/**
+ * Returns the options of `wanted` whose values differ from those in this host's files (`inFiles`). If `wanted` repeats
+ * an option, only its last value counts, unless the option is a list.
+ */
 function selectChangedOptions(wanted: readonly ParsedOption[], inFiles: readonly ParsedOption[]): ParsedOption[] {
   const own = toValueMap(inFiles);
   return wanted.filter(([option, value], at) => {

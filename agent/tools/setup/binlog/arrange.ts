@@ -60,8 +60,9 @@ export async function arrange(
 ): Promise<Arranged> {
   const { server, facts } = found;
   const { member, streamTag, isCopied } = wanted;
-  // On MariaDB the ID includes the stream tag: of two replicas with one server ID it disconnects the older, and a
-  // replaced host may still be replicating. MySQL counts the acknowledgements of one ID only once.
+  // The server ID is derived from the member's name. On MariaDB a replacement host also includes its tag (`streamTag`),
+  // so that its ID differs from the old host's. The old host may still be replicating, and of two replicas with one ID,
+  // MariaDB disconnects the older. On MySQL both hosts get the same ID, whose acknowledgements MySQL counts only once.
   const serverId = replicaServerId(1, dialect.engine === "mariadb" ? buildStreamName(member, streamTag) : member);
   const usage = await queryUsage(dialect, found);
   const variables = usage === null ? null : await queryGlobalVariables(facts);

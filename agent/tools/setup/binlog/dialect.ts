@@ -12,8 +12,8 @@ export type { GlobalVariables };
 export interface SetupDialect {
   engine: "mariadb" | "mysql";
   /**
-   * The name of the server program, which is also its group in option files. `client` is the name of the client
-   * program.
+   * The name of the server program, which is also the name of its `[group]` in option files. `client` is the name of
+   * the client program.
    */
   program: string;
   client: string;
@@ -24,7 +24,10 @@ export interface SetupDialect {
   accounts: { table: string; needsTls: string };
   /** The variables that a replica refuses to change while its SQL thread runs. */
   notWhileApplying: readonly string[];
-  /** The option file that `--join` writes. Its name sorts after the package's files, and before `zz-`. */
+  /**
+   * The name of the option file that `--join` writes. It must sort after the package's files, and before Interrex's
+   * read-only options in `zz-interrex.cnf`.
+   */
   replicationFile: string;
   /** The options that every start needs, whoever starts the server. */
   startSettings: Readonly<Record<string, string>>;

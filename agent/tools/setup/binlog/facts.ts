@@ -78,7 +78,7 @@ async function queryFacts(dialect: SetupDialect, host: Host, facts: ServerFacts)
     listenAddresses: variables["bind_address"] || "*",
     role: isEnabled(variables["read_only"]) ? "replica" : "primary",
   } as const;
-  // An unsupported server may not understand the following statements.
+  // Stop here if the server is unsupported, because it may not understand the queries below.
   const refusal = unsupported(dialect, variables);
   if (refusal !== null) return { ...running, unfit: [refusal] };
   const replica = await replicaStatus((sql) => queryAsAdmin(facts, sql));

@@ -23,8 +23,8 @@ export async function packagedServers(dialect: SetupDialect, host: Host): Promis
 }
 
 /**
- * Aliases are skipped: MariaDB's packages also install the names of MySQL's units, and MySQL's units are aliases of
- * each other.
+ * Finds the server's systemd unit and its text. Aliases are skipped: MariaDB's packages also install the names of
+ * MySQL's units, and MySQL's units are aliases of each other.
  */
 function findUnit({ units }: SetupDialect, host: Host): { unit: string | null; text: string } {
   const unit = units.find((each) => unitText(host, each) !== "" && !isAlias(host, each)) ?? null;

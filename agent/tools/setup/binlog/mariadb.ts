@@ -7,10 +7,16 @@ import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
 import type { Change } from "../../../os/file-changes.ts";
 
-/** From 11.4 on, a server without replicas of its own would otherwise keep its binary logs forever. */
+/**
+ * Lets a server purge its binary logs although no replica is connected to it. From 11.4 on, it would otherwise keep
+ * them forever.
+ */
 const ALLOW_PURGE = "loose_slave_connections_needed_for_purge = 0";
 
-/** This option is left to the operator's files, so that their setting applies again after a promotion. */
+/**
+ * Setup does not write this option to its own option file, so that the operator's value applies again after a
+ * promotion.
+ */
 const OPERATOR_OPTION = "event-scheduler";
 
 const SWITCH_TO_GTID_SQL = "STOP SLAVE; CHANGE MASTER TO master_use_gtid = slave_pos; START SLAVE";

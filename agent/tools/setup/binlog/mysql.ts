@@ -18,8 +18,8 @@ import { unfitError, type Task } from "../tasks.ts";
 const CLIENT = { client: "mysql" };
 
 /**
- * These options are used only when the agent starts the server. A plugin that is loaded twice causes an error in the
- * log.
+ * Options that setup does not write to its option file: they are used only when the agent starts the server. A plugin
+ * that is loaded twice causes an error in the log.
  */
 const AGENT_ONLY_OPTIONS = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
 
@@ -72,7 +72,10 @@ function autoPositionTasks(replica: Row | undefined, formatCommand: FormatComman
   ];
 }
 
-/** The statement may contain the plain password, because MySQL hides passwords in its logs. */
+/**
+ * Plans to create or correct the replication account. The statement may contain the plain password, because MySQL hides
+ * passwords in its logs.
+ */
 async function makeAccount(
   facts: ServerFacts,
   { name, password }: { name: string; password: string },
@@ -99,7 +102,8 @@ async function arrange(
   { isPrimary, isCopied }: Arrangement,
 ): Promise<DialectArrangement> {
   const steps = variables === null ? [] : enableGtidTasks(variables, (sql) => formatClientCommand(CLIENT, facts, sql));
-  // Restarting a server with GTIDs enabled would break its existing replication.
+  // Setup enables GTIDs by a restart, which would break existing replication. So on a server that has a source or
+  // replicas, the operator must enable them online first.
   if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0)) throw unfitError("MySQL", steps);
   return {
     afterRestart: variables?.["gtid_mode"] === "ON" ? [] : ["gtid_mode = ON", "enforce_gtid_consistency = ON"],
@@ -126,8 +130,8 @@ function afterCopy(host: Host): Task[] {
 }
 
 /**
- * Resets the variables that the agent has persisted. Only a server that is known to be the primary starts writable
- * again.
+ * Plans to reset the variables that the agent has set with SET PERSIST. `read_only` and `super_read_only` are reset
+ * only on a server that is known to be the primary. Whatever is not reset becomes a task for the operator.
  */
 function resetPersisted(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
   const resetStatements = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);

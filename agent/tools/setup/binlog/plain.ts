@@ -27,8 +27,8 @@ export function deleteRoleFile(host: Host, facts: ServerFacts): Change[] {
 
 /**
  * Writes the server's current role to an option file, because the operator's own files still describe its role before
- * Interrex. Members often have the same `server_id` in those files, so a replica keeps the ID with which it now
- * replicates.
+ * Interrex. A replica's current `server_id` is written too, because the operator's files often give several members the
+ * same ID.
  */
 export async function writeRoleFile(dialect: SetupDialect, host: Host, facts: ServerFacts): Promise<Change[]> {
   const isReachable = facts.role !== "down" && facts.queryError === null;
@@ -77,8 +77,9 @@ export async function restorePlainReplication(
 }
 
 /**
- * Switches a replica to asynchronous replication with the common account. A member's own account has the same password,
- * but is needed only for its place in a sync set.
+ * Switches a replica to asynchronous replication, and to the replication account that all members share. Under Interrex
+ * a replica may log in with an account of its own, which has the same password. That account serves only to identify
+ * the replicas that must acknowledge commits.
  */
 async function switchToPlainReplica({ engine }: SetupDialect, facts: ServerFacts, replica: Row): Promise<void> {
   const query = (sql: string) => queryAsAdmin(facts, sql);
@@ -103,8 +104,8 @@ async function switchToPlainReplica({ engine }: SetupDialect, facts: ServerFacts
 }
 
 /**
- * Drops the members' own accounts on this server only, because each server has its own. An account that a replica still
- * uses is kept.
+ * Drops the replication accounts that Interrex has created for individual members, except those that a replica still
+ * uses. The statements are not replicated, because each server has its own set of these accounts.
  */
 async function dropAccounts(facts: ServerFacts): Promise<void> {
   if (facts.replicationUser === null) return;

@@ -135,14 +135,14 @@ function rootLoginTask(host: Host, { queryError }: ServerFacts): Task {
 
 function listBlockers(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const { facts } = found;
-  // Only the agent's check tests whether the server supports the statements that it needs, so `facts.unfit` does not
-  // cover this.
+  // The agent's `version` check fails if the server lacks a statement that the agent needs. Setup does not test that
+  // itself, so it is not in `facts.unfit`.
   const isStatementMissing = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
   const failed = checks.filter(
     (check) => (check.setup === "stops" && check.level !== "ok") || isStatementMissing(check),
   );
-  // Setup has reached the server over its socket. If the agent's check does not, a problem in `facts.unfit` is the
-  // cause.
+  // Setup has reached the server over its socket. If the agent's check could not, the cause is a problem that
+  // `facts.unfit` already lists, so that failure is left out.
   const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [
     ...facts.unfit,
@@ -184,6 +184,7 @@ function replicationLoginTasks(
     const why = `The other hosts cannot reach it: it listens on ${facts.listenAddresses} alone. Write this to an option file, then restart the server`;
     return [{ why, lines: [`[${dialect.program}]`, "bind-address = 0.0.0.0"] }];
   }
-  // A problem that is already listed, such as missing TLS options, may be the cause.
+  // Report the failed check only if no other problem is listed. Such a problem, for example missing TLS options, may
+  // have caused the failure.
   return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${formatFinding(check)}`, lines: [] }];
 }

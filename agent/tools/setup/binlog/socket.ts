@@ -18,7 +18,7 @@ const HEADER = `${MARK} the lease firewall cannot close a Unix socket, so others
  * other programs use it.
  */
 export function hasOwnDirectory(host: Host, { facts }: FoundServer): boolean {
-  // A container's entry point restricts the directory at each start.
+  // Setup leaves the directory alone in a container, whose entry point restricts it at each start.
   if (host.container) return false;
   const directory = hostPath(host, facts.socketDirectory);
   return existsSync(directory) && statSync(directory).uid === facts.account.uid;
@@ -39,8 +39,8 @@ function getTmpfilesPath(host: Host, { engine }: LocalServer): string {
 }
 
 /**
- * Keeps the mode across reboots. The rpm packages need no such file: their socket is in the data directory, which keeps
- * its mode.
+ * Writes a tmpfiles.d file, so that the socket directory is still restricted after a reboot. The rpm packages need no
+ * such file: their socket is in the data directory, which keeps its mode.
  */
 function tmpfilesChanges(host: Host, { server, facts: { socketDirectory, account } }: FoundServer): Change[] {
   if (getDirectoryId(host, socketDirectory) === getDirectoryId(host, server.dataDirectory)) return [];

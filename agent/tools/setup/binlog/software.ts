@@ -54,7 +54,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       ...(isBootstrapped ? await restorePlainReplication(dialect, { server, facts }, isLast) : []),
       ...deleteFile(hostPath(host, join(server.dataDirectory, AGENT_DATA_FILE))),
     ],
-    // The package creates a server when it is installed.
+    // Setup never has to create a server, because installing the package does that.
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
@@ -66,7 +66,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       hasOwnDirectory(host, found) && (isWanted || (await queryUsage(dialect, found))?.accounts === 0)
         ? restrictSocket(host, found)
         : [],
-    // Nothing needs to be held, because binary logs are kept for days.
+    // The primary need not be told to retain its log for the copy, because it keeps binary logs for days anyway.
     holdLog: async () => async () => {},
     tasksAfter: ({ facts }, isBootstrapped, isLast) => {
       if (!isBootstrapped) return [];
@@ -78,7 +78,7 @@ export function softwareFor(dialect: SetupDialect): Software {
   };
 }
 
-/** `checks` are the results of the agent's own checks. */
+/** Plans to create the table `interrex.service` on the primary, if the agent's `checks` have found it missing. */
 function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
   const isMissing = checks.some(({ code, ok }) => code === "interrex-service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];

@@ -1,5 +1,5 @@
 /**
- * Gives a host that joins the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, except for host-specific
+ * Copies the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf` to a joining host, except for host-specific
  * settings.
  */
 import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -44,7 +44,8 @@ const LIMITS = {
   max_locks_per_transaction: 64,
 };
 /**
- * The only shell commands that are adopted from another host. They can do only what this host's `pgbackrest.conf` says.
+ * The only shell commands that are copied from the primary's settings. They are harmless, because they can do only what
+ * this host's `pgbackrest.conf` says.
  */
 const PGBACKREST = /^(?:\/usr\/bin\/)?pgbackrest --stanza=[\w-]+ (?:archive-push "?%p"?|archive-get %f "?%p"?)$/;
 
@@ -61,7 +62,8 @@ export async function adopt(host: Host, found: FoundServer, input: AdoptionInput
   const readOwn = (): SettingValues =>
     readSettingValues([mainFile, hostPath(host, join(server.dataDirectory, SETTINGS_FILE))]);
   const own = readOwn();
-  // `hot_standby_feedback` is adopted, because the agent only adds to the operator's value.
+  // Whether this host keeps its own value of a setting. `hot_standby_feedback` is taken from the primary although the
+  // agent sets it too: the agent only turns it on where it is needed, and otherwise the operator's value applies.
   const isOwn = (name: string): boolean =>
     keeps(name) || (!isCommonSetting("postgres", name) && name !== "hot_standby_feedback");
   const primaryValues = withStagedFiles(found, adoptedFiles(primary, never), (directory) =>
@@ -149,8 +151,8 @@ function readSettingValues(paths: string[]): SettingValues {
 }
 
 /**
- * `wal_log_hints = on` is kept too: setup may have enabled it here although the primary could not be restarted to
- * enable it.
+ * Returns the settings for which this host keeps its own value. That includes `wal_log_hints = on`: setup may have
+ * enabled it here, but not on the primary, which could not be restarted.
  */
 function ownValues(values: SettingValues, isOwn: (name: string) => boolean): [string, string][] {
   return [...values].filter(([name, value]) => isOwn(name) || (name === "wal_log_hints" && value === "on"));

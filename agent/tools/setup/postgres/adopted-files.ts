@@ -65,7 +65,7 @@ export function adoptedFiles({ running, files }: Configuration, isOwn: (name: st
   return adopted;
 }
 
-/** Comments out the lines of the settings for which `isOwn` is true. */
+/** Comments out the primary's lines for the settings in which this host keeps its own value (`isOwn`). */
 export function commentOutSettings(text: string, isOwn: (name: string) => boolean): string {
   const isLeftOut = (line: string) =>
     parseSettings(line).some(({ name }) => !name.startsWith("include") && isOwn(name));
@@ -113,7 +113,8 @@ export function backUpFiles(directory: string, former: string, { texts }: Adopte
     if (content.toString("latin1") === texts.get(relativePath)?.text) continue;
     const kept = join(former, relativePath);
     makeDirectory(directory, dirname(kept), owner);
-    // The copy keeps the file's own owner and mode, because a symbolic link may point to another account's file.
+    // The backup gets the owner and mode of the original file, not those of the directory, because the original may be
+    // a symbolic link to another account's file.
     const { mode, uid, gid } = statSync(path);
     if (texts.has(relativePath))
       putFile({ path: join(directory, kept), content, mode: mode & 0o666, owner: { uid, gid } });

@@ -73,7 +73,8 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const canRewind = isIdle || state?.["can_rewind"] === true;
   const lines = [
     ...(LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
-    // A copy has the primary's data checksum setting, so this server's current one says nothing.
+    // pg_rewind needs data checksums or wal_log_hints. A server that is about to be replaced by a copy always gets
+    // wal_log_hints, because it will have the primary's checksum setting, not its current one.
     ...(isCopied || (isIdle && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
   ];
   const passwordFile = facts.passwordFile ?? join(facts.account.home ?? host.configuration, ".pgpass");
@@ -95,7 +96,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   }
   const restart = isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, isIdle);
   // An existing replica keeps the role with which it streams. If that is the operator's own role, it may lack the
-  // privileges for pg_rewind.
+  // privileges for pg_rewind, so this member is rebuilt by clone.
   const own = facts.upstream === null || facts.replicationUser?.name === login?.name ? login : null;
   const rebuild = canRewind && own !== null ? "rewind" : "clone";
   return {
@@ -198,8 +199,8 @@ async function makeRole(
 }
 
 /**
- * Creates the member's replication slot before its copy, because the checkpoint of another host's copy would remove WAL
- * that this one needs. Returns a function that drops the slot.
+ * Creates this member's replication slot on the primary before the copy begins. Otherwise the checkpoint that another
+ * host's copy triggers would remove WAL that this host needs. Returns a function that drops the slot.
  */
 export async function holdLog({ host: member, server }: AgentConfig, primary: Endpoint): Promise<() => Promise<void>> {
   const user = server?.replication_user ?? "";

@@ -48,7 +48,9 @@ export async function inheritRole(
 }
 
 /**
- * Throws a SetupError if the former manager was configured never to promote this server, but Interrex would promote it.
+ * Checks whether the former manager was configured never to promote this server, whereas Interrex would promote it. If
+ * so, throws a SetupError on a replica, and returns advice on the primary. Also returns advice if Patroni's
+ * configuration cannot be found.
  */
 function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundServer, view: HostView): Task[] {
   if (view.isNeverPrimary === true) return [];
@@ -58,8 +60,8 @@ function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundS
     const setting = neverPromotedBy(text);
     if (setting === null) continue;
     const why = `${setting} in ${path} keeps this server from being promoted, and Interrex would promote it`;
-    // This is only advice here: the primary cannot be set to never-primary, and an earlier coordinator does not report
-    // that setting.
+    // Only advise, and do not throw, in two cases: the primary cannot be set to never-primary, and a coordinator of an
+    // earlier version does not say whether a member has that setting.
     if (facts.role === "primary" || view.isNeverPrimary === undefined)
       return [{ why: `${why}. While it is a replica, run`, lines: [command], isAdvice: true }];
     throw new SetupError([

@@ -31,14 +31,19 @@ interface PatroniSlotConfig {
   [key: string]: unknown;
 }
 
-/** Patroni reads the first of these that is not empty. */
+/**
+ * The keys under which Patroni's configuration lists its permanent slots. Patroni reads the first that is not empty.
+ */
 const PERMANENT_KEYS = ["permanent_replication_slots", "permanent_slots", "slots"];
 const MAX_SLOT_NAME = 63;
 
 /**
- * Classifies the slots. `members` are those that the manager created for its members, and `others` those that it kept
- * or ignored for other consumers. `patroni` is Patroni's dynamic configuration, or empty. An active slot that is not
- * named after a member is never in `members`: if a member streams through it, that member's agent drops it.
+ * Classifies the slots that the former manager has left. In the result, `members` are those that it created for its
+ * cluster's members, and `others` those that it kept or ignored for other consumers. `patroni` is Patroni's dynamic
+ * configuration, or empty.
+ *
+ * An active slot counts as a member's only if it is named after one. If a member streams through a slot with another
+ * name, that member's agent drops the slot.
  */
 export function classifySlots(
   all: readonly Slot[],
@@ -55,7 +60,8 @@ export function classifySlots(
       (["name", "type", "database", "plugin"] as const).every((key) => !entry[key] || entry[key] === slot[key]),
     );
   const named = new Set(memberNames.map((name) => name.replaceAll(/[.-]/g, "_").slice(0, MAX_SLOT_NAME)));
-  // Patroni drops every idle slot that is neither a member's nor in its configuration.
+  // An idle slot that Patroni's configuration does not mention must be one that it created for a member, because
+  // Patroni drops all other such slots.
   const isPatroniSlot = (slot: Slot): boolean =>
     named.has(slot.name) || (!slot.isActive && !permanent.includes(slot.name) && !isIgnored(slot));
   const isRepmgrSlot = ({ name, isActive }: Slot): boolean => !isActive && /^repmgr_slot_\d+$/.test(name);

@@ -23,7 +23,10 @@ interface Stanza {
   days: number;
 }
 
-/** The changes are ordered so that the stanza exists before the server is told to archive into it. */
+/**
+ * Plans to configure pgBackRest, to create its stanza, and then to turn archiving on. In this order the stanza exists
+ * before the server archives into it.
+ */
 export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: Stanza): Promise<Change[]> {
   if ((await host.run("pgbackrest", ["version"])).status !== 0)
     throw new SetupError([
@@ -60,8 +63,8 @@ export function configChanges(
 }
 
 /**
- * With `--no-online` pgBackRest reads the control file, so this also works on a replica. An existing stanza is left to
- * the agent's check.
+ * Plans to create the stanza. With `--no-online` pgBackRest reads the control file, so this also works on a replica. An
+ * existing stanza is not verified here, because the agent's check does that.
  */
 function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
   const argv = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];

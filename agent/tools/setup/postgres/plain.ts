@@ -21,7 +21,10 @@ import { SetupError, type Change, hostPath } from "../../../os/file-changes.ts";
 const QUERY_TIMEOUT_MS = 15_000;
 const POLL_INTERVAL_MS = 100;
 const STREAM_TIMEOUT_MS = 30_000;
-/** This is short because commits are blocked meanwhile. The WAL senders only have to reload their settings. */
+/**
+ * How long to wait for the synchronous standbys after a reload. It is short because commits are blocked meanwhile, and
+ * the WAL senders only have to reload their settings.
+ */
 const STANDBYS_TIMEOUT_MS = 1_500;
 const NO_SUCH_SLOT = "42704";
 
@@ -66,7 +69,8 @@ export async function restorePlainStreaming(host: Host, found: FoundServer, memb
 
 /**
  * Makes sure that commits do not wait for absent standbys. The operator's own `synchronous_standby_names` applies
- * again, but the replicas now connect under their member names.
+ * again, but may not match the replicas, which now connect under their member names. If too few match, the setting is
+ * emptied with a warning.
  */
 async function unblockCommits(host: Host, found: FoundServer): Promise<void> {
   const { facts } = found;
@@ -97,8 +101,8 @@ async function unblockCommits(host: Host, found: FoundServer): Promise<void> {
 }
 
 /**
- * Patroni sets its standbys in postgresql.conf, which it rewrites. ALTER SYSTEM would override Patroni permanently, so
- * in that case the file is changed instead.
+ * Empties `synchronous_standby_names`, normally with ALTER SYSTEM. If Patroni set it in postgresql.conf, that file is
+ * changed instead. Patroni rewrites the file when it returns, whereas ALTER SYSTEM would override Patroni permanently.
  */
 async function emptyStandbyNames(host: Host, { server, facts }: FoundServer, source: string): Promise<void> {
   const line = "synchronous_standby_names = ''";

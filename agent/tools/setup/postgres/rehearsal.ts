@@ -57,7 +57,9 @@ export interface RehearsalContext {
   onStep: (what: string) => void;
 }
 
-/** Only reads from the live server. Throws a SetupError if the rehearsal itself cannot be run. */
+/**
+ * Runs the rehearsal, which only reads from the live server. Throws a SetupError if the rehearsal itself cannot be run.
+ */
 export async function rehearse(found: FoundServer, context: RehearsalContext): Promise<RehearsalResult> {
   const [row] = await connectionTo(found.facts).queryOnce(FACTS_SQL, QUERY_TIMEOUT_MS);
   const facts = row as unknown as LiveServerFacts;
@@ -238,8 +240,8 @@ class ScratchClusters {
   }
 
   /**
-   * Extensions need their preloaded libraries. Their background workers must not run, because they would act as if this
-   * were the real server.
+   * Returns the options for the scratch servers. They preload the live server's libraries, which extensions need.
+   * Background workers are disabled, because those of an extension would act as if this were the real server.
    */
   #serverOptions(): string {
     const { shared_preload_libraries: libraries = "", max_locks_per_transaction: locks } = this.#facts.settings;

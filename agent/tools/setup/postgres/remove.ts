@@ -30,15 +30,16 @@ const PRIMARY_ONLY_SETTINGS = ["synchronous_standby_names", "synchronized_standb
  * before the setup.
  */
 export function restoreSettings(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
-  // This restores the operator's own `restore_command`, which a freeze moves aside.
+  // This restores the operator's own `restore_command`, which the agent moves aside when it stops a replica from
+  // receiving WAL for an election (a "freeze").
   const settled = applyManagedSettings(now, { kind: "unchanged" });
   const ours = new Set([...Object.keys(FIXED_SETTINGS), ...PRIMARY_ONLY_SETTINGS]);
-  // A replica keeps its `primary_conninfo`, because it must continue streaming. An empty value is a primary's, and is
-  // removed.
+  // A replica keeps its `primary_conninfo`, because it must continue streaming. On a primary, or if it is empty, the
+  // setting is removed.
   const hasUpstream = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
   if (!hasUpstream) ours.add("primary_conninfo");
-  // The replica stops using its slot, because no agent would drop it once the replica is gone. The operator's original
-  // slot was dropped long ago.
+  // Remove `primary_slot_name` if it names Interrex's slot, because no agent would drop that slot once the replica is
+  // gone. The operator's original value is not restored, because that slot was dropped long ago.
   const isOwnSlot = ({ name, value }: Setting): boolean =>
     name === "primary_slot_name" && (value === "" || isMemberSlot(value));
   return [
@@ -48,8 +49,9 @@ export function restoreSettings(now: Setting[], before: Setting[], isPrimary: bo
 }
 
 /**
- * `hasOwnSlot` says whether `postgresql.conf` names a slot, as it does under Patroni. That slot has been dropped, so
- * the setting must stay overridden.
+ * Plans to remove Interrex's settings and files from the data directory. `hasOwnSlot` says whether `postgresql.conf`
+ * sets `primary_slot_name`, as it does under Patroni. That slot has been dropped, so `postgresql.auto.conf` must keep
+ * overriding the setting with an empty value.
  */
 export function planRestoreServer(
   dataDirectory: string,

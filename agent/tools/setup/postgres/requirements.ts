@@ -11,7 +11,10 @@ import { LOCAL_ONLY_ADDRESSES } from "./arrange.ts";
 import { isLoopbackAddress, findNetwork } from "../../../os/networks.ts";
 import type { Task } from "../tasks.ts";
 
-/** `table` is the `[server]` section of the configuration. */
+/**
+ * `judge` returns a task for the operator if the requirement is not met. `table` is the `[server]` section of the
+ * agent's configuration.
+ */
 export const AT_SETUP: (RequirementInfo & { judge(found: FoundServer, table: ConfigTable): Task | null })[] = [
   {
     code: "server-reachable",
@@ -60,7 +63,10 @@ export const AT_SETUP: (RequirementInfo & { judge(found: FoundServer, table: Con
   },
 ];
 
-/** Skips each requirement for which the agent's check has a result of its own. */
+/**
+ * Returns a task for each requirement in `AT_SETUP` that is not met. Requirements that the agent's own `checks` have
+ * covered are skipped.
+ */
 export function replicationTasks(found: FoundServer, table: ConfigTable, checks: readonly EngineCheck[]): Task[] {
   return AT_SETUP.filter((row) => !checks.some(({ code }) => code === row.code)).flatMap(
     (row) => row.judge(found, table) ?? [],
