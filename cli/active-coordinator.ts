@@ -18,12 +18,15 @@ const PROBE_TIMEOUT_MS = 2_000;
 
 type RouteSettings = Pick<ConsoleSettings, "otherUrls" | "isPinned">;
 
-/** The coordinator that last responded successfully, for each command's settings. */
+/**
+ * The coordinator that last responded successfully. The key is the settings object, of which each command has its own.
+ */
 const lastRoutes = new WeakMap<RouteSettings, HttpTarget>();
 
 /**
- * Sends a request to `first`, or to the coordinator that is active instead. A request is repeated only after a standby
- * has refused it, so no command runs twice. If no coordinator is active, the standby serves reads from its copy.
+ * Sends a request to the active coordinator, trying `first` before the others. A standby refuses the request and names
+ * the other coordinator, which is then tried. If neither is active, the request goes to the standby again, which serves
+ * reads from its copy. A request is repeated only after such a refusal, so no command runs twice.
  */
 export async function fetchFromActive(
   settings: RouteSettings,

@@ -170,7 +170,7 @@ export function createClient(settings: ClientSettings, signal: AbortSignal, onUn
     /** Returns the backups, newest first. */
     backups: async (service: string): Promise<Backup[]> =>
       validateResponse(zBackups, await get(`${servicePath(service)}/backups`)).backups,
-    /** Returns the backups together with the times that can be recovered. */
+    /** Returns the backups, and the time ranges to which a point-in-time recovery is possible. */
     backupList: async (service: string): Promise<BackupList> =>
       validateResponse(zBackups, await get(`${servicePath(service)}/backups`)),
     beginBackup: async (service: string, spec: { member?: string }): Promise<Backup> =>
@@ -234,7 +234,10 @@ export function createClient(settings: ClientSettings, signal: AbortSignal, onUn
         });
       return { pending: await list("pending"), delivered: await list("delivered"), dead: await list("dead") };
     },
-    /** Retries dead delivery `n`, or all dead deliveries if `n` is null. Returns how many were retried. */
+    /**
+     * Retries delivery `n`, which the coordinator had given up, or all such deliveries if `n` is null. Returns how many
+     * were retried.
+     */
     retryDeliveries: async (service: string, webhook: string, n: number | null): Promise<number> => {
       if (n === null)
         return validateResponse(zRetried, await post(`${webhookPath(service, webhook)}/retry`, {})).retried;
@@ -268,7 +271,7 @@ interface ApiRequest {
   onUnconfirmed?: ((hosts: string[]) => void) | undefined;
 }
 
-/** Returns the route to the configured coordinator. Throws a Failure if no URL is configured. */
+/** Returns the address and CA of the configured coordinator. Throws a Failure if no URL is configured. */
 export function getConfiguredRoute({ url, ca }: Pick<ClientSettings, "url" | "ca">): HttpTarget {
   if (url) return createHttpTarget(url, { ca });
   throw failure(
@@ -362,8 +365,8 @@ export function errorResponseFailure(status: number, text: string, url: URL): Fa
 }
 
 /**
- * If the detail already quotes a command, it is more specific than the code's general remedy, so that remedy is left
- * out.
+ * Returns the general remedy for an error code. Returns nothing if the error's detail already quotes a command, which
+ * is more specific advice.
  */
 function remedyFor(code: ErrorCode, detail: string): string {
   return detail.includes("`") ? "" : REMEDIES[code];
@@ -393,7 +396,10 @@ const NOT_SENT: ReadonlySet<string> = new Set([
   "ENETUNREACH",
 ]);
 
-/** Builds the Failure for a request that got no response. The coordinator may still have carried out such a command. */
+/**
+ * Builds the Failure for a request that got no response. If the request may have reached the coordinator, the remedy
+ * warns that a command may still have been carried out.
+ */
 export function noResponseFailure(
   error: unknown,
   { settings, request, url, isInterrupted, isTimedOut }: NoResponseContext,

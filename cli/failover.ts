@@ -14,7 +14,10 @@ import { getClient, requireService, type Session } from "./session.ts";
 
 type FailoverCommand = Extract<CommandRequest, { command: "failover" }>;
 
-/** This is longer than a lease under the timing `distant`. */
+/**
+ * How long to retry while the coordinator waits for proof that the old primary has stopped writing. It is longer than a
+ * lease under the timing preset `distant`.
+ */
 const PROOF_TIMEOUT_MS = 15_000;
 const RETRY_INTERVAL_MS = 1_000;
 
@@ -24,16 +27,20 @@ export async function failOver(session: Session, command: FailoverCommand): Prom
   await followOperation(session, await sendWithConsent(session, service, command));
 }
 
-/** The operator accepts only the loss that was shown. If the loss has grown meanwhile, the question is asked again. */
+/**
+ * Sends the command. If the coordinator refuses because data would be lost, asks the operator and sends it again. The
+ * consent covers only the loss that was shown, so the question is repeated if the loss has grown meanwhile.
+ */
 async function sendWithConsent(session: Session, service: string, command: FailoverCommand): Promise<OperationStatus> {
   const send = () => getClient(session).command(service, command);
   try {
     return await withProgress(session, "asking for the failover", retryUntilProof(session, send));
   } catch (error) {
     const { ask, write } = session.screen;
-    // --yes does not accept a loss, because the operator gave it before seeing the loss.
+    // --yes does not count as consent here, because the operator typed it before seeing how much would be lost.
     if (!isRefusal(error, "loss-not-accepted") || !ask || session.json || session.isAssumingYes) throw error;
-    // An older coordinator states the loss only in its message, so it gets a plain `true`, and only once.
+    // An older coordinator describes the loss only in its message, so there is no amount to send back. It is sent
+    // `acceptLoss: true` instead, and the question is not repeated.
     const acceptLoss = error.parts.loss ?? (command.acceptLoss === undefined || null);
     if (acceptLoss === null) throw error;
     write(`\nWARNING: ${sanitize(error.parts.detail)}, or answer here.\n\n`);

@@ -129,8 +129,8 @@ export function operationRemedy(code: string, op: number): string {
 }
 
 /**
- * These remedies cannot say whether a primary is serving now, because the code does not show that. The transcript of a
- * failed switch does.
+ * The remedies for failed operations. They do not say whether a primary is serving now, because the failure code does
+ * not tell. The transcript of a failed switch says so.
  */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],

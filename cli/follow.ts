@@ -37,7 +37,7 @@ function describeOperation({ op, kind, command = kind }: OperationStatus): strin
   return `operation ${op} (${command})`;
 }
 
-/** Returns the progress label. It includes how far a copy has come, if the operation makes one. */
+/** Returns the text of the progress line. If the operation copies data, the text includes how much has been copied. */
 function describeProgress(operation: OperationStatus): string {
   const { copy, unconfirmed } = operation;
   if (unconfirmed) return `${describeOperation(operation)}: waiting for ${unconfirmed.join(", ")}`;
@@ -56,7 +56,7 @@ async function waitForOperation(
   let deadlineMs = performance.now() + session.settings().followMs;
   const progress = startProgress(session, () => describeProgress(current));
   const showChanges = (): void => {
-    // The deadline restarts whenever a copy makes progress, so that a copy of any size is followed to its end.
+    // The deadline restarts whenever more data has been copied, so that the console waits for a copy of any size.
     if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
       copiedBytes = current.copy?.copiedBytes ?? 0;
       deadlineMs = performance.now() + session.settings().followMs;

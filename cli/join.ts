@@ -1,9 +1,10 @@
 /**
- * The flag `--join`, which prints join lines instead of bare tokens.
+ * The flag `--join`, which prints join lines instead of bare tokens. A join line holds what `rex agent setup --join`
+ * needs on a new host, including its token.
  *
- * Lines stay in terminals, chats and tickets, so a line printed on a terminal expires. Seven days cover a first clone
- * and a weekend. The first agent exchanges the line's token for a new one, because whoever has the line could otherwise
- * still act as that host.
+ * Join lines get left in terminals, chats and tickets, so one that is printed on a terminal expires. Seven days cover a
+ * first clone and a weekend. The first agent that uses the line exchanges its token for a new one. Otherwise whoever
+ * has the line could still act as that host.
  */
 import { parseCertificates, getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
@@ -41,7 +42,8 @@ export async function prepareJoinLines(call: CommandCall, session: Session): Pro
     if (typed === undefined) return null;
     throw failure("usage", "--expires belongs to --join", "add --join, or leave --expires out");
   }
-  // Join lines for programs do not expire by default, because a program may keep one to rebuild a host later.
+  // A join line that is printed to a pipe or as JSON does not expire by default, because a program may keep it to set
+  // the host up again later.
   const isInteractive = session.screen.isTerminal && !session.json;
   const expiresInMs = typed === undefined ? (isInteractive ? DEFAULT_EXPIRY_MS : null) : parseExpiry(typed);
   const route = getConfiguredRoute(session.settings());

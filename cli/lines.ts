@@ -35,7 +35,8 @@ export function createPromptReader(input: Interface): PromptReader {
     hasEnded = true;
     resolvePending(null);
   });
-  // Keeps answers out of the history, because they are not commands. Readline uses the array that it passes here.
+  // Keeps answers to questions out of the history, because they are not commands. Changing this array changes
+  // readline's own history.
   input.on("history", (history) => {
     if (isQuestion) history.shift();
   });
@@ -48,7 +49,8 @@ export function createPromptReader(input: Interface): PromptReader {
     },
     ask: async (question) => {
       if (hasEnded) return null;
-      // Lines typed before the question was visible are neither its answer nor commands to run after it.
+      // Discards lines that were typed before the question was visible. They must neither answer it nor run as commands
+      // afterwards.
       typedAhead.length = 0;
       isQuestion = true;
       const answer = await wait(question);

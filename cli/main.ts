@@ -45,7 +45,7 @@ async function runSession(console: ConsoleContext, script: string | null): Promi
     await runShell(console);
     return 0;
   } finally {
-    // Otherwise a writer that keeps its end of the pipe open would keep this process alive.
+    // Closes standard input. Otherwise a writer that keeps its end of the pipe open would keep this process alive.
     process.stdin.destroy();
   }
 }

@@ -6,12 +6,16 @@ export interface PollOptions<T> {
   until: (result: T) => boolean;
   /** The pause between two attempts. */
   intervalMs: number | ((result: T) => number);
-  /** The deadline, by `performance.now()`. It is checked after each attempt, so the last one may begin a pause later. */
+  /**
+   * The deadline, by `performance.now()`. It is checked only after each attempt, so the last attempt may start up to
+   * one pause after it.
+   */
   endMs?: number;
   maxAttempts?: number;
   /**
-   * Only cuts the pauses short. The next attempt must then throw or satisfy `until`, which lets each command report an
-   * interruption in its own words. A request that uses the same signal throws by itself.
+   * Aborting it cuts the pauses short, but does not end the polling. For that, the next attempt must throw or satisfy
+   * `until`, as a request with the same signal does by throwing. This lets each command report an interruption in its
+   * own words.
    */
   signal?: AbortSignal;
 }

@@ -12,12 +12,15 @@ import type { ConsoleSettings } from "./settings.ts";
 import { pluralize } from "#shared/domain/plural.ts";
 
 const POLL_INTERVAL_MS = 300;
-/** A check that is already running may have to time out first, and then the requested one may too. */
+/**
+ * Allows for two check timeouts: one for a check that is already running, and one for the check that this command
+ * requests.
+ */
 const MAX_WAIT_MS = 2 * CHECK_TIMEOUT_MS + 10_000;
 
 /**
- * Requests new checks on all hosts, and waits for the results. The coordinator reports which hosts are pending, and why
- * the results of others are old. Spec: VALIDATE-2
+ * Requests new checks on all hosts, and waits for the results. The coordinator reports which hosts are still checking.
+ * For any other host without a fresh result, it reports why. Spec: VALIDATE-2
  */
 export async function fetchFreshReadiness(session: Session): Promise<Readiness> {
   const [client, service] = [getClient(session), requireService(session)];
@@ -27,8 +30,8 @@ export async function fetchFreshReadiness(session: Session): Promise<Readiness> 
   const attempt = async (): Promise<Readiness> => {
     waitedMs = performance.now() - startedMs;
     const readiness = await client.readiness(service);
-    // If a host has a fresh result and is still pending, another client requested that check, so this one does not wait
-    // for it.
+    // Waits only for hosts that have no result newer than this command. If a host has one and is still pending, it is
+    // running a check for another client.
     const awaited = readiness.checks?.filter(({ isPending, ageMs }) => isPending && (ageMs ?? Infinity) > waitedMs);
     hosts = awaited?.map(({ host }) => host).join(", ") ?? "";
     return readiness;
@@ -68,8 +71,8 @@ interface ConsoleFinding {
 }
 
 /**
- * Returns a finding if the certificate expires soon. Returns null if it does not, or if the coordinator's URL is not
- * https.
+ * Returns an entry for `validate` if the coordinator's certificate expires soon. Returns null if it does not, or if the
+ * coordinator's URL is not https.
  */
 export async function certificateFinding(
   { url, requestTimeoutMs }: Pick<ConsoleSettings, "url" | "requestTimeoutMs">,

@@ -59,7 +59,8 @@ async function run(args) {
   if (command === "agent" && option === "--config" && args.length === 3) {
     raisePriority();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "scripts", "bundled.mjs"));
-    // The agent starts child programs whose TypeScript sources an older Node could not load, so it must be bundled.
+    // On a Node that cannot run TypeScript, the agent must be bundled first, because it starts child programs that
+    // could not load their sources.
     if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
     if (isBundleFresh()) {
       const { agentMain } = module.createRequire(AGENT)(AGENT);

@@ -59,8 +59,8 @@ export async function waitForStatus(
     return isDone(status) ? status : null;
   };
   const wait = async (): Promise<Status | null> => {
-    // Agents receive an order with their next poll and report its result with the one after, so an immediate request
-    // would be too early.
+    // Pauses before the first request. An agent receives a command with its next poll, and reports the result only with
+    // the poll after that.
     await pause(intervalMs(), signal);
     return poll(attempt, { until: (status) => status !== null, intervalMs, endMs, signal });
   };

@@ -40,7 +40,10 @@ export { Registry } from "./object/registry.ts";
 
 const BODY_LIMIT_BYTES = 262_144;
 
-/** The body of a copy is streamed to its Durable Object without being read here. */
+/**
+ * Whether this is the route that uploads a copy of a dataservice's storage. Its body is streamed to the Durable Object
+ * without being read here.
+ */
 const isCopyPath = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
 
 const DOCUMENT = {

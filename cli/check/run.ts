@@ -33,8 +33,8 @@ export interface CheckOptions extends Pick<CreateRequest, "location"> {
 /** The scenario has two failovers, and each one loses a member. */
 const MEMBERS = ["db1", "db2", "db3"] as const;
 /**
- * The settings outside the timing presets that affect how long a failover takes. `--like` copies no others, because
- * they could forbid a failover.
+ * `--like` copies the settings of the timing presets, and these, which also affect how long a failover takes. It copies
+ * no others, because they could forbid a failover.
  */
 const OTHER_TIMING_SETTINGS = new Set([
   "fenceMs",
@@ -176,7 +176,8 @@ async function runScenario(
   const { name, wanted, settings, startAgents, onStep } = plan;
   const [primary] = MEMBERS;
   onStep(`creating the temporary dataservice ${name}`);
-  // This request is never aborted, because the coordinator could then carry it out after the deletion.
+  // Ctrl-C does not abort this request. An aborted request could still create the dataservice after the check has tried
+  // to delete it.
   const { tokens } = await createClient(session.settings(), UNINTERRUPTED).create({
     name,
     members: MEMBERS.map((member) => ({ name: member })),

@@ -97,8 +97,8 @@ export class Scenario {
   }
 
   /**
-   * Waits until the coordinator reports the most recently opened member as its primary, with at least `replicas`
-   * replicas streaming from it.
+   * Waits until the coordinator's primary is the member that last became writable, and at least `replicas` replicas
+   * stream from it.
    */
   async #waitUntilStable(replicas: number): Promise<ObservedOpening> {
     const { name, settings } = this.#options;
@@ -113,7 +113,8 @@ export class Scenario {
       throw new StepTimeout(`the dataservice ${what} within ${SETTLE_TIMEOUT_MS / 1_000} s`);
     }
     if (replicas === 0) return settled;
-    // A replica can be elected only after the primary has confirmed the electorate, which takes two polls.
+    // A replica can be elected only after the primary has confirmed the list of its possible successors. That takes two
+    // polls.
     const sinceMs = performance.now();
     const hasPolledTwice = () =>
       polls.filter((each) => each.member === settled.member && each.sentMs > sinceMs && !each.failure).length >= 2;

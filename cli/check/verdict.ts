@@ -135,7 +135,10 @@ function evaluateFailover({ fault, atMs, to }: SimulatedFailover, settings: Sett
   );
 }
 
-/** Agents do not use long-lived requests, so a problem with the event stream is only a warning. */
+/**
+ * Evaluates how quickly the event stream delivered the failover event. A problem here is only a warning, because agents
+ * do not use long-lived requests.
+ */
 function evaluateStream({ stream, failovers: [failover] }: ScenarioResult, limit: Limit): CheckLine[] {
   if (!stream || !failover?.to) return [];
   const [code, what] = ["event-stream", "event on a held request"];
@@ -190,8 +193,8 @@ function suggestSlowerTiming(settings: Settings, pollMs: number): string {
     (each) => TIMINGS[each].pollTimeoutMs >= neededMs && TIMINGS[each].ttlMs >= settings.ttlMs,
   );
   const timeoutMs = name ? TIMINGS[name].pollTimeoutMs : Math.ceil(neededMs / 500) * 500;
-  // Each setting grows by three times the extra timeout. That keeps the tolerance, and keeps the lease 50% longer than
-  // two timeouts.
+  // Each setting grows by three times the increase of the poll timeout. A host may then be silent for as long as
+  // before, and the lease stays 50% longer than two poll timeouts.
   const scaled = (key: "ttlMs" | "silentMs" | "suspicionMs") =>
     Math.max(settings[key], TIMINGS.distant[key] + 3 * (timeoutMs - TIMINGS.distant.pollTimeoutMs));
   const args = name

@@ -68,7 +68,7 @@ export const BACKUPS: CommandSpec = {
   },
 };
 
-/** A coordinator of version 0.3 does not have this route. */
+/** Treats "not found" as an empty list, because a coordinator of version 0.3 has no API route for verifications. */
 function emptyIfNotFound(error: unknown): Backup[] {
   if (error instanceof Failure && error.parts.code === "not-found") return [];
   throw error;

@@ -1,4 +1,4 @@
-/** `cluster`: Tungsten's commands for the whole dataservice. */
+/** `cluster`: commands for the whole dataservice, named as in Tungsten's console. */
 import { type Position, recordsEnd } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { failure, type Failure, usageFailure } from "../failure.ts";
@@ -106,7 +106,10 @@ function skipReason({ state, replicator: { order } }: DatasourceStatus): string 
   return order === "stopping" || order === "offline" ? "ITS REPLICATOR IS OFFLINE" : null;
 }
 
-/** The replicator must be online too: with an idle primary, the position alone does not show that replication works. */
+/**
+ * Whether the replica has applied the log up to `target`. It must also be replicating, because with an idle primary the
+ * position alone does not show that replication works.
+ */
 function hasApplied({ state, replicator, progress }: DatasourceStatus, target: number): boolean {
   return state === "online" && replicator.state === "online" && progress !== null && progress >= target;
 }

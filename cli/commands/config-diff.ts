@@ -11,7 +11,10 @@ import type { CommandCall } from "./command.ts";
 import { findClosestMatch, parseName } from "./operands.ts";
 
 const POLL_INTERVAL_MS = 200;
-/** The coordinator normally stops waiting for the members sooner, unless other clients keep requesting checks. */
+/**
+ * The longest wait for the members to report their configuration. The coordinator normally stops waiting for them
+ * sooner, unless other clients keep requesting checks.
+ */
 const MAX_WAIT_MS = 30_000;
 
 export const DIFFERENCE_VERBS = {

@@ -58,8 +58,8 @@ const VERBS: Record<string, ConfigVerb> = {
     run: async (call, session) => {
       const [path, extra] = call.operands;
       if (extra !== undefined) throw verbUsageFailure("hba", `'${extra}' is not understood`);
-      // This throws early if no dataservice is selected. The command is then run again with one, and a pipe can be read
-      // only once.
+      // If no dataservice is selected, this throws, and `runCommand` runs the command again with the coordinator's only
+      // one. That must happen before the file is read, because a pipe can be read only once.
       requireService(session);
       if (path !== undefined) return change(call, session, { hba: await readRules(path) });
       const { hba } = await fetchConfig(session);

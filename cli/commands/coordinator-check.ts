@@ -47,7 +47,10 @@ export async function runCheck(
   return checkCoordinator(session, checkOptions, startAgents);
 }
 
-/** Returns the given flags as they were typed: either those that belong to the check, or all others. */
+/**
+ * Returns the flags on the command line, spelled as `--flag`. `whose` selects either the flags of `coordinator check`,
+ * or all others.
+ */
 export function givenFlags({ options }: CommandCall, whose: "check" | "others"): string[] {
   const isOwn = (flag: string) => CHECK_OPTIONS.some(({ flags }) => flags.startsWith(`${flag} `));
   return Object.keys(options)

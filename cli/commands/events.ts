@@ -55,8 +55,8 @@ export const EVENTS: CommandSpec = {
 };
 
 /**
- * Returns a separate filter for each name that was given. A name that matches nothing can then be reported, so a typo
- * does not look as if nothing had happened.
+ * Returns a separate filter for each value of `--by`, `--member` and `--kind`. The command reports values that match no
+ * event, so that a typo does not look as if nothing had happened.
  */
 function buildNameFilters(call: CommandCall): Map<string, EventFilter> {
   const by = optionText(call, "by");

@@ -32,7 +32,8 @@ export const LS: CommandSpec = {
     const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
     const shown = name === null ? status : filterToMember(status, name);
     if (session.json) return writeJson(session, shown);
-    // Tungsten prints an empty line between the typed command and the screen, as operators' transcripts show.
+    // At the prompt, an empty line separates the typed command from the status screen. Operators' transcripts show that
+    // Tungsten's console does the same.
     session.screen.write((session.input === "prompt" ? "\n" : "") + renderStatus(shown, session, name !== null));
     const width = session.screen.width();
     session.screen.note(

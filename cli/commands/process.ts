@@ -1,6 +1,6 @@
 /**
- * The commands that run as processes of their own. Their modules are loaded on demand, so that the console starts fast
- * and works without them.
+ * `rex agent` and `rex coordinator`, which run as processes of their own. Their modules are loaded on demand, so that
+ * the console starts fast, and works even if those modules are not installed.
  */
 import { existsSync } from "node:fs";
 import type { StartAgents } from "#shared/domain/coordinator-check.ts";

@@ -44,8 +44,8 @@ export const WHY: CommandSpec = {
 };
 
 /**
- * The name of the agents' own check of this certificate's expiry. Its warning is dropped when the console reports the
- * same.
+ * The name of the agents' check for the expiry of the coordinator's certificate. The agents' warnings are dropped if
+ * the console reports that expiry itself.
  */
 const CERTIFICATE_CHECK = "coordinator's certificate";
 const UNCHECKED: Readiness["findings"][number] = {

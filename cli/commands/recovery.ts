@@ -66,7 +66,8 @@ export const RESTORE_HELP: Pick<CommandSpec, "operands" | "summary" | "details" 
 };
 
 /**
- * Whether this form of `backup` runs on this host. Throws a Failure if another form has an option that it would ignore.
+ * Whether the command is `backup restore` or `backup verify --here`, which run on this host. Throws a Failure if any
+ * other `backup` command is given one of their options, which it would ignore.
  */
 export function isLocal({ operands: [word], options }: CommandCall): boolean {
   if (word === "restore" || (word === "verify" && options["here"] === true)) return true;

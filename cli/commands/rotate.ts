@@ -10,7 +10,10 @@ import { requireService, type Session, writeJson } from "../session.ts";
 import { type CommandCall, type CommandSpec, COMMAND_DEFAULTS } from "./command.ts";
 import { optionText, parseName } from "./operands.ts";
 
-/** The secrets in the order in which they are rotated. Anyone who holds an earlier one could learn the later ones. */
+/**
+ * The secrets, in the order in which they are rotated. Anyone who holds a secret of this list could learn those that
+ * follow it.
+ */
 const SECRETS = ["admin-token", "ca", ...DATASERVICE_SECRETS] as const;
 type Secret = (typeof SECRETS)[number];
 
@@ -99,8 +102,8 @@ function parseSecret(word: string): Secret {
 }
 
 /**
- * Rotates the administrator's token and the coordinator's CA. One that this console cannot change is skipped and
- * reported if all secrets are rotated, and is an error if it was named.
+ * Rotates the administrator's token and the coordinator's CA. If this console cannot change one of them, a plain
+ * `rotate` skips and reports it. If the operator named that secret, the command fails instead.
  */
 async function rotateCoordinatorSecrets(context: RotationContext, secrets: Secret[], isAll: boolean): Promise<void> {
   const { session, coordinators, outcome, print } = context;

@@ -12,7 +12,10 @@ import { parseName } from "./operands.ts";
 import { SITE_OPTION, siteOption } from "./site.ts";
 
 const ORDERS = ["online", "offline", "drain"] as const;
-/** A connector receives an order within a second or two, unless its agent is cut off. */
+/**
+ * How long to wait for a connector to go online or offline. It receives the request within a second or two, unless its
+ * agent is cut off.
+ */
 const ORDER_TIMEOUT_MS = 10_000;
 
 /** Manages connectors, and the hosts that run only a connector. */
@@ -92,8 +95,8 @@ async function remove(session: Session, name: string): Promise<void> {
 }
 
 /**
- * Sends the order to the connectors, and waits until they have carried it out. Returns the `isDrained` that `--json`
- * prints.
+ * Tells the connectors to go online, go offline or drain, and waits until they have done so. Returns false if a host
+ * has not confirmed the request, or if a drain has not finished. `--json` prints this as `isDrained`.
  */
 async function orderConnectors(session: Session, typed: string, order: ConnectorOrder): Promise<boolean> {
   const hosts =
@@ -101,8 +104,8 @@ async function orderConnectors(session: Session, typed: string, order: Connector
   const [client, service] = [getClient(session), requireService(session)];
   const ordered = Promise.all(hosts.map((host) => client.orderConnector(service, host, order)));
   await withProgress(session, "waiting for the connector", ordered);
-  // The status shows a connector that does not report as offline, whatever its real state. So only hosts that confirmed
-  // the order count.
+  // The status shows a connector that does not report as offline, whatever its real state. So the status is trusted
+  // only for hosts that have confirmed the request.
   const confirmed = hosts.filter((host) => !session.state.unconfirmed.includes(host));
   let connectors: Status["routers"] = [];
   const isDone = (host: string): boolean =>

@@ -73,7 +73,10 @@ const SUBCOMMANDS = {
 };
 const SUBCOMMAND_NAMES: ReadonlySet<string> = new Set(Object.keys(SUBCOMMANDS));
 
-/** Sets the dataservice's policy, durability, timing or a setting, or this session's force. */
+/**
+ * Sets the dataservice's policy, durability, timing or a setting. `set force` instead decides whether this session's
+ * commands are forced.
+ */
 export const SET: CommandSpec = {
   ...COMMAND_DEFAULTS,
   name: "set",

@@ -65,8 +65,8 @@ function tryParseJson(bytes: Buffer): { interrexBackup?: unknown; sha256?: unkno
 }
 
 /**
- * Hashes the content, regardless of layout and key order. The address and the token are left out, so that they can be
- * corrected by hand.
+ * Hashes the backup's content, regardless of layout and key order. The coordinator's address and the administrator's
+ * token are left out, so that they can be corrected by hand.
  */
 function computeDigest({ secret, authority, dataservices }: CoordinatorBackup): string {
   const sorted = (_: string, value: unknown): unknown =>

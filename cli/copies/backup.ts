@@ -26,7 +26,8 @@ export async function backUp(session: Session, path: string): Promise<void> {
   if (path === "-") session.screen.write(text);
   else writeBackupFile(path, text);
   const dataservices = backup.dataservices.map(({ dataservice }) => dataservice);
-  // Errors are ignored: the backup is valid without this record, and an older coordinator does not accept it.
+  // Tells the coordinator that a backup was taken. Errors are ignored: the backup is valid anyway, and an older
+  // coordinator does not accept this request.
   const client = new CopyClient(session.settings(), session.signal);
   await Promise.allSettled(dataservices.map((name) => client.recordBackup(name)));
   if (path === "-") return;
@@ -145,7 +146,10 @@ function selectCopies({ dataservices }: CoordinatorBackup, only: string | undefi
   );
 }
 
-/** Checks all dataservices before any is restored, so that a refusal does not leave a partial restore. */
+/**
+ * Throws if any of these dataservices is already in use at the target coordinator. All are checked before any is
+ * restored, so that a refusal does not leave a partial restore.
+ */
 async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
   for (const { dataservice } of copies) {
     const side = await target.getSide(dataservice);
@@ -165,8 +169,8 @@ function readPair({ tables: { state } }: Copy): StandbyPair | undefined {
 }
 
 /**
- * Refuses to restore at the address of one coordinator of a pair while the other still runs. The backup would supersede
- * the other, and overwrite its newer state.
+ * Throws if the backup belongs to a pair of coordinator and standby, `here` is one of the two, and the other still
+ * runs. The restored coordinator would take over from the other, and overwrite its newer state.
  */
 async function mustHaveNoPartner(
   session: Session,

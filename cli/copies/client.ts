@@ -44,7 +44,10 @@ export class CopyClient {
     return validateResponse(zSecrets, await this.#request({ method: "GET", path: "/v1/secrets" }));
   }
 
-  /** Returns this coordinator's side of the pair, or null if it has no such dataservice. */
+  /**
+   * Returns this coordinator's `Side`: its role for the dataservice, and what it knows of its partner (active or
+   * standby). Returns null if it has no such dataservice.
+   */
   async getSide(name: string): Promise<Side | null> {
     try {
       const path = `/v1/copies/${name}/pair${this.#locationQuery && `?${this.#locationQuery}`}`;
@@ -79,7 +82,10 @@ export class CopyClient {
     );
   }
 
-  /** Deletes the dataservice. The coordinator refuses if it has a primary, unless it is only a copy. */
+  /**
+   * Deletes the dataservice. If the dataservice has a primary, the coordinator refuses, unless it holds only a
+   * standby's copy.
+   */
   async remove(name: string): Promise<void> {
     await this.#request({ method: "DELETE", path: `/v1/dataservices/${name}?confirm=${name}` });
   }

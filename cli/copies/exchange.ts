@@ -19,7 +19,8 @@ export async function fetchSides(
 }
 
 /**
- * Returns whether one coordinator follows the other. If so, the call has waited up to `waitMs` for a change to copy.
+ * Tells each coordinator the other's role, and then copies changes from the active one to the standby. It waits up to
+ * `waitMs` for a change. Returns false, without copying, unless one is active and the other is its standby.
  */
 export async function exchange(
   clients: PerCoordinator<CopyClient>,
@@ -41,7 +42,10 @@ export async function exchange(
   return true;
 }
 
-/** Returns an `id` for a new pair that is higher than the ids of the pairs on these sides. */
+/**
+ * Returns the id for a new pairing of coordinator and standby. It is higher than the id of any pairing that these
+ * coordinators have stored.
+ */
 export function nextPairId(...sides: (Side | null)[]): number {
   return Math.max(Date.now(), ...sides.map((side) => (side?.pair?.id ?? 0) + 1));
 }

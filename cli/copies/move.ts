@@ -22,13 +22,16 @@ interface MoveOptions {
   /** The new coordinator. */
   here: CoordinatorAddress;
   access: ClientSettings;
-  /** The client of the new coordinator. It carries the location hint, so it must send the first request there. */
+  /**
+   * The client of the new coordinator. The first request to that coordinator must use this client, because it carries
+   * the region in which Cloudflare is to create the Durable Object.
+   */
   target: CopyClient;
 }
 
 /**
- * Moves the dataservice, and returns the hosts that do not yet report to the new coordinator. None of them is a
- * possible successor. Spec: STORAGE-2
+ * Moves the dataservice, and returns the hosts that do not yet report to the new coordinator. None of those hosts could
+ * be elected in a failover. Spec: STORAGE-2
  */
 export async function move(session: Session, { name, backup, here, access, target }: MoveOptions): Promise<string[]> {
   const { signal } = session;
@@ -46,8 +49,8 @@ export async function move(session: Session, { name, backup, here, access, targe
       `${oldAddress.url} is not the active coordinator of '${name}'`,
       "take the backup on the active coordinator",
     );
-  // An earlier restore without --move has left an older state at the new coordinator. It is replaced first, or it would
-  // take over as it is.
+  // An earlier restore without --move has left an outdated state at the new coordinator. It is replaced first, or the
+  // new coordinator would take over with that state.
   if (sides.own?.role === "taking-over" && sides.other?.role === "deciding")
     await clients.own.putCopy(await clients.other.getCopy(name), "replace");
   let pair = { id: nextPairId(sides.own, sides.other), own: here, other: oldAddress, isEnded: false };
@@ -76,7 +79,8 @@ export async function move(session: Session, { name, backup, here, access, targe
     await newClient.command(name, { command: "coordinator-takeover" });
   }
   sides = await fetchSides(clients, name);
-  // The names are remembered, because the new coordinator no longer reports them once the old one has taken over again.
+  // The members that have not confirmed the takeover. They are remembered here, because the new coordinator no longer
+  // lists them once the old one has taken over again.
   let awaited = "the members";
   const undecided = await waitFor(
     session,
@@ -118,8 +122,8 @@ async function waitForHosts(session: Session, client: Client, name: string): Pro
 }
 
 /**
- * Checks that the two addresses differ, and that agents may follow from the old to the new one. Agents get both exactly
- * as written here.
+ * Checks that the two addresses differ, and that the move does not take agents from https to plain http. Agents are
+ * given both addresses exactly as they are passed here.
  */
 function checkAddresses(own: string, other: string): void {
   if (own === other)

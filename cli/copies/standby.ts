@@ -11,8 +11,8 @@ import { nextPairId } from "./exchange.ts";
 import { findStandbyBlocker, waitFor } from "./waiting.ts";
 
 /**
- * Reads from a backup what a new coordinator starts with. With `isChecked`, the coordinator that the standby will
- * follow must respond now.
+ * Reads from a backup the secrets and the CA that a new coordinator starts with, and for a standby also the active
+ * coordinator's address. With `isChecked`, that active coordinator must respond now.
  */
 export async function readSeed(
   session: Session,
@@ -65,7 +65,9 @@ export async function waitForStandby(session: Session, { standby, adminToken }: 
     session.screen.write("\nThe standby has its copy. `rex validate` checks that every host reaches it.\n");
 }
 
-/** Ends the pair at the active coordinator. The standby learns of it as soon as both are running. */
+/**
+ * Tells the active coordinator that it no longer has a standby. The standby learns of this as soon as both are running.
+ */
 export async function removeStandby(session: Session): Promise<void> {
   const client = new CopyClient(session.settings(), session.signal);
   const removed: { dataservice: string; url: string }[] = [];

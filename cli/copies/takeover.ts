@@ -1,4 +1,7 @@
-/** Waits for an operator's takeover, which continues after the operation that starts it has ended. */
+/**
+ * Waits for `rex takeover` to complete. The command's operation only starts the takeover, and ends before the members
+ * have confirmed it.
+ */
 import type { Status } from "#shared/protocol/api.ts";
 import { Failure, failure } from "../failure.ts";
 import { getClient, requireService, type Session } from "../session.ts";

@@ -17,7 +17,10 @@ export function renderBackup(backup: Backup): string {
   ]);
 }
 
-/** `verifications` must be sorted newest first. */
+/**
+ * Renders when a verification last passed, followed by the latest verifications. `verifications` must be sorted newest
+ * first.
+ */
 export function renderVerifications(verifications: readonly Backup[]): string {
   if (verifications.length === 0) return "";
   const passed = verifications.find(({ state }) => state === "done");

@@ -86,7 +86,10 @@ function headRow(datasource: DatasourceStatus, dataservice: string): string {
   return `${datasource.member}(${[`${roleWord(datasource.role)}:${state}`, ...progressParts(datasource)].join(", ")})`;
 }
 
-/** Shows nothing if the replicator is unreachable. For a stopped one, scripts expect -1. */
+/**
+ * Returns the `progress` and `latency` fields of a datasource's first row. They are left out if the state of
+ * replication is unknown. If replication is stopped, scripts expect -1.
+ */
 function progressParts(datasource: DatasourceStatus): string[] {
   const label = datasource.role === "primary" ? "THL latency" : "latency";
   const { progress, latencyMs } = datasource;

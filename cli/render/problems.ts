@@ -54,7 +54,9 @@ export function renderOutlook({ detail, remedy, members }: Outlook, width: numbe
   return [...summary, ...(members.length === 0 ? [] : [""]), ...bulleted(members, width), ""].join("\n");
 }
 
-/** Renders the findings, or says that there are none, and then the warnings. */
+/**
+ * Renders the result of `validate`: what would stop or hurt a failover, or that nothing would, and then the warnings.
+ */
 export function renderReadiness(
   { dataservice, detail, findings, standby, backups, tolerance, warnings = [], isWatched }: Readiness,
   width: number,
@@ -77,7 +79,10 @@ export function renderReadiness(
   );
 }
 
-/** The remedy of a host check is printed on one line, as `rex agent --check` does, so that it can be copied. */
+/**
+ * Renders entries of `validate` as a list. The remedy of a host check stays on one line, as in `rex agent --check`, so
+ * that it can be copied.
+ */
 function renderFindings(findings: Readiness["findings"], width: number): string[] {
   return findings.flatMap(({ check, detail, remedy }) =>
     check === undefined || remedy === ""
@@ -109,8 +114,8 @@ export function renderStatusNotes(status: Status, width: number): string {
 }
 
 /**
- * Empty if there is no operation, or if this coordinator is not the active one: its stored operation may have ended
- * long ago.
+ * Renders the running operation. Returns "" if there is none. It also does so if this coordinator is not the active
+ * one, because the operation that it has stored may have ended long ago.
  */
 export function renderUnderWay({ operation, coordinator }: Status, width: number): string {
   if (operation === null || coordinator.standing) return "";
@@ -143,7 +148,8 @@ function describeGuarantee({ mode, goal, k, members, settled, doubt }: Status["d
   if (doubt && k > 0) return `sync is configured, but cannot be confirmed now: ${sanitize(doubt.detail)}`;
   const now = mode === "async" ? "async" : describeSync(k, members, settled);
   if (goal !== mode) return `${now}; it is being changed to ${goal}`;
-  // Commits that were acknowledged before the change need a read quorum until every replica has them.
+  // After a change from sync to async, a failover still consults enough replicas to find every commit that was
+  // acknowledged under sync. That lasts until every replica has those commits.
   return mode === "async" && !settled ? "async; commits acknowledged under sync are still protected" : now;
 }
 

@@ -1,4 +1,4 @@
-/** Renders the part of `validate --production` that follows the findings. */
+/** Renders the checklist that `validate --production` adds to the output of `validate`. */
 import { mergeProductionCommands, type ProductionItem, type ShellCommand } from "#shared/domain/production.ts";
 import { bulleted } from "./problems.ts";
 import { sanitize } from "./text.ts";

@@ -4,7 +4,8 @@ import { agentVersions } from "#shared/protocol/versions.ts";
 import { sanitize } from "./text.ts";
 
 /**
- * Ends in a newline. Empty with an older coordinator. Also empty if all versions are equal, unless `showAlways` is set.
+ * Returns the line, with its newline. Returns "" if the coordinator is too old to report its version. Without
+ * `showAlways`, it also returns "" if all versions are equal.
  */
 export function renderVersions(status: Status, showAlways: boolean): string {
   const { version: coordinatorVersion } = status.coordinator;

@@ -8,7 +8,10 @@ import { Failure, failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Coordinators } from "./coordinators.ts";
 
-/** With `isAboutHosts: false`, it waits only for the rotation to end, not for every host's confirmation. */
+/**
+ * Waits until the rotation has ended and every host has confirmed it. With `isAboutHosts: false`, it waits only for the
+ * rotation to end.
+ */
 export async function waitForConfirmations(
   session: Session,
   coordinators: Coordinators,

@@ -66,7 +66,10 @@ export class Coordinators {
     }
   }
 
-  /** Returns the configured coordinator, or both coordinators of each pair. Throws if one does not respond. */
+  /**
+   * Returns every active coordinator and standby, each with where it keeps its secrets. Without a standby, that is just
+   * the configured coordinator. Throws if one does not respond.
+   */
   async all(): Promise<CoordinatorInfo[]> {
     const sides = await Promise.all((await this.client.dataservices()).map((name) => this.copies.getSide(name)));
     const addresses = sides.flatMap((side) => (isPairActive(side?.pair) ? [side.pair.own, side.pair.other] : []));

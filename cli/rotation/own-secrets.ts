@@ -17,8 +17,8 @@ import { waitForConfirmations } from "./confirmation.ts";
 import type { Coordinators, CoordinatorInfo } from "./coordinators.ts";
 
 /**
- * Returns the first of `paths` that exists on this host and contains `text`. On any other host, a rotation would lock
- * the console out.
+ * Returns the first of `paths` that exists on this host and contains `text`. Callers use it to check that this console
+ * can read the file with the coordinator's secret. If it cannot, rotating that secret would lock the console out.
  */
 export function findFileContaining(text: string | null, paths: (string | null)[]): string | undefined {
   if (text === null) return undefined;
@@ -42,7 +42,11 @@ export async function rotateAdminToken(coordinators: Coordinators, all: Coordina
   }
 }
 
-/** `all` holds the coordinators that have their own CA. That CA signs for all their dataservices. */
+/**
+ * Replaces the coordinator's CA in three steps: everybody trusts both CAs, the new one signs, and the old one is
+ * dropped. `all` holds the coordinators that have their own CA. One CA serves all their dataservices, so the hosts of
+ * each must confirm.
+ */
 export async function rotateCa(session: Session, coordinators: Coordinators, all: CoordinatorInfo[]): Promise<void> {
   const services = await coordinators.client.dataservices();
   for (const service of services) await waitForConfirmations(session, coordinators, { service });

@@ -45,8 +45,8 @@ export async function revokeHostTokens({ client }: Coordinators, service: string
 }
 
 /**
- * Ends the pairs at exactly the first configured coordinator, because the other may be the stolen one. Returns the
- * other's addresses.
+ * Removes the standby of every dataservice, and returns the standbys' addresses. The requests go only to the first
+ * configured coordinator, because the other may be the stolen one.
  */
 export async function removeOtherCoordinator(session: Session): Promise<string[]> {
   const client = new CopyClient({ ...session.settings(), isPinned: true }, session.signal);

@@ -76,9 +76,10 @@ export function replaceAuthority(folder: string, { trusted, authority }: OwnSecr
 }
 
 /**
- * Returns a server certificate for this host and for `extraNames`. The chain includes the CA's certificate, for hosts
- * that join. The stored certificate is reused as long as possible, because a browser's security exception applies to
- * one certificate. Its key changes only with the CA. Throws `CannotStart`.
+ * Returns a server certificate for this host and for `extraNames`. The chain includes the CA's certificate, because
+ * joining hosts take it from there. The stored certificate is reused as long as possible, because a new one would void
+ * the security exception that a user has set in a browser. The server's key changes only when the CA does. Throws
+ * `CannotStart`.
  */
 export function issueIdentity(folder: string, extraNames: readonly string[]): TlsIdentity {
   const authority = loadAuthority(folder);

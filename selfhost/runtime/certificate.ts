@@ -7,8 +7,8 @@ import type { Log } from "./log.ts";
 
 const READ_FILES_EVERY_MS = 10_000;
 /**
- * This is far more often than expiry requires, so that the certificate also follows a new address of the host or a
- * corrected clock.
+ * How often a certificate of the coordinator's own CA is checked for renewal. This is far more often than expiry
+ * requires, so that the certificate is also replaced soon after the host's address changes or its clock is corrected.
  */
 const ISSUE_EVERY_MS = 3_600_000;
 

@@ -19,7 +19,9 @@ export interface ServeOptions {
   logFormat?: LogFormat;
   /** The site's name. It is a validated name, and so needs no escaping in the configuration. */
   site?: string;
-  /** The loopback port of the keeper (keeper.ts), which changes the secrets in the data folder. */
+  /**
+   * The loopback port of the server in keeper.ts, which changes the secrets in the data folder on behalf of the Worker.
+   */
   keeperPort?: number;
 }
 
@@ -32,12 +34,12 @@ const V8_FLAGS = [
 ];
 
 /**
- * Returns the text of a workerd configuration, which must be stored next to the bundle `worker.js`. The unique keys
- * name the objects' folders and are part of every object's id, so they must never change. Secrets come from the
- * environment, so that neither this file nor a command line shows them.
+ * Returns the text of a workerd configuration, which must be stored next to the bundle `worker.js`. The `uniqueKey`
+ * values must never change: they name the Durable Objects' folders, and are part of every object's id. Secrets come
+ * from the environment, so that neither this file nor a command line shows them.
  *
- * Coordinator objects are never evicted, because each restart of one logs an event and forgets when the agents last
- * polled.
+ * Coordinator objects are never evicted from memory, because each restart of one logs an event and forgets when the
+ * agents last polled.
  *
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
@@ -106,8 +108,9 @@ export class CannotStart extends Error {
 }
 
 /**
- * Returns a digest of the machine and of the objects' folder. It includes the hardware addresses: a cloned machine has
- * the same machine id and files as its original, but needs other addresses to run alongside it. Spec: ONE-1
+ * Returns a digest of this machine and the objects' folder, which tells this coordinator from a copy that runs
+ * elsewhere. It includes the MAC addresses. A cloned machine has the same machine id and files as its original, but
+ * needs different MAC addresses to run alongside it. Spec: ONE-1
  */
 export function computePlace(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];

@@ -18,7 +18,7 @@ export function createHttpClientRecorder(folder: string): (address: string) => v
       // anyway.
       writeAtomically(path, { temporary: `${path}.new`, content: JSON.stringify(Object.fromEntries(seen)) });
     } catch {
-      // A full disk is reported by more important writes.
+      // The error is ignored. If the disk is full, more important writes will report that.
     }
   };
   return (address) => {

@@ -28,7 +28,10 @@ interface KeeperOptions {
   /** The keeper modifies this object in place. */
   secrets: Secrets;
   certificate: ServedCertificate | null;
-  /** Called when the token, the CA or the pair that the standby link uses may have changed. */
+  /**
+   * Called when the administrator's token, the CA or standby.json may have changed, so that the link to the other
+   * coordinator can be restarted.
+   */
   onChange: () => void;
   log: Log;
 }

@@ -1,10 +1,10 @@
 /**
- * The two secrets of a self-hosted coordinator: the administrator's token, and the secret from which every agent's
- * token and every MAC derives.
+ * The two secrets of a self-hosted coordinator: the administrator's token, and the root secret, from which every
+ * agent's token and every MAC derives.
  *
  * They are generated at the first start and stored in `secrets.json`, which only its owner can read. Secrets that come
- * from the environment are not stored. A fingerprint of the second secret always is: a different secret would silently
- * invalidate every agent's token.
+ * from the environment are not stored. A fingerprint of the root secret is always stored, so that a start with a
+ * different one is refused. It would otherwise silently invalidate every agent's token.
  */
 import { randomBytes } from "node:crypto";
 import { existsSync, readdirSync, readFileSync } from "node:fs";

@@ -26,17 +26,22 @@ const zStandbyFile = z.object({
   other: zAddress,
 }) satisfies z.ZodType<StandbyFile>;
 
-/** `url` is the address at which agents reach this coordinator. */
+/**
+ * Writes the secrets and the CA of a backup into the data folder, and standby.json for a standby. `url` is the address
+ * at which agents reach this coordinator.
+ */
 export function seedFolder(folder: string, seed: CoordinatorSeed, url: string): void {
   const blocker = seed.standby && whyPairUnusable(url, seed.standby.other);
   if (blocker) throw new CannotStart(blocker);
   const read = (name: string): string | null => readOrEmpty(join(folder, name)).trim() || null;
-  // The same command line at the next start must not undo a rotation.
+  // Ignores a backup whose token has since been rotated. Otherwise a restart with the same command line would undo the
+  // rotation.
   if (isRetired(seed.adminToken, read)) return;
   const files = buildSeedFiles(seed, read);
   if (!files)
     throw new CannotStart(`${folder} belongs to a coordinator with another secret: give --data an empty folder`);
-  // The same command line at the next start must not undo `remove-standby`.
+  // standby.json is rewritten only if an address has changed. Otherwise a restart with the same command line would undo
+  // `remove-standby`.
   const present = readPair(folder, null);
   if (seed.standby && (present?.own.url !== url || present.other.url !== seed.standby.other.url))
     files[STANDBY_FILE] = JSON.stringify({ ...seed.standby, url } satisfies StandbyFile);
@@ -64,8 +69,8 @@ export function forgetPair(folder: string): void {
 }
 
 /**
- * Updates the other coordinator's CA in standby.json. Both have the same CA, so `trusted` replaces the certificates
- * that were in ca.pem `before`.
+ * Updates the other coordinator's CA in standby.json. Both coordinators share one CA, so the certificates in `before`
+ * (the old ca.pem) are replaced by `trusted` there too.
  */
 export function updatePairCa(folder: string, { before, trusted }: { before: string; trusted: string }): void {
   const pair = readPair(folder, null);

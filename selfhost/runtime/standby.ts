@@ -1,7 +1,7 @@
 /**
- * Keeps the two coordinators of a pair in sync, for all their dataservices. It runs on the one that was set up with
- * `--standby`, and copies in either direction. The other needs no configuration, and no copy is possible anyway while
- * either is down.
+ * Keeps a coordinator and its standby in sync, for all their dataservices. This code runs only on the one that was set
+ * up with `--standby`, and copies from whichever is active. So the other needs no configuration. Running it on both
+ * would not help, because nothing can be copied while either is down.
  */
 import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
@@ -72,8 +72,8 @@ export class StandbyLink {
     const sides = await fetchSides(clients, name);
     for (const [here, there] of DIRECTIONS) {
       if (sides[here]?.role !== "superseded" || sides[there] !== null) continue;
-      // The copy is deleted only if the other coordinator has recorded a deletion. One that has merely lost its storage
-      // has no such record.
+      // The standby's copy is deleted only if the other coordinator has recorded that the dataservice was deleted. A
+      // coordinator that has merely lost its storage has no such record.
       if (!(await clients[there].list()).deleted.some((each) => each.name === name)) continue;
       await clients[here].remove(name);
       return false;
@@ -117,8 +117,9 @@ export class StandbyLink {
 }
 
 /**
- * Returns the configured pair, unless either coordinator has stored a newer one. A pair with a third coordinator
- * suspends this pair for as long as it lasts, or for good if the dataservice has moved there.
+ * Returns the pairing of coordinator and standby that applies now: the configured one, unless either coordinator has
+ * stored a newer one. While either is paired with a third coordinator, the configured pairing counts as ended. It
+ * resumes afterwards, unless the dataservice has moved to that third coordinator.
  */
 export function pairInForce(configured: StandbyPair, sides: PerCoordinator<Side | null>): StandbyPair {
   let inForce = configured;

@@ -85,7 +85,7 @@ function listAdvice({ tls }: ServiceOptions, url: string): Task[] {
   return tasks.map(({ why, lines }) => ({ why, lines, isAdvice: true }));
 }
 
-/** Writes or deletes the units that watch the operator's certificate. */
+/** Writes or deletes the systemd units that reload the coordinator when the certificate of `--tls-cert` changes. */
 function planRenewalUnits(host: Host, { tls }: ServiceOptions): Change[] {
   const texts = { [RENEWAL_PATH]: tls?.files && renewalPath(tls.files), [RENEWAL_UNIT]: tls?.files && renewalUnit() };
   return Object.entries(texts).flatMap(([name, content]) => {
@@ -104,7 +104,8 @@ async function planServiceStart(
   // systemd also reports a unit as active between two failed starts, so its health is checked too.
   if (isEnabled && isActive && !isChanged && (await isHealthy(address))) return [];
   if (!isActive || before?.port !== address.port) await mustBeFree(address);
-  // The running coordinator holds this port, perhaps on all addresses, so only the new address can be tested.
+  // The running coordinator still holds this port, perhaps on all addresses. So this tests only that the new address
+  // can be bound, on any free port.
   else if (before.host !== address.host) await mustBeFree(address, { port: 0 });
   const apply = async (): Promise<void> => {
     // Restarting the coordinator starts the path unit again, which then watches the new certificate files.

@@ -14,8 +14,8 @@ import { type Change, putFile, SetupError, readIfExistsForSetup, hostPath } from
 import { indented } from "../../agent/tools/setup/tasks.ts";
 
 /**
- * `address` is this coordinator's address. The result's `other` is the address of the coordinator whose standby this
- * one is, by this or an earlier setup.
+ * `address` is this coordinator's address. If this setup or an earlier one has made it a standby, the result's `other`
+ * is the address of its partner. Otherwise `other` is null.
  */
 export function planSeedFiles(
   host: Host,
@@ -52,7 +52,10 @@ export function planSeedFiles(
   return { changes, other: standby?.other.url ?? null };
 }
 
-/** Returns the stored standby file. If this standby's address has changed, it forms a new pair with a higher id. */
+/**
+ * Parses standby.json. If this standby's address has changed, the result has the new address, and a higher id so that
+ * it replaces the pairing that the coordinators have stored.
+ */
 function updateStoredStandby(text: string | null, url: string): StandbyFile | null {
   try {
     const stored = JSON.parse(text ?? "null") as StandbyFile | null;

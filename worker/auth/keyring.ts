@@ -7,13 +7,16 @@ import type { DataserviceSecret, RotationStage, TrustedCas } from "#shared/domai
 
 export interface Keyring {
   /**
-   * Changes with every change that the hosts must confirm. It is random rather than a counter, because a standby may
-   * continue from an earlier revision.
+   * Changes with every change that the hosts must confirm. It is random, because a standby may take over with an
+   * earlier revision, and a counter would then repeat values.
    */
   revision: string;
-  /** The number of the event that the standby's copy must include before anything may rely on the last change. */
+  /**
+   * The number of the event that records the last change. Nothing may rely on that change until the standby has copied
+   * this event.
+   */
   event: number;
-  /** A key without a seed has never been rotated. */
+  /** The seed of each key. A key that has never been rotated has none. */
   seeds: Partial<Record<DataserviceSecret, string>>;
   /** The seed of the connectors' next CA. Clients can be given that CA's certificate before the rotation. */
   announcedSeed: string | null;
@@ -27,8 +30,8 @@ export interface Keyring {
     by: string;
   } | null;
   /**
-   * A rotation that is queued behind the current one. It was requested after the hosts had learned the new secrets, and
-   * one of those hosts may have lost its access since.
+   * A rotation that is queued behind the current one. It cannot be merged into the current one: the hosts had already
+   * learned those new secrets when it was requested, and one of them may have been shut out since.
    */
   next: { secrets: DataserviceSecret[]; by: string } | null;
 }
@@ -64,7 +67,10 @@ export function newSeed(): string {
   return randomBytes(16).toString("hex");
 }
 
-/** Returns the seed that is in use for `secret`. During a rotation that is the new seed from the stage `used` on. */
+/**
+ * Returns the seed that is in use for `secret`. During a rotation, the new seed applies once the stage is `used` or
+ * `retired`.
+ */
 export function getActiveSeed({ seeds, rotation }: Keyring, secret: DataserviceSecret): string | undefined {
   const isUsed = rotation?.stage === "used" || rotation?.stage === "retired";
   return (isUsed ? rotation.seeds[secret] : undefined) ?? seeds[secret];

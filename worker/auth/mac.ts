@@ -29,15 +29,21 @@ export interface Macs {
   token(publicPart: string): string;
   /** The secret part of the monitor's token. */
   monitor(adminToken: string): string;
-  /** A signed summary of the dataservice's state. Members keep it and send it back with their polls. */
+  /**
+   * Signs a voucher, which is a summary of the dataservice's state. Members keep it and send it back with their polls,
+   * so a coordinator can notice that its own state is outdated.
+   */
   voucher(dataservice: string, voucher: Voucher): string;
   /** Verifies and parses a voucher that a member sent back. Returns null if it was not signed with this secret. */
   verifyVoucher(dataservice: string, text: string): Voucher | null;
   /** Proves to an agent that the lease of this epoch has ended. */
   leaseEnded(dataservice: string, epoch: number): string;
-  /** Proves to every copy of this coordinator that one of them has claimed this installation number. */
+  /**
+   * Signs an installation number, which a copy of the coordinator takes when it takes over. The MAC proves to the other
+   * copies that one of them has taken this number.
+   */
   installation(dataservice: string, number: number): string;
-  /** Shows that a copy comes from a coordinator with this secret. */
+  /** Proves that a copy of the dataservice's stored state comes from a coordinator with this secret. */
   copy(dataservice: string): string;
   /** The key with which the agents of a dataservice authenticate each other, 64 hexadecimal digits. */
   peerKey(dataservice: string, seed?: string): string;

@@ -13,8 +13,8 @@ export interface StoredToken {
   /** Set only on the token of a join line, until an agent has polled with it. */
   expiresWallMs?: number;
   /**
-   * Set while this token is waiting to replace the token `id`. Its text is derived again from `seed` each time it is
-   * offered to the agent.
+   * Set on a successor: a new agent token that is waiting to replace the token `id`. The successor's text is derived
+   * again from `seed` each time it is offered to the agent.
    */
   successorOf?: { id: string; seed: string };
 }
@@ -52,12 +52,15 @@ export class TokenTable {
     );
   }
 
-  /** Also removes the token's successor, because whoever held the token may already have received the successor. */
+  /**
+   * Removes a token, and any new token that is waiting to replace it. Whoever held the old token may already have
+   * received the new one.
+   */
   remove(id: string): void {
     this.#sql.exec("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);
   }
 
-  /** Turns a successor into an ordinary token. */
+  /** Turns a token that was waiting to replace another into an ordinary token. */
   confirm(id: string): void {
     this.#sql.exec("UPDATE tokens SET replaces = NULL, seed = NULL WHERE id = ?", id);
   }
@@ -71,7 +74,7 @@ export class TokenTable {
     return row ? rowToToken(row) : null;
   }
 
-  /** Includes successors. */
+  /** Returns the ids of all agent tokens, including those that are waiting to replace another. */
   listAgentTokenIds(): string[] {
     return this.#sql
       .exec<TokenRow>("SELECT id FROM tokens WHERE kind = 'agent'")
@@ -84,7 +87,10 @@ export class TokenTable {
     return row ? rowToToken(row) : null;
   }
 
-  /** Lists the tokens, oldest first. Successors are left out, because each counts as the token that it replaces. */
+  /**
+   * Lists the tokens, oldest first. A token that is waiting to replace another is left out, because the two count as
+   * one.
+   */
   list(): StoredToken[] {
     return this.#sql
       .exec<TokenRow>("SELECT * FROM tokens WHERE replaces IS NULL ORDER BY created_wall_ms, id")

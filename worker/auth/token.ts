@@ -26,7 +26,7 @@ export interface PresentedToken {
  * all dataservices.
  */
 export type Caller = ({ kind: "admin" } | { kind: "monitor" } | { kind: "token"; token: PresentedToken }) & {
-  /** The caller accepts a response only from the deciding coordinator, not from a standby's copy. */
+  /** The caller accepts a response only from the active coordinator, not from a standby's copy. */
   wantsDeciding?: true;
 };
 

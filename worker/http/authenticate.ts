@@ -11,7 +11,7 @@ import { findSecretProblem, type App } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
 import { getAdminTokens } from "./own-secrets.ts";
 
-/** Accepts any valid token. The route must check the token's scope itself. */
+/** Accepts a valid token of any dataservice. The route itself must check which dataservices the caller may see. */
 export const authenticateAnyScope: MiddlewareHandler<App> = async (c, next) => {
   c.set("caller", identify(c));
   return next();

@@ -17,8 +17,8 @@ let collectedAtMs = 0;
 let requests = 0;
 
 /**
- * The function `gc` exists only under `rex coordinator`. This is middleware because a timer would not outlive its
- * request.
+ * Runs a garbage collection if one is due. This is middleware, because a timer in a Worker would not outlive its
+ * request. It does nothing on Cloudflare, where `gc` does not exist.
  */
 export const collectGarbage: MiddlewareHandler = (_, next) => {
   const { gc } = globalThis as { gc?: () => void };

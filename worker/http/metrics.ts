@@ -323,7 +323,10 @@ function samplePerMember(
   });
 }
 
-/** A server that does not respond to its agent may still be serving its clients. */
+/**
+ * Whether the member may be accepting writes. That includes a server that does not respond to its agent, because it may
+ * still be serving its clients.
+ */
 function mayServeWrites({ manager, dataserver, writable }: DatasourceStatus): boolean {
   return manager.state === "online" && (writable || dataserver.state === "unknown");
 }

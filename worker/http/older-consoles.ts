@@ -6,7 +6,8 @@ import type { Context } from "hono";
 import type { Status, WebhookLine } from "#shared/protocol/api.ts";
 
 /**
- * Whether the request comes from a console older than version 0.`minor`. The first release does not identify itself.
+ * Whether the request comes from a console older than version 0.`minor`. Returns false for the first release, which
+ * does not send its version.
  */
 function isConsoleBefore(c: Context, minor: number): boolean {
   const [, found] = /^interrex-console\/0\.(\d+)\./.exec(c.req.header("User-Agent") ?? "") ?? [];
@@ -20,7 +21,8 @@ export function adaptWebhookToConsole<Webhook extends WebhookLine>(c: Context, w
 
 export function adaptStatusToConsole(c: Context, status: Status): Status {
   const { founding } = status;
-  // These consoles print only the explanatory sentence, so they lose nothing without the code.
+  // Consoles before 0.4 do not know this `obstacle` code. They print only the sentence that explains it, so they lose
+  // nothing without it.
   const isUnknown = founding?.obstacle === "host-only-watches" && isConsoleBefore(c, 4);
   return isUnknown ? { ...status, founding: { ...founding, obstacle: null } } : status;
 }

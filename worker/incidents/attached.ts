@@ -9,8 +9,8 @@ import { reportIncident } from "./report.ts";
 import { INCIDENTS_TRACKED, type IncidentTable } from "./table.ts";
 
 /**
- * The event `problem-resolved` follows the end of a doubt within this time. Raising and resolving a different problem
- * would take longer.
+ * Once a possible loss of writes is settled, its `problem-resolved` event follows within this time. Raising and
+ * resolving a different problem would take longer, so an event within this window is about that loss.
  */
 const RESOLUTION_WINDOW_MS = 18_000;
 

@@ -1,6 +1,6 @@
 /**
- * Tracks an incident's doubts, which are writes that may have been lost. Tracking continues long after the incident has
- * ended. These functions mutate the record. Spec: INCIDENT-2
+ * Tracks an incident's doubts. A doubt is a former primary that may have had writes which the new primary lacks.
+ * Tracking continues long after the incident has ended. These functions mutate the record. Spec: INCIDENT-2
  */
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { withoutStatements } from "#shared/domain/errant.ts";
@@ -8,8 +8,8 @@ import type { Loss } from "#shared/domain/loss.ts";
 import type { Doubt, IncidentRecord } from "./record.ts";
 
 /**
- * A client that is still connected to the old primary writes there within this time. Later writes are not attributed to
- * any incident.
+ * Writes on the old primary are attributed to an incident for this long after its end. A client that is still connected
+ * there writes within this time. Later writes are not attributed to any incident.
  */
 const LATE_WRITES_MS = 60_000;
 
@@ -35,20 +35,21 @@ export function hasFilters({ live }: ClusterState, member: string): boolean {
   return live.hosts[member]?.poll.server?.health.troubles.some(({ code }) => code === "replication-filters") ?? false;
 }
 
-/** Adds a doubt for a loss that the state machine has stored in this step. */
+/** If the state machine has just recorded that `member` may have lost writes, adds that to the incident as a doubt. */
 export function recordNewLoss(record: IncidentRecord, member: string, before: ClusterState, state: ClusterState): void {
   const memberBefore = before.durable.members[member];
   const loss = findLoss(record, { member }, state);
   if (!loss || memberBefore?.lostWrites?.includes(loss)) return;
   if (record.doubts.some((doubt) => doubt.member === member && doubt.end === undefined)) return;
-  // Writes that were made directly on a replica are not attributed to an incident that has ended.
+  // If the member was a replica, the writes were made directly on it. They count only for an incident that is still in
+  // progress.
   if (memberBefore?.role === "primary" || record.toWallMs === null)
     record.doubts.push({ member, amount: loss.amount, foundWallMs: loss.wallMs });
 }
 
 /**
- * Updates each open doubt from the loss that it refers to. A member can have other losses, from earlier and later
- * incidents.
+ * Updates each unsettled doubt from the state machine's record of the same loss, and settles the doubt once that record
+ * is gone. The member can also have losses from earlier and later incidents, which are ignored.
  */
 export function updateDoubts(record: IncidentRecord, before: ClusterState, { state, events }: ClusterStep): void {
   for (const doubt of record.doubts.filter(({ end }) => end === undefined)) {
@@ -92,8 +93,8 @@ export function recordLateWrites(record: IncidentRecord, member: string, { durab
 }
 
 /**
- * Finds the member's loss that was found at `foundWallMs`. Without `foundWallMs`, returns its newest loss that was
- * found during or after the incident.
+ * Finds the state machine's record of lost writes on this member that is dated `foundWallMs`. Without `foundWallMs`,
+ * returns the member's newest such record since the incident began.
  */
 function findLoss(
   { fromWallMs }: IncidentRecord,

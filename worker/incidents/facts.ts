@@ -101,7 +101,8 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
       if (event.epoch === record.epoch && event.cause === "found-in-recovery") record.found = "read-only";
       add(`${event.member} can no longer write: ${PROOF_TEXTS[event.proof] ?? event.proof}.`);
     }
-    // The state machine's cause is more accurate than the one that was derived from the first symptom.
+    // The cause that the state machine names replaces the incident's own, which was only derived from the first
+    // symptom.
     const isCause = event.kind === "failover-started" || event.kind === "primary-fencing";
     if (
       isCause &&
@@ -119,8 +120,8 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
 }
 
 /**
- * After a coordinator outage the start of an incident is only an estimate. This moves it to the last write that a
- * member reports.
+ * Moves the incident's start forward to the last write that a member reports. This applies only if the start is an
+ * estimate, as it is after a coordinator outage.
  */
 export function recordLastWrite(record: IncidentRecord, { durable, live }: ClusterState): void {
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};

@@ -21,8 +21,8 @@ const IDLE_MS = 800;
  */
 const CLIENT_RETURN_MS = 20_000;
 /**
- * A pause without a disturbance is remembered for this long, as a measure of how long the applications pause by
- * themselves.
+ * How long to remember a pause in writes that came without any disturbance. Its length shows how long the applications
+ * pause by themselves, so shorter pauses are not reported as stalls.
  */
 const USUAL_PAUSE_MEMORY_MS = 60_000;
 
@@ -37,7 +37,10 @@ export interface Stall {
 }
 
 export class LogActivity {
-  /** The latest period in which the log grew without a pause. If `isExact` is false, `toAt` is only a lower bound. */
+  /**
+   * The latest period in which the log grew without a pause. `seenAt` is when a poll last showed growth. If `isExact`
+   * is false, `toAt` is only a lower bound.
+   */
   readonly growth = { fromAt: -Infinity, toAt: -Infinity, seenAt: -Infinity, isExact: true };
   /** The end of the log, and when a member last confirmed that it ends there. */
   #end = { epoch: 0, position: 0, checkedAt: -Infinity };
@@ -76,7 +79,8 @@ export class LogActivity {
     const [position, { epoch, settings }] = [positionNumber(poll.server.position), durable];
     const pause = this.#pause;
     if (pause && at - (pause.disturbance?.at ?? pause.fromAt) > CLIENT_RETURN_MS) this.#pause = null;
-    // On a busy host a poll can repeat an earlier observation, which does not show that the log has stopped.
+    // On a busy host, a poll can repeat the result of an earlier probe. Its unchanged position then does not show that
+    // the log has stopped growing.
     const isRepeated = position === this.#end.position && poll.server.lookedAfter !== poll.nonce;
     if (epoch !== this.#end.epoch) this.#recordIdle();
     else if (position < this.#end.position || isRepeated) return;
@@ -111,8 +115,8 @@ export class LogActivity {
     const ms = fromAt - pausedAt;
     const usualMs = seenAt - this.#usualPause.at <= USUAL_PAUSE_MEMORY_MS ? this.#usualPause.ms : 0;
     if (ms <= usualMs) return;
-    // TCP doubles its retransmission timeout after each lost packet, so after a disturbance clients can stay blocked
-    // for as long as it lasted.
+    // The disturbance explains the pause if writes resumed soon enough after it. TCP doubles its retransmission timeout
+    // after each lost packet, so after the disturbance ends, clients can stay blocked for as long again as it lasted.
     const isExplained = disturbance && fromAt - disturbance.at <= disturbance.at - pausedAt + HANG_DETECTION_MS;
     if (isExplained) this.#stall = { fromAt: pausedAt, toAt: fromAt, cause: disturbance.cause };
     else if (this.wasSteady) this.#usualPause = { ms, at: seenAt };

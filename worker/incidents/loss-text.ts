@@ -16,7 +16,7 @@ const ASSURANCES = {
   "whole-log": "the next primary has the old one's WAL or binary log to its end",
 };
 
-/** PostgreSQL does not show one session's own settings to another session. */
+/** The caveat for "nothing was lost" on PostgreSQL, which does not show one session's settings to another session. */
 const UNSEEN_SESSIONS =
   " That does not cover a session that lowered synchronous_commit for itself, which Interrex cannot see.";
 
@@ -53,7 +53,8 @@ export function describeLoss(record: IncidentRecord): LossReport {
 function describeLostLog(record: IncidentRecord, successor: string, fencedWallMs: number): LossReport {
   const { member, safeWallMs, freshWallMs, assurance, risk, doubts } = record;
   const open = doubts.filter(({ end }) => end !== "disproved");
-  // A switch shuts the server down cleanly, which flushes every commit.
+  // After a switch the caveat is not needed, because a switch shuts the server down cleanly, which flushes every
+  // commit.
   const exception = record.engine === "postgres" && !record.cause.startsWith("switch") ? UNSEEN_SESSIONS : "";
   if (open.length === 0 && doubts.length > 0)
     return nothingLost(`${member} has returned, with nothing that the primary lacks`, exception);

@@ -20,7 +20,9 @@ export interface Span {
 export interface Doubt {
   member: string;
   amount: LogAmount | null;
-  /** The `wallMs` of the member's `Loss`. It identifies the loss that this doubt tracks. */
+  /**
+   * When the state machine recorded the loss (`Loss.wallMs`). It identifies which of the member's losses this is about.
+   */
   foundWallMs?: number;
   /** Why the member's log may be missing some of those writes. */
   cause?: string;
@@ -30,7 +32,10 @@ export interface Doubt {
    */
   end?: "disproved" | "closed";
   endedWallMs?: number;
-  /** The member was rebuilt or replaced, or its log has become shorter. Its return cannot settle the doubt. */
+  /**
+   * The member was rebuilt or replaced, or its log has become shorter. So comparing it with the primary can no longer
+   * show whether writes were lost.
+   */
   isDataGone?: boolean;
   acknowledgedBy?: string | undefined;
   /** How the member was rebuilt, and what the rebuild has saved of its data. */
@@ -57,7 +62,10 @@ export interface IncidentRecord {
   freshWallMs: Record<string, number>;
   /** The fallback for members that are not in `freshWallMs`: the time at which the epoch began. */
   safeWallMs: number;
-  /** Why the successor has every acknowledged commit, unless there are doubts. */
+  /**
+   * Why the new primary has every acknowledged commit, or null if nothing assures that. Entries in `doubts` override
+   * it.
+   */
   assurance: "switch" | "synchronous" | "whole-log" | null;
   /** Why the successor may be missing acknowledged commits. */
   risk?: "asynchronous" | "unprotected" | "unobserved" | "forced";
@@ -79,7 +87,7 @@ export interface IncidentRecord {
   hasAgentRestarted?: boolean;
   exit?: ServerExit;
   wasDiskFull?: boolean;
-  /** What the primary's agent found, and why it fenced its server. */
+  /** Why the primary's agent fenced its server: it found the server read-only, or its binary log reset. */
   found?: "read-only" | "log-reset";
   /** The description of the problem that made the primary refuse writes. */
   refusal?: string;

@@ -14,11 +14,14 @@ import type { IncidentRecord } from "./record.ts";
 import { INCIDENTS_TRACKED, type IncidentTable } from "./table.ts";
 import { type WriteBlocker, maxPollGapMs, Writability } from "./writability.ts";
 
-/** A silence of all members counts as a gap in observation once it exceeds the poll interval by this much. */
+/** If no member polls for this long beyond the poll interval, that time is recorded as not observed. */
 const GAP_MS = 4_000;
 /** Shorter commit waits are ignored, because a replica that reconnects is briefly not streaming. */
 const MIN_COMMIT_WAIT_MS = 1_000;
-/** Shorter periods with or without writes cannot be told from the delays of the polls themselves. */
+/**
+ * Shorter periods are ignored, both pauses in writes and writes during an incident. They cannot be distinguished from
+ * ordinary delays of the polls.
+ */
 const MIN_STALL_MS = 1_500;
 
 export class IncidentRecorder {
@@ -66,8 +69,8 @@ export class IncidentRecorder {
   }
 
   /**
-   * Keeps the state of the primary's own last poll, and not of any later step, because a connector can report that its
-   * sessions are gone before the primary's poll is overdue.
+   * Remembers the state at the primary's last poll, from which the next incident's record is built. Later steps are not
+   * used: after a failure, a connector can report that its sessions are gone before the primary's poll is overdue.
    */
   #recordWritable(state: ClusterState): void {
     const { phase, epoch } = state.durable;
@@ -87,8 +90,8 @@ export class IncidentRecorder {
   }
 
   /**
-   * Records a stall of the log. Clients can be blocked for longer than a symptom lasts, or with no symptom at all, and
-   * that only shows when they write again.
+   * Records a period in which the log did not grow, by widening the newest incident or adding a new one. Clients can be
+   * blocked for longer than a symptom lasts, or with no symptom at all. That only shows once they write again.
    */
   #recordStall(records: IncidentRecord[], { fromAt, toAt, cause }: Stall, state: ClusterState): void {
     const toWallTime = (at: number): number => Math.round(state.live.wallMs - (state.live.at - at));
@@ -137,7 +140,8 @@ export class IncidentRecorder {
         this.#update(memberIncident, (record) => recordEvidence(record, step));
       if (state.live.hosts[member]?.poll.server?.health.errant)
         this.#update(memberIncident, (record) => recordLateWrites(record, member, state));
-      // An election also raises a doubt about a successor whose promotion has failed.
+      // An election can also record lost writes on an earlier winner whose promotion failed. So during an election,
+      // losses go to the incident in progress.
       const isElection = events.some(({ kind }) => kind === "candidate-chosen");
       if (state.durable !== before.durable)
         this.#update(isElection ? open : memberIncident, (record) => recordNewLoss(record, member, before, state));
@@ -164,8 +168,9 @@ export class IncidentRecorder {
     const { at, wallMs, hosts } = state.live;
     const lastPollAt = lastMemberPollAt(before);
     if (lastMemberPollAt(state) <= lastPollAt) return;
-    // A restarted coordinator takes the length of the gap from the agent, unless that has restarted too. The lease is
-    // only the fallback, because a standby's copy of it is older than its last renewal.
+    // A restarted coordinator does not know when the last poll came, so it uses the time for which the agent got no
+    // reply. If the agent has restarted too, it uses the time since the lease was last renewed. That is only the
+    // fallback, because a standby's copy of the lease can be several renewals old.
     const { poll } = Object.values(hosts).find(({ handledAt }) => handledAt === at) ?? {};
     const isNewAgent = events.some(({ kind }) => kind === "agent-started");
     const awayMs = isNewAgent ? wallMs - (before.lease?.grantedWallMs ?? wallMs) : (poll?.unansweredMs ?? 0);

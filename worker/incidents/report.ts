@@ -49,7 +49,10 @@ const PLANNED: ReadonlySet<IncidentCause> = new Set([
   "operator-shunned",
 ]);
 
-/** These texts replace that of the cause, which does not say who stopped the server. */
+/**
+ * Texts for a server that its own agent stopped because of what it found there. They replace the text in `CAUSES`,
+ * which does not say who stopped the server.
+ */
 const FINDINGS: Record<NonNullable<IncidentRecord["found"]>, [cause: string, evidence: string]> = {
   "read-only": [
     "The server of % was found read-only, so its agent fenced it",

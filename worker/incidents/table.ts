@@ -34,7 +34,10 @@ export class IncidentTable {
     this.#sql.exec("DELETE FROM incidents WHERE id <= ?", record.id - INCIDENTS_KEPT);
   }
 
-  /** Lists the gaps, oldest first. The end of the first gap is the start of the recorded history that is still kept. */
+  /**
+   * Lists the periods in which no member reported, oldest first. The first entry is special: its end marks where the
+   * stored history begins.
+   */
   gaps(): Span[] {
     const select = "SELECT from_wall_ms AS fromWallMs, to_wall_ms AS toWallMs FROM unobserved ORDER BY n";
     return this.#sql.exec<Pick<Span, keyof Span>>(select).toArray();

@@ -85,7 +85,8 @@ export class Writability {
 }
 
 /**
- * Returns why there is no open primary, or "switch" while a switch holds the clients. Returns null if neither applies.
+ * Returns "switch" while a switch makes clients wait. Otherwise returns why no primary accepts writes, or null if one
+ * does.
  */
 function findClosedCause(state: ClusterState): IncidentCause | null {
   const { phase, plan } = state.durable;
@@ -130,7 +131,10 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
     : { cause: "unresponsive", sinceAt: host.unanswered?.from ?? at, isProof: false };
 }
 
-/** A replica whose agent is silent may still acknowledge commits. */
+/**
+ * Returns a symptom if fewer synchronous replicas are seen to stream than commits need. It is not proof while enough
+ * replicas may still be streaming: one whose agent is silent may still acknowledge commits.
+ */
 function findReplicaSymptom(state: ClusterState, primary: string): Symptom | null {
   const { at, hosts } = state.live;
   const { k = 0, members: names = [] } = hosts[primary]?.poll.server?.sync ?? {};

@@ -1,10 +1,10 @@
 /**
  * Manages the Durable Object's alarm, which wakes it when no request arrives.
  *
- * The alarm is a backstop: every poll advances the state machine's time, so no operation depends on it. Setting it
- * costs a write. While the cluster is idle it fires only for webhook deliveries, and to review the problems, which
- * detects that all members are silent. An alarm that is too early stays set until it fires or a delivery ends. It is
- * then set for whatever is due next.
+ * The alarm is only a fallback: every poll advances the state machine's time, so no operation depends on it. Setting it
+ * costs a write. While the cluster is idle, it fires only for webhook deliveries and to review the problems. That
+ * review is what detects that all members are silent. An alarm that is set earlier than needed is left alone until it
+ * fires or a delivery ends. It is then set for whatever is due next.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
@@ -14,9 +14,12 @@ import type { Store } from "./store.ts";
 const BACKSTOP_MS = 60_000;
 /** The platform documents that alarms can be this late. An alarm that is even later counts as lost. */
 const LATENESS_MS = 60_000;
-/** An alarm may stay set this much too late, because a recomputed deadline differs by the time that the poll took. */
+/**
+ * The alarm is not moved if it would fire at most this much too late. Each poll recomputes the deadline, which then
+ * differs by the time that the poll took.
+ */
 const SLACK_MS = 1_000;
-/** An alarm may stay set this much too early. */
+/** The alarm is not moved if it would fire at most this much too early. */
 const EARLY_MS = 10_000;
 /** The alarm's name among the stored timers. */
 const TIMER = "tick";
@@ -30,7 +33,7 @@ export class Alarm {
   constructor(storage: DurableObjectStorage, store: Store) {
     this.#storage = storage;
     this.#store = store;
-    // An earlier instance may have set it.
+    // An earlier instance of this Durable Object may have set the alarm.
     this.#setMs = store.timer(TIMER);
   }
 

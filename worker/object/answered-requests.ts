@@ -3,8 +3,8 @@
  * response, it gets the stored response, and the change is not applied again.
  *
  * The response is written in the same Durable Object event as the change, so the platform keeps both or neither. It is
- * encrypted, because it can contain a new token. A second line of JSON says what the hosts must confirm. Rows from
- * earlier versions do not have that line.
+ * encrypted, because it can contain a new token. The stored text has two lines of JSON: the response, and what the
+ * hosts must confirm. Rows from earlier versions have only the first.
  */
 import type { ConfirmationWait } from "#shared/core/cluster/confirmations.ts";
 import { refuse, type RpcResult, type Refused } from "../rpc-result.ts";

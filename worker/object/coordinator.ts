@@ -4,8 +4,8 @@
  * cluster should do.
  *
  * After the platform has replaced an object, requests can still reach the old instance. So every response that carries
- * authority comes with a write, and the platform withholds the response if that write fails. Not every platform does
- * so, which is why each transaction also checks that no other instance has started.
+ * a lease or a command comes with a write. On an old instance that write fails, and the platform withholds the
+ * response. Not every platform guarantees this, so each transaction also checks that no other instance has started.
  */
 import { DurableObject } from "cloudflare:workers";
 import type { HostChange } from "#shared/domain/host-change.ts";
@@ -115,7 +115,7 @@ import { listIncidents, reportIncident } from "../incidents/report.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 
 export interface CoordinatorEnv {
-  /** Every key of the coordinator is derived from it. It is never stored in an object. */
+  /** The root secret, from which every key of the coordinator is derived. It is never stored in a Durable Object. */
   SECRET: string;
   /** The name that screens show for this coordinator. */
   COORDINATOR_NAME: string;
@@ -264,7 +264,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!found.ok) return explainRefusal(found, this.#dataservice?.state, poll);
     const refused = this.#rights.refuseHost(caller, poll.host);
     if (refused) return refused;
-    // What a member remembers of the cluster's state counts only if this coordinator has signed it.
+    // The poll echoes a summary of the cluster's state from an earlier reply (the voucher). It counts only if it was
+    // signed with this coordinator's secret.
     const voucher = this.#macs.verifyVoucher(poll.dataservice, poll.mac);
     const installation = verifyInstallationNumber(this.#macs, poll);
     const done = found.value.step({ kind: "poll", poll: withJobs(poll), voucher, installation });
@@ -326,8 +327,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       wallMs: known.value.wallMs,
       keyring: this.#store.keyring.read(),
     };
-    // This runs as a write, which fails on a replaced instance. Such an instance may not know that the token was
-    // revoked.
+    // The certificate is issued inside a write, so that it fails on a replaced instance of this object. Such an
+    // instance may not know that the token was revoked.
     const done = found.value.write(() => connectorCertificate(this.#macs, subject, request));
     return done.ok ? done.value : done;
   }
@@ -370,8 +371,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   status(caller: Caller, { withAccepts = false } = {}): RpcResult<Status> {
     const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
-    // The clock is advanced first. An idle dataservice has no alarm, so nothing else would notice that all members are
-    // silent.
+    // A tick first advances the state machine's time. In an idle dataservice the alarm does not do that, so the status
+    // would otherwise not show that all members are silent.
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
@@ -651,8 +652,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /**
-   * Returns what the other coordinator of a pair needs to know about this one. If `pairing` is given, the other's state
-   * is processed first.
+   * Returns this coordinator's role and state, for its partner (active or standby). If `pairing` is given, it first
+   * processes what that says about the partner.
    */
   side(caller: Caller, pairing: Pairing | null): RpcResult<Side> {
     const found = this.#authorize(caller, "administer");
@@ -662,7 +663,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       : { ok: true, value: this.#copies.describeSide(found.value) };
   }
 
-  /** Returns the changes since an earlier copy. It waits for a change for at most `waitMs`. */
+  /**
+   * Returns the rows that have changed since the earlier copy that `since` identifies, or all rows if `since` is empty.
+   * It waits at most `waitMs` for a change.
+   */
   async giveCopy(caller: Caller, since: string, waitMs: number): Promise<RpcResult<ReadableStream<Uint8Array>>> {
     const before = this.#authorize(caller, "administer");
     if (!before.ok) return before;
@@ -684,7 +688,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return referral ?? found.value.write(() => this.#store.appendEvent(event, this.#clock.read().wallMs));
   }
 
-  /** Stores a copy. There is no check of rights here, because the Worker lets only the administrator call this. */
+  /**
+   * Stores a copy of a dataservice's storage, from another coordinator or a backup. Rights are not checked here,
+   * because the Worker lets only the administrator call this.
+   */
   async takeCopy(
     name: string,
     text: ReadableStream<Uint8Array> | null,
@@ -764,7 +771,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     }
     this.#dataservice.logStart();
     const refused = this.#rights.refuse(caller, right) ?? this.#rate.refuse(caller, this.#clock.read().wallMs);
-    // A standby refers these requests to the other coordinator, because a change to its copy would be overwritten.
+    // A standby refers the caller to the active coordinator if the caller asked for that one, or wants to change
+    // tokens, webhooks or hosts. A change to the standby's copy would be overwritten.
     const mustRefer = isStandby(this.#dataservice.state) && (caller.wantsDeciding === true || right === "manage");
     return refused ?? (mustRefer ? this.#dataservice.referral : null) ?? { ok: true, value: this.#dataservice };
   }

@@ -27,7 +27,10 @@ interface CopiesOptions {
 
 export class Copies {
   readonly #options: CopiesOptions;
-  /** The cursor of the last imported copy, and the number of the installation that it came from. */
+  /**
+   * Identifies the last imported copy: its position in the source's history (`cursor`), and the source's installation
+   * number, which grows with each takeover.
+   */
   #lastImported = { cursor: "", number: 0 };
   /** The id of the last event in the copy that the standby has confirmed. */
   copiedEvent = 0;
@@ -43,8 +46,8 @@ export class Copies {
   }
 
   /**
-   * The other coordinator's state is ignored if it has a different dataservice of the same name, because its
-   * installation numbers mean nothing here.
+   * Tells the state machine about the partner coordinator. The partner's state is ignored if it holds a different
+   * dataservice of the same name, because the numbers by which the two count takeovers are then not comparable.
    */
   pair(dataservice: Dataservice, { pair, other }: Pairing): RpcResult<Side> {
     const done = dataservice.step({
@@ -56,8 +59,8 @@ export class Copies {
   }
 
   /**
-   * Resolves when the copy with the cursor `since` is out of date, or after `ms`. While it waits, only a change of the
-   * durable state or a new event ends the wait.
+   * Resolves when the copy that `since` identifies is out of date, or after `ms`. If it is current at the call, only a
+   * change of the durable state or a new event ends the wait early.
    */
   async untilChanged(dataservice: Dataservice, since: string, ms: number): Promise<void> {
     const { storage, store } = this.#options;
@@ -144,8 +147,9 @@ export class Copies {
 class OutdatedCopy extends Error {}
 
 /**
- * Prepares a backup's state for use here. Its pair addresses are dropped, because a backup may be restored anywhere.
- * The takeover must choose an installation number above the one that was in use here.
+ * Prepares a backup's state for use here. `own` is this coordinator's present state, if any. The backup's addresses of
+ * coordinator and standby are dropped, because a backup may be restored anywhere. The takeover that follows must
+ * outrank both states, so `supersededBy` is set to the higher of their installation numbers, which count takeovers.
  */
 function prepareRestoredState(backup: DurableState, own: DurableState | null): DurableState {
   const { pair: _, ...copied } = backup;

@@ -5,10 +5,13 @@ import { migrate, MIGRATIONS } from "./migrations.ts";
 
 export const NEWEST_MIGRATION = MIGRATIONS.at(-1)?.id ?? 0;
 
-/** While the cluster is idle only the lease changes. It is copied once in this many extensions. */
+/** While the cluster is idle, only the lease changes. It is copied to the standby only once in this many renewals. */
 const LEASE_EXTENSIONS_PER_COPY = 32;
 
-/** The fields of a cursor. The first three identify the history that it belongs to. */
+/**
+ * The fields of a cursor, which is the string that identifies the state at which a copy was taken. The first three
+ * identify a history: if one of them differs, the next copy must be a full one.
+ */
 const CURSOR_FIELDS = [
   "creation",
   "generation",
@@ -23,8 +26,8 @@ const CURSOR_FIELDS = [
 type CursorFields = Record<(typeof CURSOR_FIELDS)[number], number | string>;
 
 /**
- * The tables to copy. A growing table has a key, and a condition that selects the rows that may have changed. A table
- * with null is always copied in full.
+ * The tables to copy. A table that keeps growing is copied incrementally: the condition `changed` selects the rows that
+ * may have changed, with the cursor fields in `by` as its parameters. A table with null is always copied in full.
  */
 const TABLES: Record<string, { key: string; changed: string; by: (keyof CursorFields)[] } | null> = {
   state: null,
@@ -58,7 +61,8 @@ export function computeCursor(sql: SqlStorage, { durable, lease }: ClusterState)
     installation: durable.installation.number,
     version: durable.version,
     lease: Math.floor((lease?.serial ?? 0) / LEASE_EXTENSIONS_PER_COPY),
-    // A configuration change can still be running after later operations have begun.
+    // The oldest operation whose rows may still change. A configuration change can still be running after later
+    // operations have begun.
     op: Math.min(durable.operation?.op ?? durable.op, durable.config?.change?.op ?? Infinity),
   };
   return CURSOR_FIELDS.map((name) => fields[name]).join("_");
@@ -69,16 +73,16 @@ function isSameHistory(requested: string, cursor: string): boolean {
 }
 
 /**
- * Returns the id of the last event in the copy with the cursor `requested`, or null if that belongs to another history
- * than `cursor`.
+ * Returns the id of the last event in the copy that `requested` identifies. Returns null if that copy is from another
+ * history than the current `cursor`, for example from before a restart or a takeover.
  */
 export function parseCursorEvent(requested: string, cursor: string): number | null {
   return isSameHistory(requested, cursor) ? Number(requested.split("_")[CURSOR_FIELDS.indexOf("event")]) : null;
 }
 
 /**
- * Returns what has changed since the copy with the cursor `requested`, or everything if that belongs to another
- * history.
+ * Returns the rows that have changed since the copy that `requested` identifies. Returns all rows if that copy is from
+ * another history, for example from before a restart or a takeover.
  */
 export function readTables(
   sql: SqlStorage,
@@ -109,8 +113,8 @@ function listKeyRanges(sql: SqlStorage, table: string, key: string): [number, nu
 }
 
 /**
- * Call this in a transaction. A full copy is written into tables with the schema of its own version, which are then
- * migrated.
+ * Writes a copy into the tables. Call this in a transaction. For a full copy, the tables are first recreated with the
+ * schema of the version that made it, and are migrated afterwards.
  */
 export function writeTables(sql: SqlStorage, copy: Copy, now: { generation: number; wallMs: number }): void {
   if (copy.since === "") {

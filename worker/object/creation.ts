@@ -73,15 +73,18 @@ export function buildInitialSettings(create: Create): Settings {
   return settingsAfter(defaults, withRoomForMargin(defaults, create.settings));
 }
 
-/** Maps the lease durations of the timings `default` and `distant` to their values in version 0.4.0. */
+/**
+ * Maps the lease durations of the timing presets `default` and `distant` to the shorter ones that they had in version
+ * 0.4.0.
+ */
 const EARLIER_TTL_MS = new Map([
   [TIMINGS.default.ttlMs, 5_000],
   [TIMINGS.distant.ttlMs, 10_000],
 ]);
 
 /**
- * A margin of nearly an hour is valid only with the shorter lease of version 0.4.0. In that case this adds the shorter
- * lease to the change. Spec: SETTING-1
+ * Adds the shorter lease of version 0.4.0 to a settings change, if the change is valid only with that lease. This is
+ * the case for a `marginMs` of nearly an hour. Spec: SETTING-1
  */
 export function withRoomForMargin(settings: Settings, change: SettingsChange): SettingsChange {
   const ttlMs = EARLIER_TTL_MS.get(settings.ttlMs);
@@ -92,8 +95,8 @@ export function withRoomForMargin(settings: Settings, change: SettingsChange): S
 }
 
 /**
- * Returns the conflicts that these settings would have with the defaults of version 0.4.0. That version does not refuse
- * later changes because of them, so this one must not either.
+ * Returns the conflicts that these settings would have with the defaults of version 0.4.0. Version 0.4.0 does not
+ * refuse a later change of settings because of such an existing conflict, so this version must not either.
  */
 function earlierConflicts(settings: Settings): SettingProblem[] {
   const keys = (["silentMs", "suspicionMs"] as const).filter((key) => settings[key] === DEFAULT_SETTINGS[key]);

@@ -68,7 +68,10 @@ export class Dataservice {
   readonly #waiters = new ConditionWaiters();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
-  /** What the hosts must confirm of the last request that involved them and was not an operation. */
+  /**
+   * What the hosts must confirm for the most recent change that needs their confirmation. Operations are not tracked
+   * here.
+   */
   #wait: ConfirmationWait | null = null;
 
   /**
@@ -132,14 +135,19 @@ export class Dataservice {
     return this.#instance.creation;
   }
 
-  /** A refusal that refers the caller to the other coordinator of the pair, if that one decides. Otherwise null. */
+  /**
+   * If the partner coordinator has taken over from this one, a refusal that refers the caller to it. Otherwise null.
+   */
   get referral(): Refused | null {
     const { pair, installation } = this.state.durable;
     const answer = pair && installation.supersededBy !== null && refuseSuperseded(this.state);
     return answer && answer.kind === "refused" ? { ok: false, ...answer.refusal, coordinator: pair.other } : null;
   }
 
-  /** Switches to the copy that `write` stores. If `write` throws, nothing has changed. */
+  /**
+   * Replaces the stored state with the copy that `write` stores, and reloads everything in memory from it. If `write`
+   * throws, nothing has changed.
+   */
   replace(write: () => void): void {
     const replace = (): void => {
       this.#transaction(write);
@@ -155,8 +163,9 @@ export class Dataservice {
   }
 
   /**
-   * Writes the start of this instance to the event log, once. Call it for each request, but not for the alarm: each
-   * retry of a webhook can start the object, and would then create yet another event for that webhook. Spec: HOOK-2
+   * Writes the start of this instance to the event log, once. Call it for each request, but not for the alarm. The
+   * alarm for a webhook's retry can start the object, so logging that start would give the failing webhook yet another
+   * event at each retry. Spec: HOOK-2
    */
   logStart(): void {
     if (this.#isStartLogged) return;
@@ -245,7 +254,7 @@ export class Dataservice {
    * Spec: HOOK-2
    */
   startDue(): void {
-    // The deciding coordinator has the same outbox, and delivers it.
+    // A standby delivers nothing. The active coordinator has the same outbox, and delivers it.
     if (this.referral) return;
     try {
       this.#deliverer.deliverDue();
@@ -258,8 +267,8 @@ export class Dataservice {
   }
 
   /**
-   * Call this after each poll. Heartbeats depend on polls because a coordinator that receives none is as useless as one
-   * that is down. Spec: HOOK-5
+   * Queues a message for each heartbeat webhook, at most once a minute. Call this after each poll. Heartbeats are sent
+   * only while polls arrive, because a coordinator that receives none is as useless as one that is down. Spec: HOOK-5
    */
   sendHeartbeats(): void {
     const [{ outbox }, { wallMs }] = [this.#store, this.#clock.last];
@@ -288,8 +297,8 @@ export class Dataservice {
   }
 
   /**
-   * A failed review does not fail the request, and the next review catches up. Only the active coordinator of a pair
-   * reviews.
+   * Runs an update of the problem list or of the hosts' silences, unless this coordinator is a standby. A failure does
+   * not fail the request, and the next update catches up.
    */
   #review(review: () => void): void {
     if (!this.referral) attempt("review", review);

@@ -61,7 +61,7 @@ export class EventStream {
 
   /** Sends events until the stream is over, for whatever reason. */
   async run(): Promise<void> {
-    // The client went away.
+    // Ends the stream when the client goes away.
     this.#writer.closed.catch(() => this.end());
     try {
       await this.#write(`retry: ${RETRY_MS}\n\n`);

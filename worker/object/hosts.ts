@@ -56,8 +56,8 @@ export function changeHosts(
 }
 
 /**
- * Tells an agent why its token is no longer valid. The agent then rejects readers, and on a replaced host it also stops
- * replication. Spec: HOSTS-3, CHECK-2
+ * If a poll was refused because its host was replaced, removed or shut out, returns a refusal that says so. The agent
+ * then rejects read-only clients, and on a replaced host it also stops replication. Spec: HOSTS-3, CHECK-2
  */
 export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
   if (refused.code !== "unauthorized" || !state) return refused;
@@ -73,8 +73,8 @@ export function explainRefusal(refused: Refused, state: ClusterState | undefined
 }
 
 /**
- * If `id` is the last valid token of a host's agent, revokes it and bars the host. Returns null for any other token.
- * Spec: TOKEN-5
+ * If `id` is the last valid token of a host's agent, revokes it, and tells the state machine that the host is shut out.
+ * Returns null for any other token, and changes nothing. Spec: TOKEN-5
  */
 export function revokeLastToken(
   { dataservice, store, clock, by }: HostChangeOptions,
@@ -121,8 +121,8 @@ export function buildHostView(
   const peerKey = macs.peerKey(durable.dataservice, getActiveSeed(keyring, "peer-key"));
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
   const { legacy, startCount, streamTag: reported } = durable.identities[host] ?? {};
-  // The name belonged to another host that was replaced or removed, so the new host gets a stream tag of its own.
-  // Spec: HOSTS-3
+  // If this name belonged to a host that was replaced or removed, the new host gets a new stream tag. The tag
+  // distinguishes its replication connection from the old host's. Spec: HOSTS-3
   const streamTag = startCount === 0 && isBarred({ durable }, host) ? randomBytes(3).toString("hex") : reported;
   const primary = isWatched(state) ? observedPrimary(state) : "primary" in durable.phase ? durable.phase.primary : null;
   const optionalFields = {
@@ -150,7 +150,10 @@ export function signReply(macs: Macs, dataservice: string, body: ReplyBody): Omi
   return { ...reply, mac, leaseEnded, ...(signed && { installation: signed }) };
 }
 
-/** Returns the installation number in a poll, or 0 if it was not signed with this secret. Spec: ONE-2 */
+/**
+ * Returns the installation number in a poll, which identifies the copy of the coordinator that the agent obeys. Returns
+ * 0 if there is none, or if it was not signed with this secret. Spec: ONE-2
+ */
 export function verifyInstallationNumber(macs: Macs, { dataservice, installation }: Poll): number {
   if (!installation) return 0;
   const { number, mac } = installation;

@@ -17,7 +17,7 @@ export const MIGRATIONS: readonly Migration[] = [
       // `generation` identifies the instance that may write. Each start of the object takes the next number.
       "CREATE TABLE meta (id INTEGER PRIMARY KEY CHECK (id = 1), generation INTEGER NOT NULL)",
       "CREATE TABLE state (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT NOT NULL)",
-      // While the cluster is idle, only this row is written. Each response that carries authority increments
+      // While the cluster is idle, only this row is written. Each response that carries a lease or a command increments
       // `confirmations`, so that it always comes with a write.
       "CREATE TABLE lease (id INTEGER PRIMARY KEY CHECK (id = 1), body TEXT, confirmations INTEGER NOT NULL)",
       "CREATE TABLE reigns (epoch INTEGER PRIMARY KEY, body TEXT NOT NULL)",
@@ -46,7 +46,8 @@ export const MIGRATIONS: readonly Migration[] = [
     id: 3,
     name: "each creation has a name of its own",
     statements: [
-      // Generations start from 1 again when a dataservice is deleted and created again in the same object.
+      // `creation` is a random id for each creation of the dataservice. `generation` alone is not unique, because it
+      // starts from 1 again when a dataservice is deleted and created again in the same object.
       "ALTER TABLE meta ADD COLUMN creation TEXT NOT NULL DEFAULT ''",
       "UPDATE meta SET creation = hex(randomblob(16))",
     ],
@@ -75,8 +76,8 @@ export const MIGRATIONS: readonly Migration[] = [
     // Pending deliveries keep their id, because their receiver may already have them.
     statements: ["ALTER TABLE deliveries ADD COLUMN id_suffix TEXT NOT NULL DEFAULT ''"],
   },
-  // This changes no table. It makes earlier versions refuse this storage, because they would make decisions before the
-  // members have confirmed the installation.
+  // This changes no table. It only makes earlier versions refuse this storage. On a copy of the storage, they would
+  // make decisions before the members have confirmed that they obey this coordinator.
   { id: 7, name: "the installation in the state", statements: [] },
   // Version 0.3.0 would ignore what later versions add to the state, so it must refuse this storage.
   {

@@ -1,4 +1,7 @@
-/** Reviews the problems of a dataservice, stores which are raised, and writes their events. */
+/**
+ * Recomputes the problems of a dataservice, stores which of them are raised (announced by a `problem-raised` event),
+ * and writes those events.
+ */
 import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import {
   isSilenceRaised,
@@ -45,8 +48,8 @@ export class ProblemWatch implements ProblemContext {
   }
 
   /**
-   * Reviews the problems, and also stores those that are not raised yet. While no request arrives, each alarm may start
-   * a new instance, which would otherwise forget them.
+   * Reviews the problems, and also stores those that were found but not announced yet. While no request arrives, each
+   * alarm may start a new instance of the object, which would otherwise forget them.
    */
   atAlarm(state: ClusterState, now: ClockReading): void {
     this.#review(state, now, true);
@@ -79,9 +82,11 @@ export class ProblemWatch implements ProblemContext {
 }
 
 /**
- * Returns the state with its clock advanced to now, without a step, because silence must not change any member's state
- * here (Spec: STATE-8). The clock is at least one poll interval, or else each instance that the alarm starts would
- * excuse a silent primary for that long again.
+ * Returns the state with its clock advanced to now. It runs no step, because silence must not change any member's state
+ * here (Spec: STATE-8).
+ *
+ * The clock `at` is set to at least one poll interval. It starts from 0 in each new instance, so every instance that
+ * the alarm starts would otherwise give a silent primary another interval to report.
  */
 function withCurrentTime(state: ClusterState, { at, wallMs }: ClockReading): ClusterState {
   const { live, durable } = state;

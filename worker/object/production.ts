@@ -50,8 +50,8 @@ export function readSurroundings(store: Store, isSelfHosted: boolean): Productio
     .map(({ id, url, template }) => {
       const { pending, delivered, dead } = store.outbox.deliveries(id, { limit: 1 });
       const hasMessages = pending.length + delivered.length + dead.length > 0;
-      // Each heartbeat replaces one that has failed, so only the gap since the last delivered heartbeat reveals the
-      // failure.
+      // A failed heartbeat is deleted when the next one is queued. So only the time since the last delivered heartbeat
+      // reveals that one has failed.
       const gapMs = (pending[0]?.createdWallMs ?? 0) - (delivered[0]?.createdWallMs ?? 0);
       const hasMissedOne = template === "heartbeat" && gapMs > MISSED_HEARTBEAT_MS;
       return {

@@ -40,14 +40,14 @@ interface RotationsOptions {
 
 export class Rotations {
   readonly #options: RotationsOptions;
-  /** When each successor token was first used, by token id. */
+  /** When each replacement token was first used, by token id. */
   readonly #usedMs = new Map<string, number>();
 
   constructor(options: RotationsOptions) {
     this.#options = options;
   }
 
-  /** Call this in a transaction. */
+  /** Starts or queues the rotation that an operator has requested. Call this in a transaction. */
   request({ secrets, trust, announceConnectorCa }: RotationRequest, by: string): RpcResult<null> {
     const { store } = this.#options;
     let keyring = store.keyring.read();
@@ -104,7 +104,11 @@ export class Rotations {
     return { peerKey, secrets: { ...order, ...(token !== undefined && { token }) } };
   }
 
-  /** Creates a successor for the token during a rotation, or if it is the token of a join line. Spec: TOKEN-8 */
+  /**
+   * Advances the replacement of the token with which an agent has polled. It creates a new token if tokens are being
+   * rotated, or if this one comes from a join line. It also revokes the host's old tokens that the agent does not use.
+   * Spec: TOKEN-8
+   */
   #reviewToken(dataservice: Dataservice, token: StoredToken, { host, protocol }: Poll): void {
     const { store, macs } = this.#options;
     if (token.successorOf) this.#finishExchange(dataservice, token.id, token.successorOf.id);
@@ -156,8 +160,8 @@ export class Rotations {
   }
 
   /**
-   * Returns the successor token to offer to an agent, if any. An agent keeps only its newest token, so a standby that
-   * may take over must know that token first.
+   * Returns the new token to offer to an agent in place of the token `id`, if any. It is offered only once the standby
+   * has copied it: an agent keeps only its newest token, and would otherwise be locked out if the standby took over.
    */
   #findTokenToOffer(state: ClusterState, keyring: Keyring, id: string): string | undefined {
     const { store, macs } = this.#options;
@@ -178,7 +182,8 @@ export class Rotations {
     // A rotation of the peer key alone does not wait for absent hosts: that key comes with every reply, so a host that
     // misses the change is not locked out.
     const waitsForAll = secrets.some((secret) => secret !== "peer-key");
-    // The exception is a primary that gets no replies. It accepts writes only while its peers accept its key.
+    // Even such a rotation waits for a primary that cannot reach the coordinator. That primary keeps writing only
+    // through the other agents' promises, for which they must still accept its key.
     const { phase } = state.durable;
     const primaryOnPromises = "primary" in phase && promisedUntil(state) !== null ? phase.primary : null;
     const awaited = this.#listAwaitedHosts(state, keyring);
@@ -247,7 +252,10 @@ function buildSecretsOrder(keyring: Keyring, macs: Macs, durable: ClusterState["
   };
 }
 
-/** The password is also sent after a rotation has ended, for a member that has missed it. */
+/**
+ * Returns the replication password that a member is to use, or null if it was never rotated. It is also sent after a
+ * rotation has ended, for a member that has missed the rotation.
+ */
 function buildPasswordOrder(keyring: Keyring, macs: Macs, name: string): PasswordOrder | null {
   const [seed, oldSeed] = [getActiveSeed(keyring, "replication"), keyring.seeds.replication];
   if (seed === undefined) return null;

@@ -20,7 +20,10 @@ import {
 } from "#shared/domain/tolerance.ts";
 import type { Store, StoredSilences } from "./store.ts";
 
-/** A single lost poll can be either side's fault. The next poll follows within this time. */
+/**
+ * A silence with a lost poll counts only if it is longer than this. A single lost poll can be the fault of either the
+ * host or the coordinator, and the next poll follows within this time.
+ */
 const LOST_POLL_MS = 2_000;
 
 export class Silences {
@@ -87,12 +90,16 @@ export class Silences {
     this.#record(host, ms > minMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
   }
 
-  /** Returns for how long after `fromAt` some host kept polling on time without a break. */
+  /**
+   * Returns for how long after `fromAt` some other host kept polling on time without a break. For that long, the
+   * coordinator was evidently reachable.
+   */
   #witnessedMs({ durable: { settings }, live }: ClusterState, fromAt: number, at: number): number {
     const ends = Object.entries(live.hosts).map(([name, other]) => {
       const sinceAt = this.#onTimeSince.get(name) ?? Infinity;
       if (sinceAt > fromAt || other.handledAt <= fromAt + settings.pollTimeoutMs) return fromAt;
-      // Polls that the coordinator itself has delayed arrive together, so the last moments alone prove nothing.
+      // If the coordinator itself was stalled, all hosts' polls arrive together afterwards. So after a short silence,
+      // another host's poll that has only just arrived proves nothing.
       if (at - fromAt < LOST_POLL_MS && at - other.handledAt < settings.pollTimeoutMs) return fromAt;
       return at <= nextPollDueAt(other) + settings.pollTimeoutMs ? at : other.handledAt;
     });
@@ -122,16 +129,16 @@ function nextPollDueAt({ handledAt, reply }: LiveHost): number {
 }
 
 /**
- * Returns how long the host waited for the last reply, or Infinity if it gave up. A host that gave up polls on its own
- * schedule, and not as it was told.
+ * Returns how long the agent waited for the reply to its previous poll, or Infinity if it gave up. An agent that gave
+ * up polls on its own schedule, not at the interval in that reply.
  */
 function replyWaitMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
   return nonceClocks && nonce === last.reply?.nonce ? nonceClocks.monoMs - last.poll.clocks.monoMs : Infinity;
 }
 
 /**
- * Returns by how much the agent exceeded its assigned interval between a reply and its next poll, measured by clocks
- * that nobody can set.
+ * Returns how much later than told the agent sent this poll, counted from the last reply. It uses the agent's monotonic
+ * and boot clocks, which nobody can set.
  */
 function agentPauseMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
   const { clocks, nonceClocks, unansweredMs = 0 } = poll;

@@ -1,8 +1,12 @@
 /**
- * The webhook messages that a standby coordinator sends itself: that it cannot take over, and that problems have ended
- * which its successor never knew about. Each copy overwrites the standby's events and outbox, so these messages are
- * stored outside of those tables. They need no alarm, because agents or the exchange of copies keep calling until they
- * are delivered. Spec: PROBLEM-6
+ * The webhook messages that a standby coordinator sends on its own. There are two kinds:
+ * - It should take over, but cannot.
+ * - A problem that it announced while it was active is resolved, because the coordinator that replaced it does not know
+ *   that problem.
+ *
+ * Each copy from the active coordinator overwrites the standby's events and outbox, so these messages are stored
+ * outside of those tables. Retries need no alarm, because agents' polls or the exchange of copies keep calling this
+ * object until the messages are delivered. Spec: PROBLEM-6
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { installationProblem } from "#shared/core/cluster/problems/dataservice.ts";
@@ -15,7 +19,10 @@ import type { StoredWebhook } from "../webhooks/webhook-table.ts";
 import type { Store } from "./store.ts";
 
 const KEY = "standby-alerts";
-/** The same delay as for any critical problem. Members turn to the standby a few seconds apart. */
+/**
+ * How long the standby must be unable to take over before it alerts. It is the same delay as for any critical problem,
+ * and allows for members turning to the standby a few seconds apart.
+ */
 const RAISE_AFTER_MS = 15_000;
 
 interface PendingAlert extends Pick<WebhookMessage, "id" | "body"> {
@@ -69,7 +76,10 @@ export class StandbyAlerts {
     this.#sendDue();
   }
 
-  /** Runs `replace`, which stores a copy, and then resolves the problems whose events the copy has erased. */
+  /**
+   * Runs `replace`, which overwrites this coordinator's storage with a copy from the active one. If that erases a
+   * problem which this coordinator had announced, its webhooks get `problem-resolved`.
+   */
   resolveErased(replace: () => void): void {
     const { store } = this.#options;
     const open = Object.values(store.raised().entries).flatMap(({ raised }) => {

@@ -23,8 +23,8 @@ const EVENTS_BATCH = 100;
 export const OPERATIONS_KEPT = 1_000;
 
 /**
- * Identifies one start of the object. `generation` counts the starts, from 1 for each `creation`, because a dataservice
- * can be deleted and created again in the same object.
+ * Identifies one start of the object. `generation` counts the starts. It begins at 1 again if the dataservice is
+ * deleted and created again in the same object, so `creation` is a random id that tells those apart.
  */
 export interface Instance {
   creation: string;
@@ -249,7 +249,10 @@ export class Store {
     }
   }
 
-  /** `requester` gave the command of this step. An operation that the command merely ends keeps its own requester. */
+  /**
+   * Stores an operation. `requester` is who gave the command of this step, and is recorded only for a new operation. An
+   * existing operation keeps its own requester, even if this command ends it.
+   */
   #saveOperation(record: OperationRecord, requester: string | undefined): void {
     const { by } = this.operation(record.op) ?? { by: record.requestedBy === "operator" ? requester : undefined };
     this.#write(

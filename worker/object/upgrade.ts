@@ -63,7 +63,7 @@ const NEW_IN_LEASE = {
   // Earlier versions count all bytes before a position as log records, and none as padding.
   paddingBytes: 0,
   grantedWallMs: 0,
-  // Zero is safe, because the current setting is used if it is larger.
+  // Zero is safe, because the current setting `marginMs` is used instead whenever it is larger.
   marginMs: 0,
 };
 
@@ -91,7 +91,10 @@ function upgradePhase(phase: Phase): Phase {
   }
 }
 
-/** Earlier versions end a recovery as soon as the member streams, regardless of how much it has replayed. */
+/**
+ * Upgrades a recovery that is waiting for its member to follow the primary. It gets no position to reach (`until`),
+ * because earlier versions end a recovery as soon as the member streams.
+ */
 function upgradePlan(plan: Plan | null): Plan | null {
   if (plan?.kind !== "recover" || plan.step.kind !== "following" || "until" in plan.step) return plan;
   return { ...plan, step: { kind: "following", until: null, isRebuilt: false } };
@@ -118,8 +121,8 @@ function upgradeCommand(command: Command, plan: Plan | null): Command | null {
 type ShutCommand = Extract<Command, { kind: "shut" }>;
 
 /**
- * Adds the successor, which earlier versions left out of this command. It is the target of the switch. Returns null if
- * that switch is over, because the command is then useless.
+ * Adds the next primary (`heir`) to a `shut` command, because earlier versions left it out. It is the target of the
+ * switch. Returns null if that switch is over, because the command is then useless.
  */
 function withSuccessor(command: Omit<ShutCommand, "heir">, plan: Plan | null): ShutCommand | null {
   return plan?.kind === "switch" && plan.op === command.op ? { ...command, heir: plan.target } : null;

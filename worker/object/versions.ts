@@ -6,7 +6,10 @@ import { RELEASE } from "#shared/domain/version.ts";
 import type { Status } from "#shared/protocol/api.ts";
 
 const USER_AGENT_PATTERN = /^interrex-agent\/(\d[\w.+-]{0,31})(?: |$)/;
-/** The release for each protocol version that only one release speaks. The first release does not identify itself. */
+/**
+ * The release that a protocol version implies, for agents that send no version in their User-Agent, like those of the
+ * first release. Only protocol versions that a single release speaks are listed.
+ */
 const RELEASE_BY_PROTOCOL: Record<number, string> = { 1: "0.1.0", 2: "0.2.0" };
 
 export class AgentVersions {

@@ -38,8 +38,8 @@ export function findAction(commandLine: string, status: Status): PageAction | nu
 }
 
 /**
- * If the coordinator was downgraded while the page was open, it does not list the commands that it accepts. It still
- * refuses invalid ones.
+ * Whether the coordinator lists this command as possible now. A coordinator that was downgraded while the page was open
+ * sends no such list. All commands are then offered, and it still refuses invalid ones.
  */
 function isAccepted(commandLine: string, { accepts }: Status): boolean {
   return accepts?.includes(commandLine) ?? true;

@@ -67,7 +67,8 @@ export function listMemberFigures(datasource: DatasourceStatus, status: Status):
   else if (manager.version !== undefined) figures.splice(3, 0, ["Agent", manager.version]);
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : formatDurationInAnyUnit(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
-  // The time belongs to the stored state, so it is hidden when the card shows another state, such as STOPPED or SILENT.
+  // "In this state for" refers to the stored state, so it is hidden when the card shows another state, such as STOPPED
+  // or SILENT.
   const isAsStored = describeMemberState(datasource, status).word === datasource.state.toUpperCase();
   return figures.filter(([name]) => isAsStored || name !== "In this state for");
 }
@@ -84,7 +85,10 @@ function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
   return leftMs === 0 ? "over" : `${(leftMs / 1_000).toFixed(1)} s left`;
 }
 
-/** Texts for newer causes, for which the field `reason` only has an older, less exact kind. */
+/**
+ * Texts for the reasons that were added in later releases. They arrive in `cause`, while `reason` holds only an older,
+ * less exact substitute.
+ */
 const NEWER_CAUSE_TEXTS: Record<string, string> = {
   "not-replicating": "gets nothing from the primary",
   "log-removed": "the primary has deleted the changes that it needs",

@@ -12,7 +12,10 @@ const BUSY_POLL_MS = 400;
 const EVENTS_PAGE = 1_000;
 /** The time range of the charts. */
 const SAMPLES_KEPT_MS = 3_600_000;
-/** Over a shorter interval, the positions that agents report say little about how fast the log grows. */
+/**
+ * The minimum time between two samples. Over a shorter interval, the positions that agents report say little about how
+ * fast the log grows.
+ */
 const SAMPLE_EVERY_MS = 5_000;
 
 export interface Snapshot {
@@ -143,7 +146,8 @@ export class LiveDataservice {
         samples: keepRecent([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs >= next)]),
       });
     } catch {
-      // The charts then start now. The status request reports the error if it fails too.
+      // Without the stored samples, the charts begin at the present. No error is shown here, because the status request
+      // shows one if it fails too.
     }
   }
 
@@ -184,7 +188,8 @@ export class LiveDataservice {
 
   #update(change: Partial<Snapshot>): void {
     this.#snapshot = { ...this.#snapshot, ...change };
-    // A late response would make Hono render a view again that the visitor has left.
+    // The view is notified only while the page is active. Otherwise a late response would make Hono re-render a view
+    // that the visitor has left.
     if (this.#session) this.#onChanged(this.#snapshot);
   }
 }

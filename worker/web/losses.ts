@@ -39,8 +39,9 @@ export function summarizeLossProblem({ severity, facts = {} }: ProblemLine): Los
 }
 
 /**
- * Returns a line for each loss that nobody has acknowledged, preceded by one for an outage whose loss is not known yet.
- * Without any such loss, it returns the verdict on a recent incident.
+ * Returns the lines about lost writes: one for each loss that no operator has acknowledged. If it is not known yet
+ * whether the last incident lost writes, a line that says so comes first. If there is no unacknowledged loss, the only
+ * line says whether a recent incident lost writes.
  */
 export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: IncidentLine | null): LossLine[] {
   const losses = problems.filter(({ code }) => code === "writes-lost");

@@ -91,8 +91,9 @@ function watchedVerdict({ primary, problems = [] }: Status, writable: readonly s
 }
 
 /**
- * Returns a link to the other coordinator of the pair, if this one is unreachable or not active. Otherwise, or without
- * a pair, returns null. The page cannot query the other coordinator, so it does not claim that a takeover has happened.
+ * If this coordinator is unreachable or not active, returns a link to its partner (active or standby). Returns null
+ * otherwise, or if it has no partner. The page cannot query the partner, so the text does not say that a takeover has
+ * happened.
  */
 export function findOtherCoordinator({ coordinator }: Status, isLost: boolean): { why: string; url: string } | null {
   const { standby, standing, otherUrl } = coordinator;

@@ -15,7 +15,7 @@ import {
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
 const MAX_CONCURRENT = 4;
-/** After this time an attempt has ended, or the instance that made it has. */
+/** After this time, an attempt to deliver has certainly ended, or the instance of the object that made it is gone. */
 const BACKSTOP_MS = DELIVERY_TIMEOUT_MS + 5_000;
 const CLOCK_STEP_MS = 1_000;
 
@@ -115,8 +115,9 @@ export class Deliverer {
 }
 
 /**
- * Returns when to check the outbox again for this delivery. A delivery that is due is in flight, or waits for another
- * to end. The end of each attempt triggers a check, and the backstop covers the case that it does not.
+ * Returns when to check the outbox again for this delivery. A delivery that is already due is either in flight or
+ * waiting for another to end. The end of an attempt normally triggers the next check, so `BACKSTOP_MS` is only a
+ * fallback.
  */
 function computeNextCheckMs({ nextTryWallMs }: NextDelivery, nowMs: number): number {
   return nextTryWallMs <= nowMs ? nowMs + BACKSTOP_MS : nextTryWallMs;

@@ -110,7 +110,8 @@ function buildOtherNotification(
     return text === null ? null : { text, incident: null };
   }
   const isOver = event.kind === "problem-resolved";
-  // No message is needed here, because the next problem, or `recovery-completed`, has one.
+  // A problem that was replaced by another, or ended by a recovery, needs no message here. The new problem or the event
+  // `recovery-completed` has its own.
   const isReportedElsewhere = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
   if (event.severity === "info" || isReportedElsewhere) return null;
   const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;

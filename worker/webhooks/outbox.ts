@@ -120,8 +120,8 @@ export class Outbox {
   }
 
   /**
-   * Returns the next delivery of each webhook. That is the oldest pending one that still blocks the queue, or an even
-   * older one that no longer blocks it and is due.
+   * Returns the next delivery of each webhook. That is normally its oldest pending one. A delivery that has failed
+   * `ORDERED_TRIES` times no longer blocks newer ones, and is chosen only when its own retry is due first.
    */
   nextDeliveries(wallMs: number): NextDelivery[] {
     return this.#sql

@@ -78,8 +78,8 @@ function withTimeout<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
 }
 
 /**
- * Whether the refusal points to another coordinator. Both coordinators of a pair are scraped, and only the deciding one
- * reports the dataservice.
+ * Whether the refusal points to another coordinator. Prometheus scrapes both the active coordinator and its standby,
+ * and only the active one reports the dataservice.
  */
 function isServedElsewhere(result: RpcResult<unknown>): boolean {
   return !result.ok && result.coordinator !== undefined;
