@@ -1016,9 +1016,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "POLICY-1",
     what: "stopped servers are started in every policy",
     file: GOALS,
-    search:
-      'return policy === "automatic" || (plan?.kind === "switch" && plan.primary === name);\n}\n\n/** A server that does not start',
-    replace: "return true;\n}\n\n/** A server that does not start",
+    search: 'return policy === "automatic" || (plan?.kind === "switch" && plan.primary === name);',
+    replace: "return true;",
   },
   {
     id: "asserted-though-heard",
