@@ -68,7 +68,8 @@ const STRANGERS_NOT_COUNTED: PostgresCondition = {
     const found = `commits wait for ${count} instead of ${needed} acknowledgements: ${why}`;
     return { found, remedy: REMEDY_ALWAYS_RESTORED, breaks: count < needed ? ["G2"] : [] };
   },
-  // This does not call `sync`, which would terminate the streams that are being counted.
+  // This writes the setting directly. `actions.sync` would terminate the streams when only the number of
+  // acknowledgements changes, and those are the streams being counted.
   async restore(actions, { dataDirectory, contested }, { sync }) {
     if (!sync) return;
     const value = renderStandbyNames({ ...sync, k: countRequiredAcks(sync, contested) });
@@ -96,8 +97,8 @@ const NO_STRANGER: PostgresCondition = {
 };
 
 /**
- * Returns `["off"]` if any of the `synchronous_commit` values means off. With that value, a server crash loses commits
- * that are in no WAL. Spec: LOSS-3
+ * Returns `["off"]` if any of the `synchronous_commit` values means off, and otherwise an empty list. With `off`, a
+ * server crash can lose acknowledged commits that were not yet written to the WAL. Spec: LOSS-3
  */
 function listOffValue(values: readonly string[]): string[] {
   return values.some((value) => /^(?:off|false|no|0)$/i.test(value)) ? ["off"] : [];
@@ -118,7 +119,7 @@ const COMMITS_WAIT: PostgresCondition = {
     }));
     if (!waitsForReplicas(server))
       scopes.unshift({ found: `${server} for the server`, remedy: setWithReload("synchronous_commit", "on") });
-    // Only two fit into a poll. The others are named once these are fixed.
+    // A poll has room to name only two of these places. The others are named once those two are fixed.
     const named = scopes.slice(0, 2);
     if (named.length === 0) return null;
     const more = scopes.length > named.length ? `, and not on in ${scopes.length - named.length} more places` : "";
@@ -246,7 +247,8 @@ const NO_TARGET: SettingsCondition = {
   evaluate({ loaded, isInRecovery }) {
     const [name, value] = findRecoveryTarget(loaded) ?? [];
     if (name === undefined) return null;
-    // The recovery target is overridden only when the agent starts the server.
+    // The agent overrides the recovery target whenever it starts the server. So on a primary, the target matters only
+    // for a later start by hand.
     const who = isInRecovery ? "the replica" : "if somebody starts it by hand as a replica, it";
     return {
       found: `${name} is '${value}': ${who} stops replaying there, or becomes writable`,

@@ -151,7 +151,10 @@ function isMember(getDesired: ObserveOptions["getDesired"]): boolean {
   return (getDesired?.()?.role ?? "unfounded") !== "unfounded";
 }
 
-/** Whether the server is ordered to follow an upstream. In MAINTENANCE a replica is left to its operator. */
+/**
+ * Whether the coordinator has told the server to follow an upstream. False in MAINTENANCE, where a replica is left to
+ * its operator.
+ */
 function isOrderedToFollow(getDesired: ObserveOptions["getDesired"]): boolean {
   const { upstream = null, isMaintenance = false } = getDesired?.() ?? {};
   return upstream !== null && !isMaintenance;
@@ -186,11 +189,11 @@ class PostgresDriver implements Driver {
   /** No standby is restarted to raise its settings until this has expired. */
   #raiseLimitsCooldown = new Deadline(0);
   readonly #tornRecords = new TornRecordDetector();
-  /** Whether the last reply named a position from which another member continues to replicate. */
+  /** Whether the coordinator's last reply gave, for at least one other member, the position from which it needs WAL. */
   #hadContinuingMember = false;
   #slotsPause = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
-  /** The WAL receiver last seen after the upstream closed the watch connection. */
+  /** The pid of this server's WAL receiver, as `#hasReceiverEnded` last saw it. */
   #receiverPid: number | null = null;
   #settingsStamp = "";
   #checkpointTimer: NodeJS.Timeout | undefined;
@@ -242,8 +245,9 @@ class PostgresDriver implements Driver {
       isInUse: (slot) => this.#probe.slot === slot,
     });
     this.#upstreamWatch = new UpstreamWatch({
-      // The watch uses an idle replication connection. It needs no privilege beyond those of the stream, it is not a
-      // client backend that a session block would wait for or terminate, and it does not count toward a sync set.
+      // The loss of the upstream is detected through an idle replication connection to it. That needs no privilege
+      // beyond those of the stream, and does not count toward a sync set. It is also not a client session, which a
+      // switch would wait for or terminate.
       connectionTo: (upstream, onEnd) => new ServerConnection(this.#remoteTarget(upstream, "watch"), onEnd),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
@@ -285,8 +289,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * After SIGTERM (a smart shutdown) the server refuses new clients and waits for every session to end, including the
-   * agent's. Spec: FENCE-8
+   * Closes the agent's ordinary sessions. After SIGTERM (a smart shutdown) the server refuses new clients and waits for
+   * every session to end, including the agent's. Spec: FENCE-8
    */
   #closeIdleSessions(): void {
     this.#control.discard();
@@ -357,8 +361,8 @@ class PostgresDriver implements Driver {
 
   keepLog(needs: readonly LogNeed[]): void {
     this.#probe.foreignStandbys.applyReports(needs);
-    // If no member is known to continue replicating, the primary is being replaced. Clients are waiting for that, so
-    // slot maintenance pauses.
+    // If the coordinator no longer knows any member's replication position, the primary is being replaced. Slot
+    // maintenance then pauses, so that it does not slow down the failover.
     const hasContinuingMember = needs.some(({ from }) => from !== null);
     if (this.#hadContinuingMember && !hasContinuingMember) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
     this.#hadContinuingMember = hasContinuingMember;
@@ -564,7 +568,8 @@ class PostgresDriver implements Driver {
     const saved = this.#isHalfRewound ? Promise.resolve() : saveLeftoverWal({ ...task, options }, fork);
     await saved.catch(({ message }: Error) => {
       const found = `WAL that the archive lacks cannot be kept (${message})`;
-      // A clone keeps the old data directory, so the WAL is not lost.
+      // A clone keeps the old data directory, so the WAL is not lost and a warning is enough. A rewind would discard
+      // that WAL, and is refused.
       if (!fork || options.rebuild?.kind !== "rewind") return options.log.warn(`${found}: it stays in the old pg_wal`);
       throw new Refusal("log-not-kept", `${found}: repair the archive or make room, then recover the member again`);
     });
@@ -650,7 +655,10 @@ class PostgresDriver implements Driver {
     for (const connection of this.#shortConnections) connection.discard();
   }
 
-  /** This runs exclusively, because it may restart the server. */
+  /**
+   * Applies a sync set to a standby that answers no queries. No other task may run meanwhile, because this may restart
+   * the server.
+   */
   async #syncWithoutSql(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
     const work = (control: Control) => syncWithoutSql({ ...control, onExit: this.#onExit }, set);
     await assertOk(this.#runExclusively(remainingMs, work));
@@ -683,8 +691,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * Restarts a standby that is waiting for the rest of a WAL record that its upstream has discarded. The start
-   * procedure removes the cause.
+   * Restarts a standby that is waiting for the rest of a WAL record that its upstream has discarded. The start then
+   * creates the segment that lets replay continue (see `wal/torn-record.ts`).
    */
   async #restartIfRecordIsTorn({ applied }: Observation): Promise<void> {
     if (!this.#tornRecords.isRestartDue(this.#options.dataDirectory, applied)) return;
@@ -756,8 +764,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * During a switch this is called repeatedly until the primary has stopped. Checking the process is cheaper than a
-   * query.
+   * Whether this server no longer has a WAL receiver. During a switch this is called repeatedly until the primary has
+   * stopped, so it first checks the known process, which is cheaper than a query.
    */
   async #hasReceiverEnded(): Promise<boolean> {
     if (this.#receiverPid !== null && isReceiver(this.#receiverPid)) return false;
@@ -767,14 +775,15 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * Schedules the checkpoint that pg_rewind and a fast next start need. It is delayed so that no client has to wait for
-   * it. It also waits for `walSecured`, because until then its connection must retain the WAL (see
+   * Schedules the checkpoint after a promotion, which pg_rewind and a fast next start need. It is delayed so that no
+   * client has to wait for it. It also waits for `walSecured`, which resolves once the segments that the archive lacks
+   * are queued for archiving. Until then, a temporary slot on the checkpoint's connection retains them (see
    * `archive/received.ts`).
    */
   #scheduleCheckpoint({ signal }: TaskContext, walSecured: Promise<void>): void {
     const checkpoint = async () => {
-      // The promotion changed a setting that a primary does not use. The reload was put off, because it makes every
-      // server process reread all settings.
+      // The promotion cleared `primary_conninfo`, which a primary does not use. So the reload could be put off until
+      // now: it makes every server process reread all settings.
       await this.#control.queryWithin("SELECT pg_reload_conf()", RELOAD_TIMEOUT_MS).catch(() => {});
       await walSecured;
       if (!signal.aborted && !this.#supervisor.isClosed) this.#checkpointNow();
@@ -809,8 +818,8 @@ class PostgresDriver implements Driver {
   }
 
   /**
-   * The target for every local connection except the session block's own. The connection is opened between two scans of
-   * the block, so that the block does not terminate it.
+   * The target for every local connection except that of the session block, which terminates client sessions during a
+   * switch. The connection is opened between two of the block's scans for sessions, so that it is not terminated too.
    */
   #localTarget(applicationName: string): ConnectionTarget {
     return { ...this.#baseTarget(applicationName), beforeConnect: () => this.#sessionBlock.waitBetweenScans() };

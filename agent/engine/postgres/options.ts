@@ -14,9 +14,10 @@ export type RebuildOptions = { keepDirectory: string } & (
 const MAX_NAME_LENGTH = 63;
 
 /**
- * Returns the `application_name` for a session that is not the member's replication stream. The server truncates long
- * names, so the member's name is shortened instead of the suffix. Without the suffix the session would count as the
- * member's stream, and synchronous commits would wait for a base backup.
+ * Returns the `application_name` for a session that is not the member's replication stream: the member's name, with
+ * `purpose` as a suffix. The server would truncate a long name and so cut off the suffix, which is why the member's
+ * name is shortened here. Without the suffix the session would count as the member's stream, and synchronous commits
+ * would wait for a base backup.
  */
 export function buildApplicationName(applicationName: string, purpose: string): string {
   return `${applicationName.slice(0, MAX_NAME_LENGTH - purpose.length - 1)}-${purpose}`;
@@ -51,7 +52,10 @@ export interface PostgresOptions {
   replicationUser: string;
   /** A libpq password file that the server's account can read; null where none is needed. */
   passwordFile: string | null;
-  /** The member's name. Together with `streamTag`, it names the member's stream on its upstream. */
+  /**
+   * The member's name, under which its server streams from the upstream. A host that has replaced the member's old host
+   * appends `streamTag`.
+   */
   applicationName: string;
   streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */

@@ -49,7 +49,8 @@ export function postgresWatcher(options: PostgresOptions): Engine {
       observe: () => conditions.observe(observe, () => BEFORE_BOOTSTRAP),
       forget: () => probe.forget(),
       check: (among) => checkServer(options, readOnly(checkTarget), among),
-      // The profile compares session defaults, so this connection must not override them with read-only mode.
+      // This connection is not made read-only. It reads the server's settings for comparison with other members, and
+      // that option would hide the server's own default.
       readProfile: (ms) => readProfile(checkTarget, { options, major: readMajorVersion(dataDirectory), ms }),
       close: () => probe.close(),
     };

@@ -37,8 +37,8 @@ export class ArchiveAtStart {
   }
 
   /**
-   * Blocks the archive, if the server has one. If a freeze or a promotion has already blocked it, it stays blocked
-   * until the server is told to follow a primary.
+   * Blocks the archive for this start, if the server has a `restore_command` and can start without it. A block that a
+   * freeze or a promotion has set is left alone: it stays until the server is told to follow a primary.
    */
   block(settings: string[]): void {
     if (!settings.some((setting) => setting.startsWith("restore_command="))) return;

@@ -45,8 +45,8 @@ export class ArchiveBacklog {
       return;
     }
     const { mtimeMs } = await stat(join(this.#directory, file));
-    // An archiver that is working through a backlog has only just reached this file, so the file's age does not show
-    // that it is stuck.
+    // If the archiver is working through a backlog, it has only just reached this file. The wait is then counted from
+    // now, and not from the file's modification time.
     if (this.#next?.file !== file) this.#next = { file, reachedWallMs: this.#next?.isBacklog ? Date.now() : 0 };
     this.#next.isBacklog = ready.length > 1;
     const sinceWallMs = Math.max(mtimeMs, this.#next.reachedWallMs);

@@ -1,8 +1,10 @@
 /**
  * Runs the operator's `archive_command` and `restore_command` as the server would, but on a copy of one file in a
- * temporary directory. The directory matters: tools such as pgBackRest and WAL-G also archive any other file marked
- * `.ready` next to the given one, which may be WAL from after a timeline fork, and `archive-push-queue-max` drops the
- * file if too much WAL is marked `.ready`.
+ * temporary directory.
+ *
+ * The separate directory hides the other `.ready` files from the command. Tools such as pgBackRest and WAL-G would
+ * archive those too, although they may be WAL from after a timeline fork. And pgBackRest's `archive-push-queue-max`
+ * drops the given file if too much WAL is marked `.ready`.
  */
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -52,9 +54,9 @@ export interface Archive {
 }
 
 /**
- * Returns null if the server does not archive, also archives as a standby (`archive_mode = always`), or uses an
- * `archive_library`, which only the server can run. The settings are read from the configuration files, because a fence
- * or a start would mistake `postgres -C` for a server process.
+ * Returns access to the server's WAL archive. Returns null if the server does not archive, if it archives even as a
+ * standby (`archive_mode = always`), or if it uses an `archive_library`, which only the server can run. The settings
+ * are read from the configuration files, because a fence or a start would mistake `postgres -C` for a server process.
  */
 export function getArchive(options: PostgresOptions, signal?: AbortSignal): Archive | null {
   const names = ["archive_mode", "archive_command", "archive_library", "restore_command", KEPT_RESTORE_COMMAND];
@@ -106,9 +108,9 @@ export function getArchive(options: PostgresOptions, signal?: AbortSignal): Arch
 }
 
 /**
- * Returns a function that checks whether `restore_command` finds a file, even if a freeze has hidden the command.
- * Returns null if there is no command. Unlike `getArchive`, this works inside `withoutArchiveCommands`, so the caller
- * must wait for each result.
+ * Returns a function that checks whether `restore_command` finds a file, even if a freeze has disabled the command.
+ * Returns null if there is no command. Unlike with `getArchive`, `withoutArchiveCommands` neither prevents these
+ * lookups nor waits for them, so the caller must wait for each result.
  */
 export function createArchiveLookup(options: PostgresOptions, ending: AbortSignal): Archive["has"] {
   const restore = operatorRestoreCommand(options);
@@ -134,7 +136,8 @@ async function runCommand(
     args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => placeholders[placeholder] ?? placeholder)],
     owner: options,
     workingDirectory: options.dataDirectory,
-    // pgBackRest's asynchronous spool belongs to the server, and records a dropped segment as archived.
+    // Turns off pgBackRest's asynchronous mode. Its spool belongs to the server, and records a dropped segment as
+    // archived.
     environment: { PGBACKREST_ARCHIVE_ASYNC: "n" },
     signal: signal ? AbortSignal.any([signal, ending]) : ending,
     deadline: new Deadline(FILE_TIMEOUT_MS),

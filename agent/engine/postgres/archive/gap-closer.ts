@@ -1,6 +1,6 @@
 /**
- * A hook that runs before a data directory is rebuilt. It lets the component that can list the archive fill the
- * archive's gaps with WAL from that directory. Spec: SLOT-2
+ * A hook that runs before a data directory is rebuilt. A backup tool that can list the archive registers a "gap closer"
+ * here, which archives the segments that the archive lacks and that directory still has. Spec: SLOT-2
  */
 import { once } from "node:events";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -20,8 +20,9 @@ export function registerGapCloser(dataDirectory: string, closer: GapCloser): voi
 }
 
 /**
- * Never rejects, because a failing archive must not keep a member from rejoining. `findFork` returns null if no WAL is
- * known to have survived.
+ * Runs the registered gap closer, if there is one, for the WAL before the fork. `findFork` returns the point up to
+ * which this server's WAL is part of the primary's history, or null if that is unknown. Never rejects, because a
+ * failing archive must not keep a member from rejoining.
  */
 export async function closeGapsBefore(
   { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,

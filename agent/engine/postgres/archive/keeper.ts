@@ -80,15 +80,16 @@ export class ArchiveKeeper {
   }
 
   /**
-   * Archives the history files after a promotion. A restore cannot reach the new timeline until the history files of
-   * all lower numbers are archived. Never rejects.
+   * Archives the missing timeline history files after a promotion. A restore cannot reach the new timeline until the
+   * history files of all lower timelines are archived. Never rejects.
    */
   async afterPromotion(fence: AbortSignal): Promise<void> {
     const { dataDirectory, log } = this.#options;
     const signal = AbortSignal.any([fence, this.#closing.signal]);
     try {
       const archive = getArchive(this.#options, signal);
-      // Without a `restore_command` the archive cannot be queried, so all reserved timelines are archived.
+      // Without a `restore_command` the archive cannot be queried. So the empty history files of all timeline numbers
+      // that the promotion skipped are archived.
       if (!archive?.fetch) return archiveReservedTimelines(dataDirectory);
       const timeline = newestTimeline(dataDirectory);
       const lineage = { timeline, history: new TimelineHistories(dataDirectory).ancestors(timeline) };
@@ -137,8 +138,9 @@ export class ArchiveKeeper {
     } else if (!isArchivingLeftoverWal(dataDirectory) && listReadyFiles(dataDirectory).some(survives)) {
       archiveLeftoverWal({ options, signal }, survives);
     }
-    // A server that is not past the spooled timelines yet, such as a restored one, cannot tell which segments belong to
-    // the surviving history.
+    // Archives the spool, which holds copies of an old primary's unarchived segments. That waits until the server is on
+    // a later timeline than all of them. Before that, as after a restore, it cannot tell which of them belong to the
+    // current primary's history.
     if (position && listSpooled(options).every((file) => Number.parseInt(file.slice(0, 8), 16) < timeline))
       this.#spoolError = await drainSpool(options, archive, { systemId: position.systemId, survives });
   }

@@ -24,15 +24,18 @@ const RETRY_MS = 10_000;
 const REBUILD_FILE_TIMEOUT_MS = 10_000;
 
 type ArchivingContext = Pick<Control, "options" | "signal">;
-/** Whether a file in this server's `pg_wal` belongs to the surviving timeline history. */
+/**
+ * Whether a file in this server's `pg_wal` has survived the failover, that is, belongs to the current primary's
+ * timeline history.
+ */
 export type SurvivingWalFilter = (file: string) => boolean;
 
 /** The running archiving job of each data directory. A new job replaces the previous one. */
 const runningJobs = new Map<string, AbortController>();
 
 /**
- * Starts archiving in the background, and never blocks or throws. By default every file is archived, because all WAL of
- * a server that may follow the primary has survived. Spec: FENCE-1, SLOT-2
+ * Starts archiving the `.ready` files in the background, and never blocks or throws. By default every file is archived,
+ * because a server that is allowed to follow the primary has no diverged WAL. Spec: FENCE-1, SLOT-2
  */
 export function archiveLeftoverWal(archiving: ArchivingContext, survives: SurvivingWalFilter = () => true): void {
   const { dataDirectory, log } = archiving.options;
@@ -65,7 +68,8 @@ async function archiveAll({ options, signal }: ArchivingContext, survives: Survi
   await until({ everyMs: RETRY_MS, signal, ref: false }, async () => {
     const archive = listRemaining().length === 0 ? null : getArchive(options);
     if (!archive) return true;
-    // If the archive hangs, the next restartpoint could remove the segments first, so they are copied to the spool.
+    // If the archive hangs, the next restartpoint could remove the segments before they are archived. So they are
+    // copied to the spool directory (see `spool.ts`).
     const spoolRemaining = async (): Promise<void> => {
       try {
         await spool(options, listRemaining());
@@ -110,14 +114,15 @@ function archiveEach(
 function segmentsBeforeFork(dataDirectory: string, { timeline, lsn }: LogPoint): SurvivingWalFilter {
   const segmentBytes = readSegmentBytes(dataDirectory, timeline);
   const history = [...new TimelineHistories(dataDirectory).ancestors(timeline), { timeline, endLsn: lsn }];
-  // Timeline 0 does not exist, so no file after the fork matches.
+  // The filter gets a lineage that continues on timeline 0 after the fork. That timeline does not exist, so no file
+  // after the fork matches.
   return (file) => segmentBytes !== null && isOnLineage({ timeline: 0, history, segmentBytes }, file);
 }
 
 /**
- * Call this before the data directory is replaced. It archives the remaining WAL as long as that makes quick progress,
- * and spools the rest. Without a `fork` it is not known yet which WAL has survived, so everything is spooled. Rejects
- * if spooling fails. Spec: SLOT-2
+ * Saves the unarchived WAL before the data directory is replaced. It archives the segments before `fork` as long as
+ * that makes quick progress, and copies the rest of them to the spool directory. Without a `fork` it is not known yet
+ * which WAL has diverged, so everything goes to the spool. Rejects if that copy fails. Spec: SLOT-2
  */
 export async function saveLeftoverWal(
   { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,

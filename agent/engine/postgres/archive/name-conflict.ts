@@ -11,16 +11,18 @@ import { copyDurably } from "./segment-file.ts";
 
 const PREFIX = "interrex.unarchived.";
 /**
- * A crash leaves only one truncated file. A full archive disk truncates every segment, and archiving must then wait for
- * free space instead of skipping them all.
+ * The most segments that may be skipped. A crash leaves only one truncated file. A full archive disk truncates every
+ * segment, and archiving must then wait for free space instead of skipping them all.
  */
 const MAX_SKIPPED = 3;
 
 /**
- * Looks the file up in the archive, and resolves a name conflict. A truncated file is replaced if the operator's
- * command overwrites files; a complete file never is. Otherwise the result is `dealt-with` only once a copy is saved
- * for the operator, because the server deletes a segment that counts as archived. Until then it is `in-the-way`.
- * Spec: SLOT-2
+ * Looks the file up in the archive, and returns `same` or `absent` if there is no name conflict.
+ *
+ * A truncated file in the archive is replaced, if the operator's command overwrites files. A complete file is never
+ * replaced. If the conflict remains, the segment is skipped, but first a copy is saved for the operator, because the
+ * server deletes a segment that counts as archived. Returns `dealt-with` once the file is replaced or the copy is
+ * saved, and `in-the-way` otherwise. Spec: SLOT-2
  */
 export async function findOrSkipConflict(
   options: PostgresOptions,

@@ -24,9 +24,10 @@ const COMMAND_TIMEOUT_MS = 2_000;
 
 /**
  * Stops the standby from using its archive. `command` is the running server's `restore_command`. If that is the agent's
- * wrapper, it is interrupted at once. Otherwise the setting is cleared in the configuration files, which the server
- * rereads only between two commands; PostgreSQL 13 keeps the old value. `waitForReload` waits until every server
- * process has reloaded the files. Fails with `restore-command-active`. Spec: CHOOSE-8
+ * wrapper (see `restore-command.ts`), it is interrupted at once. Otherwise the setting is cleared in the configuration
+ * files. The server rereads those only between two runs of the command, and PostgreSQL 13 keeps the old value even
+ * then. `waitForReload` waits until every server process has reloaded the files. Fails with `restore-command-active`.
+ * Spec: CHOOSE-8
  */
 export async function stopRestoringFromArchive(
   control: Control,
@@ -66,10 +67,10 @@ async function waitUntilBetweenCommands(control: Control): Promise<void> {
   });
 }
 
-// Received segments must be marked as archived. A standby marks each one when its WAL receiver begins the next, but not
-// if the receiver restarted in between. After a promotion it would archive that segment again. An `archive_command`
-// that never overwrites a file, like the manual's example, would then fail forever, and nothing later would be
-// archived.
+// The code below marks received segments as archived. A standby does that for each segment when its WAL receiver begins
+// the next one, but not if the receiver restarted in between. After a promotion it would archive that segment again. An
+// `archive_command` that never overwrites a file, like the manual's example, would then fail forever, and nothing later
+// would be archived.
 
 const SEGMENT = /^[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})$/;
 

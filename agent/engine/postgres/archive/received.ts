@@ -23,7 +23,10 @@ import { pause, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 200;
 const RECHECK_MS = { first: 1_000, most: 10_000 };
-/** The search is slow if the archive hangs, and the server retains all its WAL until the search ends. */
+/**
+ * Limits the search for segments that the archive lacks. That search is slow if the archive hangs, and the server
+ * retains all its WAL until it ends.
+ */
 const SEARCH_TIMEOUT_MS = 600_000;
 
 type ArchivingContext = Pick<Control, "options" | "signal">;
@@ -129,8 +132,9 @@ function listReceivedSegments(dataDirectory: string): ReceivedSegment[] {
 // PostgreSQL starts a checkpoint right after a promotion, which deletes all WAL that counts as archived.
 
 /**
- * How long the promotion waits for the slot. Clients are waiting, but a slot created after the first checkpoint has
- * begun retains none of the old primary's WAL.
+ * How long the promotion waits for the temporary slot that retains the WAL. The wait is short because clients are
+ * waiting too. But some wait is needed: a slot created after the first checkpoint has begun retains none of the old
+ * primary's WAL.
  */
 const SLOT_WAIT_MS = 2_000;
 const SLOT_QUERY_TIMEOUT_MS = 5_000;

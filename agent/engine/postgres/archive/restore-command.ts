@@ -34,8 +34,8 @@ const WRAPPER_TIMEOUT_MS = 1_000;
 const POLL_EVERY_MS = 1;
 
 /**
- * Wraps `command` for the server of `dataDirectory`. The trap is set first, so a wrapper that cannot catch SIGUSR1 yet
- * will still see the marker file.
+ * Wraps `command` for the server of `dataDirectory`. The wrapper sets its trap for SIGUSR1 before it tests for
+ * `BLOCK_FILE`. So a wrapper that is too young to catch the signal will still see that file.
  */
 export function wrapRestoreCommand(command: string, dataDirectory: string): string {
   const quoted = `'${command.replaceAll("'", `'\\''`)}'`;
@@ -48,8 +48,8 @@ export function isInterruptible(command: string): boolean {
 }
 
 /**
- * Blocks the archive: from now on the server finds nothing in it, and running commands are killed. This does not sync
- * the directory; a freeze does.
+ * Blocks the archive: from now on the server finds nothing in it, and running commands are killed. This does not fsync
+ * the data directory, so the block may not survive a host crash. A freeze adds that fsync.
  */
 export async function blockArchive(dataDirectory: string): Promise<void> {
   markArchiveBlocked(dataDirectory);
@@ -69,8 +69,8 @@ export function markArchiveBlocked(dataDirectory: string): void {
 }
 
 /**
- * Creates an empty file that belongs to the server's account, because pg_rewind fails on a file that it cannot read.
- * Since root changes the owner, it must not follow a symbolic link.
+ * Creates an empty file that belongs to the server's account, because pg_rewind fails on a file that it cannot read. A
+ * symbolic link is not followed, because root would then change the owner of the link's target.
  */
 export function createEmptyFile(path: string, dataDirectory: string): void {
   const file = openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
@@ -161,8 +161,7 @@ export class RestoreWatch {
   /** `mayRestore` is true if the server is in recovery, has an archive and is not streaming. Never throws. */
   check(mayRestore: boolean): ProblemReport | null {
     if (!mayRestore) [this.#nextCheck, this.#command] = [null, null];
-    // The first check is delayed, because streaming may have just ended in a failover, and clients are waiting for that
-    // to finish.
+    // The first check is delayed so that it does not slow down a failover, which may be why streaming has just ended.
     else this.#nextCheck ??= new Deadline(CHECK_EVERY_MS);
     if (this.#nextCheck?.isExpired === true) {
       this.#nextCheck.restart();
@@ -180,8 +179,8 @@ export class RestoreWatch {
 }
 
 /**
- * Returns the pid of the startup process's child, or null. Before PostgreSQL 15 there is no wait event for
- * `restore_command`.
+ * Returns the pid of the running `restore_command`, which is the startup process's child, or null. It searches the
+ * process table, because before PostgreSQL 15 there is no wait event for that command.
  */
 function findRunningCommand(dataDirectory: string): number | null {
   try {

@@ -58,7 +58,8 @@ export class ArchiveSamples {
   async #sample(has: ArchiveLookup, dataDirectory: string, lineage: Lineage & Pick<Position, "lsn">): Promise<void> {
     const due = findLastArchivedSegment(dataDirectory, lineage);
     const file = segmentFileOnLineage(lineage, Math.max(0, due));
-    // Segments before the fork may date from a time when archiving was off.
+    // Only segments of the current timeline are sampled. Those before the fork may date from a time when archiving was
+    // off.
     const isOwn = due >= Math.max(1, segmentNumberAt(lineage.history.at(-1)?.endLsn ?? "0/0", lineage));
     if (!isOwn || file === this.#sampled || !this.#nextSample.isExpired) return;
     [this.#sampled, this.#nextSample] = [file, new Deadline(SAMPLE_EVERY_MS)];
@@ -67,9 +68,9 @@ export class ArchiveSamples {
 }
 
 /**
- * Returns the last segment of a gap before the fork, or null. The new primary archives the WAL that it still has, and
- * the old primary archived in order, so a gap ends where this server's local WAL begins. If the archive has no earlier
- * segment either, archiving simply started later.
+ * Looks for a gap in the archive before the last timeline fork, and returns its last segment, or null. The new primary
+ * archives the WAL that it still has, and the old primary archived in order. So a gap can only end where this server's
+ * local WAL begins. If the archive has no earlier segment either, there is no gap: archiving simply started later.
  */
 async function findLostBeforeFork(has: ArchiveLookup, dataDirectory: string, lineage: Lineage): Promise<string | null> {
   let last = segmentNumberAt(lineage.history.at(-1)?.endLsn ?? "0/0", lineage) - 1;

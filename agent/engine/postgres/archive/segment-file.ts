@@ -11,8 +11,8 @@ import {
 } from "../wal/segments.ts";
 
 /**
- * The server renames a segment before it reuses it, so the copy is valid if the original name still exists afterward.
- * Otherwise this rejects.
+ * Copies a segment, and rejects if the server has recycled it meanwhile. The server renames a segment before it reuses
+ * it, so the copy is valid if the original name still exists afterward.
  */
 export async function copyUnrecycled(path: string, copy: string): Promise<void> {
   await copyFile(path, copy, constants.COPYFILE_FICLONE);

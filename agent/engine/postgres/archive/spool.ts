@@ -1,6 +1,6 @@
 /**
- * Keeps copies of an old primary's unarchived WAL until the archive accepts them. The originals do not last: a standby
- * removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
+ * The spool: a directory that keeps copies of an old primary's unarchived WAL until the archive accepts them. The
+ * originals do not last: a standby removes them at a restartpoint, and a rebuild replaces them. Spec: SLOT-2
  */
 import { existsSync, readdirSync } from "node:fs";
 import { mkdir, rm, stat, statfs } from "node:fs/promises";

@@ -63,7 +63,10 @@ export function markReady(dataDirectory: string, file: string): boolean {
   return true;
 }
 
-/** Without this signal, the archiver checks for files only once a minute, or when the server has filled a segment. */
+/**
+ * Makes the archiver look for `.ready` files now. On its own it does so only once a minute, or when the server has
+ * filled a segment.
+ */
 export function wakeArchiver(dataDirectory: string): void {
   const archivers = serverProcesses(dataDirectory).filter((pid) =>
     /^postgres: (?:.*: )?archiver\b/.test(readProcessTitle(pid)),

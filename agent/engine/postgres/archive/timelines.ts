@@ -1,8 +1,8 @@
 /**
- * Tracks the timeline history files that `restore_command` finds in the archive. A restored backup that someone
- * promotes with archiving on adds a history file there, and our promotions do not consult the archive (Spec: CHOOSE-8).
- * So every member checks in advance, and the coordinator never assigns a timeline number that a member has found.
- * Spec: OPEN-9
+ * Tracks the timeline history files that `restore_command` finds in the archive. If someone restores a backup and
+ * promotes it with archiving on, that server adds a history file there. A member's promotion could reuse its timeline
+ * number, because it does not consult the archive (Spec: CHOOSE-8). So every member checks in advance, and the
+ * coordinator never assigns a timeline number that a member has found. Spec: OPEN-9
  */
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import type { TimelineEnd } from "#shared/domain/position.ts";
@@ -22,7 +22,10 @@ export class ArchivedTimelines {
   /** All history files below this timeline have been archived or queued. */
   #completeBelow = 0;
 
-  /** Probes consecutive timeline numbers above `own`, as a server does. Normally that takes one command. */
+  /**
+   * Looks in the archive for the history files of the timelines above `own`, and stops at the first missing one, as a
+   * server does. Normally that takes one run of `restore_command`.
+   */
   async probe({ fetch }: Archive, own: number): Promise<void> {
     let later: typeof this.later = null;
     for (let timeline = own + 1; timeline <= own + TIMELINE_LEEWAY; timeline += 1) {
@@ -37,9 +40,11 @@ export class ArchivedTimelines {
 
   /**
    * Makes a primary archive the missing history files below its own timeline, because a restore to the latest timeline
-   * stops at the first number without one. A number that was only reserved here may be a real timeline in the archive,
-   * and pgBackRest would overwrite its history. So nothing is done until the primary's own history file is archived,
-   * which shows that the archive is reachable. Returns whether the work is done.
+   * stops at the first number without one. Returns whether the work is done.
+   *
+   * A number that a promotion skipped has an empty history file here. The archive may have a real history for that
+   * number, which pgBackRest would overwrite. So nothing is done until the primary's own history file is archived,
+   * which shows that the archive is reachable.
    */
   async archiveMissingHistories(
     { fetch }: Archive,

@@ -19,8 +19,8 @@ const LARGE_BACKLOG_SEGMENTS = 64;
 const ARCHIVER_STALL_MS = 60_000;
 
 /**
- * Reads the archive settings from the configuration files, in the format of `pg_settings`. Returns none if the files
- * cannot be read, which another requirement reports.
+ * Reads the archive settings from the configuration files, in the format of `pg_settings`. Returns no settings if the
+ * files cannot be read. Another check reports that failure.
  */
 export function readArchiveSettings(options: PostgresOptions): CheckedServer["settings"] {
   try {

@@ -49,8 +49,8 @@ export const POSTGRES_REQUIREMENTS = {
 };
 
 /**
- * Checks the host and, unless the data directory is empty, the running server. `among` resolves to the rest of the
- * dataservice, or to null if that is unknown. Spec: FOUND-5
+ * Checks the host and, unless the data directory is empty, the running server. `among` resolves to information about
+ * the dataservice and its other members, or to null if none is available. Spec: FOUND-5
  */
 export async function checkServer(
   options: PostgresOptions,
@@ -90,8 +90,8 @@ async function checkRunning(
 }
 
 /**
- * Checks the conditions of the guarantees. The running agent's orders are unknown here, so the agent itself reports the
- * conditions that depend on them.
+ * Evaluates the conditions in `../conditions.ts`, on which the guarantees depend. This check does not know what the
+ * coordinator has told the running agent to do. So conditions that depend on that are left to the agent to report.
  */
 async function checkConditions(server: CheckedServer, target: ConnectionTarget): Promise<EngineCheck[]> {
   const { dataDirectory, applicationName: member } = server.options;

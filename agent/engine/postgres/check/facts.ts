@@ -29,7 +29,7 @@ export interface SlotFacts {
 export interface CheckedServerFacts {
   major: number;
   missingFunctions: string[];
-  /** In the base units of `pg_settings`. */
+  /** The value of each setting, in the base units of `pg_settings`. */
   settings: Readonly<Record<string, string>>;
   /** The `file:line` of each setting that comes from a file. */
   sources: Readonly<Record<string, string>>;
@@ -86,8 +86,9 @@ export const CAN_READ_FILES_SQL = REWIND_FUNCTIONS.map(
 export const READERS_SQL = `SELECT json_object_agg(rolname, ${CAN_READ_FILES_SQL}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
 
 /**
- * `pg_settings` shows `pending_restart` even for a setting on the command line. These are left out, because the command
- * line overrides the files at the next start too.
+ * Reads the settings, their sources, and those that wait for a restart. `pg_settings` shows `pending_restart` even for
+ * a setting on the command line. Such a setting does not count as pending, because the command line overrides the files
+ * at the next start too.
  */
 const SETTINGS_SQL = `
   SELECT json_object_agg(name, setting) AS settings,

@@ -71,8 +71,8 @@ export const POSTGRES_HOST_REQUIREMENTS: Requirement<PostgresOptions>[] = [
     code: "socket-directory",
     line: "socket directory",
     must: "`socket_directory` exists",
-    // A directory that other accounts can enter is not an error. The check of the lease firewall reports the
-    // consequences.
+    // It is not an error if other accounts can enter the directory. They could then bypass the lease firewall, which
+    // the firewall's own check reports.
     evaluate({ socketDirectory: path, dataDirectory }) {
       try {
         const { uid, mode } = statSync(path);

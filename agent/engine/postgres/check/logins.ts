@@ -75,7 +75,7 @@ function hasPassword({ passwordFile, socketDirectory: host, port, database, user
   }
 }
 
-/** An agent that runs as root connects as the server's account. */
+/** Checks that a `peer` rule admits the agent. An agent that runs as root can also connect as the server's account. */
 async function checkPeerRule(rule: HbaRule, options: PostgresOptions): Promise<CheckFinding> {
   const [{ location }, { user }] = [rule, options];
   const map = rule.options.find((option) => option.startsWith("map="));
@@ -90,8 +90,8 @@ async function checkPeerRule(rule: HbaRule, options: PostgresOptions): Promise<C
 
 async function checkReplicationRule(server: CheckedServer, member: string, host: string): Promise<CheckFinding> {
   const { rules, settings, streams, replicationUser: user } = server;
-  // A host may have several addresses, so prefer the one that the member streams from now. If a stream name with a tag
-  // exists, it sorts last and belongs to the member's current host.
+  // A host may have several addresses, so prefer the one that the member streams from now. A host that has replaced the
+  // member's old host adds a tag to the stream's name. That name sorts last, and so is preferred.
   const name = Object.keys(streams)
     .toSorted()
     .findLast((each) => isMemberStream(each, member));

@@ -22,9 +22,7 @@ import { explainLoginError, setWithReload, setWithRestart } from "./remedies.ts"
 const MIB = 1_048_576;
 const SEARCH_TIMEOUT_MS = 3_000;
 
-/**
- * An unmet prerequisite of pg_rewind is reported even if `rebuild` is not set to "rewind", but then only as a warning.
- */
+/** Downgrades an unmet prerequisite of pg_rewind to a warning, unless `rebuild` is set to "rewind". */
 function warnUnlessRewind({ rebuild }: PostgresOptions, verdict: CheckFinding): CheckFinding {
   return rebuild?.kind === "rewind" ? verdict : { ...verdict, level: "warning" };
 }

@@ -24,14 +24,14 @@ interface LoginAttempt {
 export const RELOAD_SQL = "SELECT pg_reload_conf();";
 
 /**
- * Turns a failed connection to another member into a finding with a remedy. A rejected login is a failure. An
+ * Turns a failed connection to another member into a check result with a remedy. A rejected login is a failure. An
  * unreachable server is only a warning, because it does not show whether the login would work.
  */
 export function explainLoginError(error: unknown, attempt: LoginAttempt, options: PostgresOptions): CheckFinding {
   const { member, host, port, user, database } = attempt;
   const home = getServerHome(options.runAs) ?? "~";
-  // The remedy must not name the agent's own copy of the password file. Operators should not edit it, and any file of
-  // theirs overrides it.
+  // The remedy must not name the password file that the agent writes for itself. Operators should not edit that file,
+  // and any password file of theirs overrides it.
   const used = attempt.passwordFile?.endsWith(PASSWORDS_FILE) === true ? null : attempt.passwordFile;
   const passwordFile = options.passwordFile ?? used;
   const message = getErrorMessage(error);

@@ -15,14 +15,17 @@ import type { CheckedServer } from "./facts.ts";
 import { RELOAD_SQL, setWithReload, setWithRestart } from "./remedies.ts";
 
 /**
- * Each of two replicas needs one WAL sender for its stream and one for its agent's watch. The local agent's probe needs
- * another.
+ * Enough for two replicas. Each needs one WAL sender for its stream, and one for the idle connection by which its agent
+ * notices the loss of this server. The local agent's probe needs another.
  */
 const MIN_WAL_SENDERS = 5;
 /** Each of two replicas needs the slot that the agent creates, and a temporary one. */
 const MIN_SLOTS = 4;
 const MIN_TEMP_FILE_KB = 1_024;
-/** The WAL stream of `pg_basebackup` is subject to the server's own `wal_sender_timeout`. */
+/**
+ * The minimum for `wal_sender_timeout`. Members set their own timeout for their streams, but the WAL stream of
+ * `pg_basebackup` is subject to the server's.
+ */
 const MIN_SENDER_TIMEOUT_MS = 1_000;
 const FIRST_TO_RELOAD_RESTORE_COMMAND = 14;
 
@@ -34,7 +37,10 @@ function requireWithReload(name: string, wanted: string, isBroken: SettingLimit[
   return toLimitRequirement({ name, wanted, isBroken, harm }, setWithReload);
 }
 
-/** A login runs in a transaction, whose timer starts before the session's own settings apply. */
+/**
+ * A very short `transaction_timeout` prevents logins. A login runs in a transaction, whose timer starts before the
+ * session can override the setting.
+ */
 export const TRANSACTION_TIMEOUT = requireWithReload(
   "transaction_timeout",
   "0",

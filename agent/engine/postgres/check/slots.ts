@@ -14,7 +14,10 @@ import { FIRST_TO_SYNCHRONISE_SLOTS } from "./slot-copies.ts";
 const MIB = 1_048_576;
 /** An inactive slot is reported once it retains at least this much WAL. */
 const INACTIVE_SLOT_WARNING_MIB = 256;
-/** This is room for only a few WAL segments. The server stops once it has filled them. */
+/**
+ * The least free space on the WAL disk that passes the check. It is room for only a few segments, and the server stops
+ * once it has filled them.
+ */
 const MIN_FREE_MIB = 128;
 
 export const SLOT_REQUIREMENTS: Requirement<CheckedServer>[] = [

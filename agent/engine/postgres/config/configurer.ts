@@ -33,7 +33,10 @@ import {
 const POLL_EVERY_MS = 50;
 /** A login may arrive before the reload has taken effect, so it is retried. */
 const LOGIN_ATTEMPTS = 5;
-/** The agent itself overrides these in some roles. */
+/**
+ * The agent itself overrides these settings on some members, depending on their role. They are not reported as
+ * overridden.
+ */
 const SET_BY_AGENT = new Set(["restore_command", "hot_standby_feedback"]);
 
 export class PostgresConfigurer implements Configurer {
@@ -92,8 +95,8 @@ export class PostgresConfigurer implements Configurer {
 
   enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<ConfigEffect> {
     return this.#withSession(async (connection) => {
-      // If the files are already written, as after a rollback, the agent may be able to log in again only after a
-      // reload.
+      // If the files already have the new content, as after a rollback, reload first. The rules that the server still
+      // uses may keep the agent from logging in.
       const isWritten = this.changes(task.content).length === 0;
       if (isWritten) await this.#reload(task, "");
       const before = changesHbaRules(task) && !isWritten ? await queryHbaRules(connection) : null;
@@ -103,7 +106,8 @@ export class PostgresConfigurer implements Configurer {
       if (withdrawn) write({ ...task.previous, settings: { ...task.previous.settings, ...withdrawn } });
       if (withdrawn) now = await this.#reload(task, now.loadedAt);
       write();
-      // The views read the files from disk, so errors are found before the server reloads them.
+      // `pg_hba_file_rules` and `pg_file_settings` read the files from disk, so errors are found before the server
+      // reloads them.
       if (before && logins) assertNoLockout(logins, { before, after: await queryHbaRules(connection) }, task);
       const { managed } = findConfigPaths(this.host);
       assertReadable(await this.#readSettings(), managed);
@@ -115,8 +119,8 @@ export class PostgresConfigurer implements Configurer {
         if (line?.applied !== true && !awaitsRestart.includes(name) && !overridden.some((each) => each.name === name))
           throw new Refusal("not-in-force", `the server does not take ${name} from ${managed}`);
         const [shown, value = ""] = [now.shown.get(name), task.content.settings[name]];
-        // The server normalizes some values, such as DateStyle, so values are compared only if the setting comes from
-        // another file.
+        // The server normalizes some values, such as DateStyle, so a differing text proves nothing. Values are
+        // therefore compared only if the running value comes from another file than the line that should apply.
         if (shown?.source !== "configuration file" || shown.sourcefile === line?.sourcefile || shown.pending_restart)
           continue;
         if (!isSameValue(shown.setting, value, shown.unit) && !overridden.some((each) => each.name === name))
@@ -191,9 +195,9 @@ export class PostgresConfigurer implements Configurer {
 }
 
 /**
- * Returns the running values of settings that are being removed before the restart they were waiting for, or null if
- * there are none. The server would report them as pending until that restart, unless it reads their running value from
- * a file once.
+ * Finds the settings that this change removes while they still wait for a restart. Returns their running values, or
+ * null if there are none. The caller must have the server load those values from a file once. Otherwise the server
+ * would keep reporting the settings as `pending_restart`.
  */
 function findWithdrawnSettings(
   { content, previous }: ConfigTask,

@@ -29,8 +29,8 @@ export function findConfigPaths(server: ConfiguredServer): Record<"main" | "mana
 }
 
 /**
- * Whether `interrex.conf` is the operator's own file. The agent's file starts with FILE_HEAD, or is included by the
- * agent's block.
+ * Whether an existing `interrex.conf` is the operator's own file. It is the agent's if it starts with
+ * `MANAGED_FILE_HEADER`, or if `postgresql.conf` has the agent's include for it.
  */
 function isOperatorFile({ main, managed }: Record<"main" | "managed", string>): boolean {
   return (
@@ -49,8 +49,9 @@ export function readManaged(server: ConfiguredServer): ConfigContent {
 }
 
 /**
- * Lists the file changes that `content` needs. There are none while the data directory that will hold the files is
- * empty. Throws the Refusal `not-written`.
+ * Lists the file changes that `content` needs. The list is empty while `postgresql.conf` or `pg_hba.conf` does not
+ * exist, as in an empty data directory. Throws the Refusal `not-written` if the operator has a file named
+ * `interrex.conf`.
  */
 export function managedChanges(server: ConfiguredServer, content: ConfigContent): Change[] {
   const { main, managed, hba } = findConfigPaths(server);

@@ -10,8 +10,8 @@ import { parseAmount, CONFIG_QUERY_TIMEOUT_MS, type SettingsSnapshot } from "./v
 
 const MEMORY = /^(?:shared_buffers|temp_buffers|wal_buffers|min_dynamic_shared_memory|\w*work_mem)$/;
 /**
- * The minimum for each timeout in milliseconds, unless it is 0. A smaller value is nearly always a number of seconds
- * without its unit.
+ * The minimum for each timeout in milliseconds. The value 0, which turns a timeout off, is allowed too. A smaller value
+ * is nearly always a number of seconds without its unit.
  */
 const MIN_TIMEOUTS = new Map([
   ...["statement", "transaction", "idle_session", "idle_in_transaction_session"].map(
@@ -23,7 +23,8 @@ const MIN_TIMEOUTS = new Map([
 /** The connections reserved for the agent's sessions, with some to spare. */
 const SPARE_CONNECTIONS = 10;
 
-// With `effective_wal_level`, from version 19 on, a primary's logical slots and their copies work with `wal_level = replica`.
+// Reads what the server currently uses. `logical` lists the slots that need `wal_level = logical`. From version 19 on,
+// which has `effective_wal_level`, a primary's logical slots and their synchronized copies do not.
 const USAGE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend')::int AS sessions,
   (SELECT count(*) FROM pg_replication_slots)::int AS slots,
   (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots s WHERE slot_type = 'logical'
@@ -82,7 +83,10 @@ const SETTING_CHECKS = new Map(
   }),
 );
 
-/** Throws the Refusal `harmful-value` or `limit-not-lowered`. */
+/**
+ * Checks the new value of each changed setting. Throws the Refusal `harmful-value`, or `limit-not-lowered` if a limit
+ * such as `max_connections` would fall below what a standby needs.
+ */
 export async function assertWithinLimits(
   task: ConfigTask,
   server: { dataDirectory: string; shown: SettingsSnapshot["shown"]; connection: ServerConnection },

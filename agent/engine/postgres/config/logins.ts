@@ -18,12 +18,15 @@ export interface HbaLogin extends HbaClient {
 const RULES_SQL = `SELECT line_number::text AS location, type, database AS databases, user_name AS users, address, netmask,
   auth_method AS method, coalesce(options, '{}') AS options, error FROM pg_hba_file_rules`;
 
-/** A WAL sender without a database is a physical one. */
+/** Lists the logins of the open sessions. A physical WAL sender has no database. */
 const SESSIONS_SQL = `SELECT DISTINCT usename::text AS "user", datname::text AS database, host(client_addr) AS address, coalesce(ssl, false) AS "hasTls"
   FROM pg_stat_activity LEFT JOIN pg_stat_ssl USING (pid)
   WHERE backend_type IN ('client backend', 'walsender') AND usename IS NOT NULL`;
 
-/** pg_has_role would count a superuser as a member of every role, which pg_hba.conf does not. */
+/**
+ * Lists the roles that each login role is a member of. It avoids `pg_has_role`, which counts a superuser as a member of
+ * every role, unlike `pg_hba.conf`.
+ */
 const ROLES_SQL = `WITH RECURSIVE belongs (member, role) AS (
     SELECT oid, oid FROM pg_authid WHERE rolcanlogin
     UNION SELECT b.member, m.roleid FROM belongs b JOIN pg_auth_members m ON m.member = b.role)
@@ -72,7 +75,10 @@ export async function queryLogins(
   ];
 }
 
-/** Throws the Refusal `invalid-rule` or `locks-out`. */
+/**
+ * Throws the Refusal `invalid-rule` if the new rules have an error, or `locks-out` if they may reject one of the
+ * `logins` that the old rules admit.
+ */
 export function assertNoLockout(
   logins: readonly HbaLogin[],
   rules: Record<"before" | "after", HbaRule[]>,

@@ -20,7 +20,10 @@ const TITLE = "members in other networks";
 /** Each other member's address; null while it is not known. */
 export type MemberAddresses = ReadonlyMap<string, string | null>;
 
-/** `rules` is the text of `pg_hba.conf`. `ownNetwork` is the network that `samenet` means. */
+/**
+ * Returns the `pg_hba.conf` lines for the members that setup's rules do not cover. A member whose address is unknown
+ * keeps its existing lines. `rules` is the text of `pg_hba.conf`. `ownNetwork` is the network that `samenet` means.
+ */
 export function linesForMembers(rules: string, members: MemberAddresses, ownNetwork: string | null): string[] {
   const setupRules = getBlockLines(rules, REPLICA_RULES_TITLE)
     .map((line) => line.split(" "))

@@ -8,8 +8,8 @@ import { rulesAdmitOnly } from "../files/socket-rules.ts";
 
 const TYPES = /^(?:local|host(?:(?:no)?(?:ssl|gssenc))?)$/;
 /**
- * With these methods, the server or the host's own files decide who may log in. With any other method, the author of
- * the line decides.
+ * With these authentication methods, the server's own data or the host's files decide who may log in. With any other
+ * method, such as `trust` or `ldap`, whoever writes the line could let themselves in.
  */
 const SAFE_METHODS = new Set(["scram-sha-256", "md5", "password", "reject", "peer", "cert", "gss"]);
 /** A field without quotes, commas or backslashes, which could hide part of it. */
@@ -21,7 +21,10 @@ function splitFields(line: string): string[] {
   return code.match(/(?:"[^"]*"|,[ \t,]*|[^ \t",])+/g) ?? [];
 }
 
-/** Throws the Refusal `refused` or `not-allowed`. A line that is already in the file is not checked again. */
+/**
+ * Checks each new rule. Throws the Refusal `refused` if it is malformed, or `not-allowed` if it uses an unsafe method
+ * that is not in `allowed`. A line that is already in the file is not checked again.
+ */
 export function assertRulesAllowed(
   { content, previous }: Omit<ConfigTask, "signal" | "names">,
   allowed: readonly string[],

@@ -1,6 +1,6 @@
 /**
- * Tries out a configuration document on a scratch cluster that also has the host's own settings. Sizes and paths are
- * tested only later, on the first replica. Spec: APPLY-3
+ * Tries out a `rex config` change on a temporary, empty cluster (the scratch cluster) that also has the host's own
+ * settings. Memory sizes and paths are tested only later, when the first replica applies the change. Spec: APPLY-3
  */
 import { chmodSync, mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { freemem } from "node:os";
@@ -32,9 +32,14 @@ const MIN_MEMORY_BYTES = 2 ** 31;
 const MAX_BUFFERS = 16_384;
 const TRUST = "local all all trust\nlocal replication all trust\n";
 
-/** The host-specific settings that the scratch cluster needs all the same. */
+/**
+ * The host-specific settings that are copied to the scratch cluster because it needs them. Other host-specific settings
+ * are left out.
+ */
 const NEEDED_HOST_SETTINGS = /^ssl_|^(?:dynamic_library|extension_control)_path$/;
-/** These settings name objects that only the real databases have. */
+/**
+ * These settings are not copied to the scratch cluster, because they name objects that only the real databases have.
+ */
 const CATALOG_SETTINGS = /^default_table_access_method$/;
 
 /**
@@ -76,7 +81,10 @@ export interface ConfigTrial {
   start: () => Promise<ServerConnection>;
 }
 
-/** Throws the Refusal `invalid-setting`, `does-not-start`, `login-fails`, `session-fails` or `trial-failed`. */
+/**
+ * Creates a scratch cluster with the new settings, and calls `use` with it. Throws the Refusal `invalid-setting`,
+ * `does-not-start`, `login-fails`, `session-fails` or `trial-failed`.
+ */
 export function withTrial<T>(
   options: PostgresOptions,
   task: ConfigTask,
@@ -150,7 +158,10 @@ export function withTrial<T>(
   });
 }
 
-/** The document's settings come last, so that a value is tested even if something overrides it today. */
+/**
+ * Returns the settings for the scratch cluster: those of the host, then the new ones. The new ones come last, so that a
+ * value is tested even if something overrides it on the real server.
+ */
 function buildTrialSettings(options: PostgresOptions, { content, names }: ConfigTask): Setting[] {
   const { main, managed } = findConfigPaths(options);
   const files = readSettingsFiles(main).filter(({ path }) => path !== managed);

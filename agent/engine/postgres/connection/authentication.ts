@@ -1,7 +1,7 @@
 /**
  * Chooses how to log in to a server. If one method is rejected, another may work: `pg_hba.conf` may require or forbid
- * TLS, or require the server's own account. And when all client connections are in use, replication connections still
- * have their own limit.
+ * TLS, or require the server's own account. And when all client connections are in use, a replication connection may
+ * still be free, because those have a separate limit.
  */
 import { Socket } from "node:net";
 import type { PostgresTls } from "./tls.ts";
@@ -46,7 +46,8 @@ export function nextLoginMethod(destination: LoginTarget, method: LoginMethod, e
   if (account && (code === "ENOENT" || code === "ECONNREFUSED")) account.isRequired = false;
   const other = destination.order[destination.order.indexOf(method.tls ? "tls" : "plain") + 1];
   if (other !== undefined && (isRefused || isTlsUnsupported(error))) return { ...method, tls: other === "tls" };
-  // This does not check `isRequired`, because another connection may have set it in the meantime.
+  // Try again as the server's account. This tests the failed attempt's account and not `isRequired`, because another
+  // connection may have set that flag in the meantime.
   if (account && isRefused && method.account === null) {
     account.isRequired = true;
     return { ...method, account };

@@ -164,8 +164,8 @@ export class ServerConnection {
   }
 
   /**
-   * Runs one query, then closes the connection. If it stayed open, it could lead to a leftover backend of a server that
-   * has exited.
+   * Runs one query, then closes the connection. A connection that is kept open could later still be served by a
+   * leftover backend of a server that has exited.
    */
   async queryOnce(sql: string, ms: number): Promise<Row[]> {
     try {

@@ -25,8 +25,8 @@ const TIMEOUT_PARAMS = {
 };
 
 /**
- * This is set per connection, so that it applies only to members. Other WAL consumers may be slower, and keep the
- * operator's timeout.
+ * A short timeout for the WAL sender. It is set per connection, so that it applies only to members. Other WAL consumers
+ * may be slower, and keep the operator's timeout.
  */
 const SENDER_TIMEOUT_OPTION = "-c wal_sender_timeout=5s";
 
@@ -75,8 +75,8 @@ function buildParams(upstream: Endpoint, identity: StreamIdentity): ConninfoPara
 }
 
 /**
- * Returns the same login for a rebuild from `upstream`, for use by the agent and by programs that take no connection
- * string.
+ * Returns the user and the password file from the `primary_conninfo` for `upstream`. A rebuild from `upstream` needs
+ * them for the agent's own connections, and for programs that take no connection string.
  */
 export function sourceLogin(
   upstream: Endpoint,
@@ -110,8 +110,8 @@ export function getOperatorConninfoParams(dataDirectory: string, conninfo: strin
 }
 
 /**
- * Whether an operator has written or changed the parameters. Parameters that the agent composed add nothing new, and
- * their user and password file may come from an older agent configuration.
+ * Whether an operator has written or changed the parameters. Those that the agent composed itself must not be saved as
+ * the operator's: they add nothing new, and their user and password file may come from an older agent configuration.
  */
 function isWrittenByOperator(params: ConninfoParams, dataDirectory: string): boolean {
   if (params.size === 0) return false;

@@ -24,8 +24,8 @@ export async function queryOne(control: Control, sql: string): Promise<Row> {
 }
 
 /**
- * The task's abort signal is left out on purpose: a step that has changed the server's settings must run to completion,
- * and a fence stops the server anyway.
+ * Returns the options for polling until the task's deadline. The task's abort signal is left out on purpose: a step
+ * that has changed the server's settings must run to completion, and a fence stops the server anyway.
  */
 export function getPollOptions({ deadline }: Pick<Control, "deadline">): PollOptions {
   return { everyMs: POLL_EVERY_MS, deadline };

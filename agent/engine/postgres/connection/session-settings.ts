@@ -1,7 +1,7 @@
 /**
  * Settings for the agent's own sessions, which override the defaults of the database and the role. A timeout or another
- * default meant for clients must not abort a promotion, a checkpoint or a probe, or change a result. None of them needs
- * a superuser, because the replication role uses them too.
+ * default meant for clients must not abort a promotion, a checkpoint or a probe, or change a result. The replication
+ * role uses these settings too, so none of them may require a superuser.
  */
 
 const SETTINGS: { name: string; value: string; since?: number }[] = [
@@ -18,11 +18,11 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
   { name: "client_encoding", value: "UTF8" },
   { name: "role", value: "none" },
   { name: "synchronous_commit", value: "local" },
-  // These change the meaning of a statement.
+  // With other values, these would change the meaning of the agent's statements.
   { name: "standard_conforming_strings", value: "on" },
   { name: "array_nulls", value: "on" },
   { name: "transform_null_equals", value: "off" },
-  // These change the format of a result.
+  // With other values, these would change the format of the results that the agent reads.
   { name: "DateStyle", value: "ISO,MDY" },
   { name: "IntervalStyle", value: "postgres" },
   { name: "bytea_output", value: "hex" },
@@ -52,8 +52,8 @@ export function sessionOptions(major: number | null): string {
  * values, which startup options would hide.
  */
 export function sessionStatements(): string {
-  // The client library sets `client_encoding` as a startup option, and after a SET nothing would show that the value
-  // came from the client.
+  // `client_encoding` is left out. The client library sets it as a startup option, and after a SET, `pg_settings` would
+  // no longer show that the value came from the client and is not the server's.
   const others = SETTINGS.filter(({ name }) => !name.endsWith("_timeout") && name !== "client_encoding");
   return others.map(({ name, value }) => `SET ${name} = '${value}'`).join("; ");
 }

@@ -6,7 +6,7 @@ import { checkServerIdentity, type ConnectionOptions, type PeerCertificate } fro
 import type { ConninfoParams } from "./conninfo-params.ts";
 
 export interface PostgresTls {
-  /** Whether to connect without TLS, with TLS, or with the second after the first is rejected. */
+  /** The kinds of connection to try, in order. The second is tried if the first is rejected. */
   order: ("plain" | "tls")[];
   /** Reads the certificates. An unreadable one is omitted, and the server then reports what is missing. */
   options: () => ConnectionOptions;
@@ -40,7 +40,7 @@ function buildTlsOptions(
   const passphrase = params.get("sslpassword");
   const hasRoot = root !== undefined && (root === "system" || existsSync(root));
   return {
-    // As in libpq, a root certificate is verified whenever there is one, whatever `sslmode` says.
+    // As in libpq, the server's certificate is verified whenever there is a root certificate, whatever `sslmode` says.
     rejectUnauthorized: hasRoot || mode.startsWith("verify-"),
     ...(root !== "system" && readTlsFile("ca", root)),
     ...readTlsFile("cert", cert),

@@ -2,8 +2,8 @@
  * How this server logs in to the other members' servers: with the parameters of the `primary_conninfo` that its
  * operator wrote.
  *
- * That setting is empty on a primary, so the parameters are saved in a file that only the server's account can read. In
- * a custom setting, any session could see them.
+ * That setting is empty on a primary, so the parameters are saved in a file that only the server's account can read.
+ * They are not saved in a custom setting, because any session could read that.
  */
 import { basename, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -41,7 +41,11 @@ const refusedPasswords = new Map<string, string>();
 interface UpstreamLogin {
   user: string;
   passwordFile: string | null;
-  /** Set if no password file has a line for this upstream, but one has a line for the previous upstream. */
+  /**
+   * A password to use instead of `passwordFile`. It is set if no password file has a line for this upstream, but the
+   * password for the previous upstream is known. It is also set if the upstream rejected the password in the operator's
+   * files, and the agent has saved another.
+   */
   password: string | null;
   /** The operator's other parameters, such as TLS settings, timeouts and `options`. */
   others: ConninfoParams;
@@ -124,7 +128,8 @@ interface Passwords {
 }
 
 /**
- * A role has the same password on all members, so the password for the previous upstream is also valid for the next.
+ * Looks up the passwords that could work for `upstream`. If no file has a line for it, the line for the previous
+ * upstream is used, because a role has the same password on all members.
  */
 function findPasswords(upstream: Endpoint, identity: StreamIdentity, params: ConninfoParams): Passwords {
   const { passwordFile: configured, runAs } = identity;

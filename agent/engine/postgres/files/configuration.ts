@@ -2,13 +2,14 @@
  * Reads and writes the settings that Interrex owns. They belong in `postgresql.auto.conf`, which the server reads last,
  * and which is in the data directory even when the rest of the configuration is not.
  *
- * The settings that make the server a member are in a separate file, which the first line includes and which base
- * backups skip. This module treats both files as one list. `ALTER SYSTEM` also reads both, but writes everything to
- * `postgresql.auto.conf`. No value is lost that way, and the agent separates the settings again later.
+ * The settings that make the server a member, such as `primary_conninfo`, are in a separate file that base backups
+ * skip. The first line of `postgresql.auto.conf` includes it. This module treats both files as one list. `ALTER SYSTEM`
+ * also reads both, but writes everything to `postgresql.auto.conf`. No value is lost that way, and the agent separates
+ * the settings again later.
  *
  * Other places would not work. Settings on the command line cannot be reloaded. A file outside the data directory would
- * be read by every copy on the host. An include in `postgresql.conf` is lost when configuration management rewrites
- * that file, and the server would then start without its synchronous standbys.
+ * also be read by every copy of the cluster on the same host. An include in `postgresql.conf` is lost when
+ * configuration management rewrites that file, and the server would then start without its synchronous standbys.
  */
 import { join } from "node:path";
 import { existsSync, statSync } from "node:fs";
@@ -16,7 +17,11 @@ import { readIfExists } from "#shared/io/read-file.ts";
 import { writeDurably } from "../../../os/files.ts";
 
 export const SETTINGS_FILE = "postgresql.auto.conf";
-/** pg_basebackup and pgBackRest skip every name that begins with `pgsql_tmp`. The server deletes such files only in its temporary directories. */
+/**
+ * The file with the settings that make the server a member. Its name keeps it out of base backups: pg_basebackup and
+ * pgBackRest skip every name that begins with `pgsql_tmp`. The server deletes such files only in its temporary
+ * directories.
+ */
 export const MEMBER_FILE = "pgsql_tmp.interrex.conf";
 const INCLUDE: Setting = { name: "include_if_exists", value: MEMBER_FILE };
 
@@ -53,8 +58,8 @@ const KEPT_DELAY = `interrex.${DELAY}`;
 /** Where a member receives its WAL from. */
 export type WalSource =
   /**
-   * Keeps `primary_conninfo`, and restores a hidden `restore_command`. This is for a stopped server, whose next start
-   * is kept from the archive by the file `interrex.archive-shut`.
+   * Keeps `primary_conninfo`, and restores a `restore_command` that a freeze has disabled. This is for a stopped
+   * server. At its next start, the file `interrex.archive-shut` blocks the archive instead.
    */
   | { kind: "unchanged" }
   /** No upstream: for a primary, or a standby about to be promoted. */
@@ -230,14 +235,16 @@ export function separateSettings(dataDirectory: string, quietMs: number, known =
   return stamp;
 }
 
-/** An empty `restore_command` was written by a freeze, so it belongs in the member file. */
+/**
+ * Whether the setting belongs in `MEMBER_FILE`. That includes an empty `restore_command`, which a freeze has written.
+ */
 function isMemberSetting({ name, value }: Setting): boolean {
   return MEMBER_SETTINGS.has(name) || (name === "restore_command" && value === "");
 }
 
 /**
- * The included file is written first, so that after a crash between the two writes each setting has either its old or
- * its new value.
+ * Writes both files. `MEMBER_FILE` is written first, so that after a crash between the two writes each setting has
+ * either its old or its new value.
  */
 function writeSettingsFiles(dataDirectory: string, settings: Setting[]): void {
   const files = [

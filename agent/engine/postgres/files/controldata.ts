@@ -49,8 +49,8 @@ export function configureControldata({ binDirectory, runAs }: Pick<PostgresOptio
 }
 
 /**
- * `bytes` is the current content of the file; the program runs only if it has changed. Returns null if the program
- * gives no valid result.
+ * Runs `pg_controldata` and parses its output. `bytes` is the current content of the control file: while that is
+ * unchanged, the previous result is returned. Returns null if the program gives no valid result.
  */
 export function runControldata(dataDirectory: string, bytes: Buffer): Controldata | null {
   if (cached?.bytes.equals(bytes)) return cached.data;

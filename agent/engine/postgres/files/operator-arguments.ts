@@ -106,23 +106,23 @@ function readLastStartArguments(dataDirectory: string): StartArguments {
       const letter = arg.charAt(1);
       if (letter === "c") addSetting(settings, value);
       else if (letter === "D") applyDirectoryOption(settings, value, dataDirectory);
-      // If the agent started the server, `-k` comes from its first version and names the agent's own directory, so it
-      // is dropped.
+      // `-k` is kept only if the operator started the server. If the agent did, `-k` was passed by the first version of
+      // Interrex, and names the agent's own socket directory.
       else if (letter === "k" && ownFrom === -1) settings.set("unix_socket_directories", value);
       else if (!"kpC".includes(letter)) others.push(`-${letter}`, value);
     }
   }
   for (const name of AGENT_SETTINGS) settings.delete(name);
   for (const name of ["config_file", ...Object.keys(AUTH_FILES)]) {
-    // The file has been moved since that start.
+    // Drop a path whose file has been moved or deleted since that start.
     if (!existsSync(settings.get(name) ?? "/")) settings.delete(name);
   }
   return isUpgrade(others) ? { settings: pickFileSettings(settings), others: [] } : { settings, others };
 }
 
 /**
- * pg_upgrade starts servers only for its own use (`-b`), with settings such as `fsync=off` that must not be carried
- * over.
+ * Whether pg_upgrade made the last start, as `-b` shows. It passes settings such as `fsync=off` that must not be
+ * carried over.
  */
 function isUpgrade(others: string[]): boolean {
   return others.includes("-b");
@@ -137,7 +137,10 @@ function addSetting(settings: SettingMap, text: string): void {
   if (at > 0) settings.set(text.slice(0, at).replaceAll("-", "_").toLowerCase(), text.slice(at + 1));
 }
 
-/** `-D` may name the directory of the configuration, which in turn names the data directory. */
+/**
+ * Handles `-D`. If that names another directory than the data directory, it is the directory of the configuration
+ * files, so their paths are added to `settings`.
+ */
 function applyDirectoryOption(settings: SettingMap, directory: string, dataDirectory: string): void {
   const file = join(directory, "postgresql.conf");
   if (isAbsolute(directory) && !isSameDirectory(directory, dataDirectory) && existsSync(file))
@@ -145,8 +148,8 @@ function applyDirectoryOption(settings: SettingMap, directory: string, dataDirec
 }
 
 /**
- * The server looks for `pg_hba.conf` and `pg_ident.conf` in the `-D` directory. The agent passes the data directory as
- * `-D`, so it must explicitly name the files next to `postgresql.conf`.
+ * Sets `config_file`, and by default the `pg_hba.conf` and `pg_ident.conf` next to it. The server would look for those
+ * two in the `-D` directory, and the agent passes the data directory as `-D`.
  */
 function setConfigurationPaths(settings: SettingMap, file: string): void {
   settings.set("config_file", file);

@@ -6,9 +6,9 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 
 /**
- * From PostgreSQL 15 on, a failed run leaves its logs in the new data directory. They list the commands that it ran,
- * whatever the language. Its first change to the cluster is a `pg_resetwal`, and `pg_resetwal -o` follows once all data
- * has been transferred. Spec: UPGRADE-1
+ * Reports an unfinished pg_upgrade, from the logs that a failed run leaves in the new data directory since PostgreSQL
+ * 15. They list the commands that it ran, in any locale. `pg_resetwal -f` is its first change to the cluster, and
+ * `pg_resetwal -o` follows once all data has been transferred. Spec: UPGRADE-1
  */
 export function unfinishedUpgrade(dataDirectory: string): ProblemReport | null {
   const runs = join(dataDirectory, "pg_upgrade_output.d");

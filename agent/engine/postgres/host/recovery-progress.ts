@@ -51,7 +51,7 @@ export function recoveryBytes(dataDirectory: string): number {
       0,
     );
   } catch {
-    // If the processes cannot be inspected, the probe reports that.
+    // The probe reports it as a problem if the processes cannot be inspected.
     return 0;
   }
 }

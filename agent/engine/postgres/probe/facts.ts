@@ -61,8 +61,9 @@ const WATCHED_SETTINGS = [
 ];
 
 /**
- * `pending` leaves out settings from the command line, which override the files at the next start too. `is_masked`
- * means that a role or database default for `synchronous_commit` hides the server's value from this session.
+ * Reads the `LoadedSettings`. `pending` leaves out settings from the command line, which override the files at the next
+ * start too. `is_masked` means that a role or database default for `synchronous_commit` hides the server's value from
+ * this session.
  */
 export const LOADED_SQL = `
   SELECT string_agg(name, ', ' ORDER BY name) FILTER (WHERE pending_restart AND source <> 'command line') AS pending,

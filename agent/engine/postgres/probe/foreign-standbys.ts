@@ -44,8 +44,9 @@ export class ForeignStandbys {
   /** The other members, by their names in lower case. */
   readonly #members = new Map<string, string>();
   /**
-   * Names that two streams have used at once. The value is the time since which at most one is left, or null while
-   * there are several. The name stays in doubt, because the remaining stream may be the foreign one.
+   * The names that two streams have used at the same time. Such a name stays in doubt when only one stream is left,
+   * because that may be the foreign one. The value is the time since which at most one is left, or null while there are
+   * several.
    */
   readonly #doubted = new Map<string, number | null>();
   /**
@@ -65,8 +66,8 @@ export class ForeignStandbys {
   }
 
   /**
-   * Takes the members' own reports into account. If a member reports that it streams, the one remaining stream under
-   * its name is its own.
+   * Ends the doubt about a name if the coordinator knows its member's replication position. That member is streaming,
+   * so the one remaining stream under its name is its own.
    */
   applyReports(needs: readonly LogNeed[]): void {
     this.addMembers(needs.map(({ member }) => member));
@@ -117,8 +118,8 @@ export class ForeignStandbys {
   }
 
   /**
-   * Leaves out WAL senders that hang or whose connection broke. Such a sender stays until `wal_sender_timeout`, and a
-   * member without a slot reconnects sooner, so it would appear twice.
+   * Leaves out WAL senders that hang or whose connection broke. Such a sender stays until `wal_sender_timeout`. A
+   * member without a slot reconnects before that, and its two senders would look like a foreign standby.
    */
   #withoutLeftovers(streams: Row[]): Row[] {
     const newest = streams.at(-1);

@@ -103,7 +103,10 @@ export class Probe {
   #isReplayDelayed = false;
   #isStreaming = false;
   #conninfo = "";
-  /** Both flags stay true until the connection is lost, because not every probe catches the startup process waiting. */
+  /**
+   * Whether the server has replayed its local WAL or paused its replay, and whether it has run out of WAL to replay.
+   * Both stay true until the connection is lost, because not every probe catches the startup process waiting.
+   */
   #hasReadLocalWal = false;
   #hasReachedTheEnd = false;
   /**
@@ -241,7 +244,8 @@ export class Probe {
   async #observe(): Promise<Observation> {
     const startMs = performance.now();
     try {
-      // The result of a query that hung is too old for this observation. It only shows that the server responds again.
+      // If an earlier query still hangs, wait for it, and then send a new one. The old result is too stale to use, and
+      // only shows that the server responds again.
       if (this.#pending) await withTimeout(this.#pending, this.#timeoutMs, "the server");
       const leftMs = this.#timeoutMs - (performance.now() - startMs);
       this.#pending ??= this.#runProbe();
@@ -261,7 +265,10 @@ export class Probe {
     }
   }
 
-  /** A smart shutdown waits for ordinary sessions, but not for replication connections. */
+  /**
+   * Closes the probe's ordinary connection, unless a query is running. A smart shutdown waits for ordinary sessions,
+   * but not for replication connections.
+   */
   closeOrdinarySession(): void {
     if (this.#pending === null) this.#plainConnection.discard();
   }
@@ -357,7 +364,7 @@ export class Probe {
     this.#slot = textOrNull(row["slot"]) ?? "";
     this.#isReplayDelayed = facts.startupWaitsFor === "RecoveryApplyDelay";
     const streams = row["streams"] === true;
-    // Once a freeze has shut the archive, `restore_command` delivers no more WAL.
+    // Once a freeze has blocked the archive, `restore_command` delivers no more WAL.
     const usesArchive = facts.inRecovery && row["restore_command"] !== "" && !isArchiveBlocked(this.#dataDirectory);
     if (streams || !usesArchive) this.#rest.forget();
     const idleMs = this.#rest.update(facts);
@@ -502,18 +509,22 @@ export class Probe {
     }
   }
 
-  /** Every commit that the server acknowledged before it died is in its WAL files, so their end is its position. */
+  /**
+   * Describes a crashed server from its files. Its position is the end of its WAL files, which contain every commit
+   * that it acknowledged.
+   */
   #describeCrashed({ systemId }: ControlFile): Partial<Observation> {
     const tail = this.#deadLog.findEnd(this.#last?.position ?? null);
     if (!tail) return {};
     const history = new TimelineHistories(this.#dataDirectory).ancestors(tail.timeline);
     const isOrderly = this.shutdownCheckpoint?.isNeedless === true && isInShutdownCheckpoint(this.#dataDirectory);
-    // This LSN lies inside the last record, so a successor that is beyond it has all of the WAL.
+    // If a switch has skipped the shutdown checkpoint, an LSN inside the last record stands in for it. A successor that
+    // is beyond this LSN has all of the WAL.
     const shutdownLsn = isOrderly ? formatLsn(parseLsn(tail.lsn) - 1n) : null;
     return { systemId, position: { engine: "postgres", systemId, ...tail, history }, isWhole: true, tail, shutdownLsn };
   }
 
-  /** The WAL of a primary that was shut down cleanly ends with its shutdown checkpoint. */
+  /** Describes a primary that was shut down cleanly. Its WAL ends with its shutdown checkpoint. */
   #describeCleanShutdown({ systemId, checkpoint }: ControlFile): Partial<Observation> {
     // The history is read again, because the data directory may have been rebuilt while the server was down.
     const history = new TimelineHistories(this.#dataDirectory).ancestors(checkpoint.timeline);
@@ -522,8 +533,8 @@ export class Probe {
       position: { engine: "postgres", systemId, ...checkpoint, history },
       applied: Number(parseLsn(checkpoint.lsn)),
       shutdownLsn: checkpoint.lsn,
-      // The tail is offered even after a clean shutdown, because a lagging replica may not have received all of the
-      // WAL.
+      // The end of the WAL files is reported even after a clean shutdown, so that a lagging replica can fetch the WAL
+      // that it did not receive.
       tail: this.#deadLog.findEnd(checkpoint),
     };
   }

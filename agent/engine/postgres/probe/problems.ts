@@ -58,14 +58,17 @@ export function diagnoseLockFile(dataDirectory: string): ProblemReport | null {
   }
 }
 
-/** Call this only if the server has just answered, because only then must `postmaster.pid` exist. */
+/**
+ * Reports that `postmaster.pid` is missing. Call this only if the server has just answered, because only then must the
+ * file exist.
+ */
 export function missingLockFile(dataDirectory: string): ProblemReport | null {
   return existsSync(join(dataDirectory, "postmaster.pid")) ? null : problemReport("lock-file-missing", "");
 }
 
 /**
- * If the server requires a password that the agent does not have, the error comes from the client library and has no
- * SQLSTATE.
+ * Whether the server rejected the agent. If it requires a password that the agent does not have, the error comes from
+ * the client library and has no SQLSTATE.
  */
 function isRefusal(error: unknown): boolean {
   if (isServerError(error)) return true;

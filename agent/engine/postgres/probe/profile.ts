@@ -105,8 +105,8 @@ async function whyNotInForce(query: QueryFn, rules: Row[], files: (string | unde
 }
 
 function isCompared(name: string, all: ReadonlyMap<string, string>): boolean {
-  // Setup turns this on only where a restart disturbs nobody, so members may differ. The host's check reports the
-  // consequences if it is off.
+  // Members may differ in this setting, because setup turns it on only where the necessary restart disturbs nobody. If
+  // it is off, `rex agent --check` reports the consequences.
   if (name === "wal_log_hints") return false;
   // The agent turns this on for a replica that synchronizes slots.
   if (name === "hot_standby_feedback") return all.get("sync_replication_slots") !== "on";
@@ -164,9 +164,9 @@ function formatPrefix(netmask: string): string {
 }
 
 /**
- * Removes the agents' own logins from a rule, so that they are not compared. Setup writes those rules as each host
- * needs them, and the host's check tests them. A replica that streams with the operator's role also has the rules for
- * the role that setup creates.
+ * Removes the logins of agents and replicas from a `pg_hba.conf` rule, so that they are not compared between members.
+ * Setup writes those rules as each host needs them, and `rex agent --check` tests them. The default replication role is
+ * removed even if this server streams as another role, because the server then has rules for both.
  */
 function withoutAgentLogins(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
   const isLocal = rule.type === "local";

@@ -13,7 +13,10 @@ import { type CommitDefault, waitsForReplicas, type StaleDefault } from "./facts
 export const WRITING_SESSIONS =
   "backend_type IN ('client backend', 'pg_cron') AND application_name !~ '^interrex(-|$)'";
 
-/** The outer join returns at least one row, so the result always contains the server's time. */
+/**
+ * Returns the server's time, and the start of the oldest session for each role and database. The outer join makes sure
+ * that there is a row with the time even if there are no sessions.
+ */
 export const SESSIONS_SQL = `
   SELECT extract(epoch FROM clock_timestamp())::float8 AS now, s.* FROM (SELECT) AS one LEFT JOIN (
     SELECT usesysid::regrole::text AS role, quote_ident(datname) AS database,
@@ -34,7 +37,10 @@ export class StaleDefaults {
     return this.#stale;
   }
 
-  /** `query` runs SESSIONS_SQL. It is called only while sessions with a stale default may exist. */
+  /**
+   * Records the current `defaults`, and finds the sessions that may still use a removed one. `query` runs SESSIONS_SQL,
+   * and is called only while such sessions may exist.
+   */
   async update(defaults: readonly CommitDefault[], query: () => Promise<Row[]>): Promise<void> {
     const present = new Map(
       defaults.filter(({ value }) => !waitsForReplicas(value)).map((each) => [buildKey(each), each]),

@@ -13,8 +13,9 @@ export interface Subscription {
 }
 
 /**
- * This is separate from the probe's query, which must never block: `DROP SUBSCRIPTION` locks the catalog for as long as
- * it waits for the publisher. Both statements run in one transaction, so the lock timeout ends with it.
+ * Lists the enabled subscriptions. `DROP SUBSCRIPTION` locks that catalog for as long as it waits for the publisher, so
+ * this is separate from the probe's query, which must never block. Both statements run in one transaction, and the lock
+ * timeout ends with it.
  */
 export const SUBSCRIPTIONS_SQL = `
   SET LOCAL lock_timeout = '1ms';
@@ -35,8 +36,8 @@ export class Subscriptions {
   }
 
   /**
-   * `query` runs SUBSCRIPTIONS_SQL. While the catalog is locked nobody else can change it, so the previous result stays
-   * valid.
+   * Refreshes the list if that is due. `query` runs SUBSCRIPTIONS_SQL. If the catalog is locked, the previous list is
+   * kept, because nobody else can change the catalog meanwhile.
    */
   async update(query: () => Promise<Row[]>): Promise<void> {
     if (performance.now() < this.#nextMs) return;

@@ -25,7 +25,10 @@ const OLDEST_SQL = `
   ) AS ids(kind, age, due, reserve_in_13)
   WHERE datconnlimit <> -2 AND age >= greatest(1000000000, due + 50000000) ORDER BY age DESC LIMIT 1`;
 
-/** VACUUM processes are excluded: they have an old snapshot too, but do not hold back the cleanup. */
+/**
+ * Finds what holds VACUUM back the most. VACUUM processes themselves are excluded: they have an old snapshot too, but
+ * do not hold back the cleanup.
+ */
 const HOLDER_SQL = `
   SELECT found, remedy, age, extract(epoch FROM now() - since)::float8 AS seconds FROM (
     SELECT format('session %s', pid) AS found, format('Run \`SELECT pg_terminate_backend(%s)\`.', pid) AS remedy,

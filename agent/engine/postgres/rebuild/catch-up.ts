@@ -1,6 +1,7 @@
 /**
- * Waits while a restored server replays the archive, until it can stream. The coordinator knows only the WAL that the
- * primary still has, and would conclude that a server further behind needs another copy.
+ * Waits while a restored server replays the archive, until it can stream. Without this wait, the coordinator would
+ * conclude that the server needs another copy, because it knows only the WAL that the primary still has, and not the
+ * archive.
  */
 import { Deadline } from "../../../os/deadline.ts";
 import { MIB } from "../../../os/disks.ts";
@@ -29,8 +30,9 @@ const REPLAY_SQL = `
     EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'RecoveryApplyDelay') AS is_delayed`;
 
 /**
- * Waits until the server streams, and throws if replay stalls because WAL is missing. It also supervises the start,
- * which on its own would mistake each retry of the WAL receiver for progress. Spec: BACKUP-3
+ * Waits until the server streams, and throws if replay stalls because WAL is missing. The check for a stall begins
+ * while `started` is still pending, because `startServer` mistakes each retry of the WAL receiver for progress.
+ * Spec: BACKUP-3
  */
 export async function catchUp(control: Control, started: Promise<void>, onReplay: () => void): Promise<void> {
   const standstill = new Deadline(STANDSTILL_TIMEOUT_MS);
@@ -61,7 +63,7 @@ export async function catchUp(control: Control, started: Promise<void>, onReplay
 
 /**
  * Waits for the server to start, but throws if it is waiting for WAL that never arrives. Such a server logs every
- * retry, which the start on its own would mistake for progress. Spec: RECOVER-2
+ * retry, which `startServer` mistakes for progress. Spec: RECOVER-2
  */
 export async function untilStarted(
   { options: { dataDirectory }, needsArchive }: Control & { needsArchive: boolean },

@@ -6,7 +6,10 @@ import { buildApplicationName, type PostgresOptions } from "../options.ts";
 import { readMajorVersion } from "../server/version.ts";
 import { WAL_LINK, type ExternalPart } from "./parts.ts";
 
-/** It uses `--no-sync` because the agent syncs the copy afterwards, whichever command made it. */
+/**
+ * The default clone command. It uses `--no-sync` because the agent syncs the copy afterwards, whichever command made
+ * it.
+ */
 export const CLONE_COMMAND =
   'pg_basebackup -d "$INTERREX_SOURCE" -D "$INTERREX_TARGET_DIRECTORY" -X stream -c fast --progress --no-password --no-sync $INTERREX_BASEBACKUP_OPTIONS';
 

@@ -188,7 +188,10 @@ function killCopyProcesses(fresh: string): void {
   }
 }
 
-/** The copy's data directory is removed last, because a later cleanup needs its name to find the other directories. */
+/**
+ * Removes all directories of a copy. Its data directory goes last, because after an interruption the next cleanup needs
+ * the timestamp in that name to find the others.
+ */
 async function removeCopy({ fresh, parts }: Directories): Promise<void> {
   await removeDirectories(parts);
   // The retries are for a process that was just killed and may still complete a write there.
@@ -325,8 +328,8 @@ async function prepareCopy({ options, deadline, configure }: Clone, { fresh, dat
 }
 
 /**
- * A crash between the two renames leaves no data directory, but both directories survive under names that tell them
- * apart.
+ * Renames the data directory to `old`, and the copy to the data directory. A crash between the two renames leaves no
+ * data directory, but both directories survive under names that tell them apart.
  */
 async function swapDirectories({ parent, data, fresh, old }: Directories): Promise<void> {
   // The new directory is locked before the swap, so that another agent never finds the data directory unlocked.

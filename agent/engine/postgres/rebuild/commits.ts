@@ -48,8 +48,8 @@ export async function describeCommits(
 }
 
 /**
- * The coordinator withdraws its report of lost writes if this is true. So the listing must reach `end`, the known end
- * of the WAL.
+ * Whether the listed records certainly contain no write that a client saw succeed. The coordinator then withdraws its
+ * report of lost writes, so this is true only if the listing reaches `end`, the known end of the WAL.
  */
 function isWithoutWrites(records: readonly string[], end: LogPoint | null): boolean {
   const [, bytes, lsn] = RECORD.exec(records.at(-1) ?? "") ?? [];

@@ -29,8 +29,8 @@ const CONFIGURATION = /\.(conf|crt|key|pem|crl)$/;
 /** Directories that belong to the cluster, even if they are symlinks. */
 const CLUSTER_DIRECTORIES = /^(?:base|global|pg_(?!log$)\w+)$/;
 /**
- * These directories hold no configuration. A symlink with such a name is kept, because it says where this host wants
- * its logs.
+ * These directories hold no configuration, and are skipped. A symlink with such a name does count as configuration,
+ * because it says where this host wants its logs.
  */
 const LOG_DIRECTORIES = /^(?:log|pg_log|lost\+found)$/;
 const MAX_DEPTH = 8;
@@ -117,8 +117,8 @@ export async function restoreConfiguration(from: string, dataDirectory: string):
 }
 
 /**
- * When the agent runs as root, the copies are given to the directory's owner, because the server's account must be able
- * to read and replace them.
+ * Copies `paths` from one directory to another. An agent that runs as root gives the copies to the target directory's
+ * owner, because the server's account must be able to read and replace them.
  */
 async function copyAll(paths: readonly string[], from: string, to: string): Promise<void> {
   const { uid, gid } = statSync(to);
@@ -141,8 +141,9 @@ async function copyAll(paths: readonly string[], from: string, to: string): Prom
 }
 
 /**
- * PostgreSQL accepts a group-readable key only if root owns it. The copy belongs to the server's account, so it must
- * lose the group's permissions.
+ * Returns the mask for the mode of a file's copy. It removes the group's permissions from a private file of another
+ * owner, such as root's TLS key. The copy belongs to the server's account, and PostgreSQL accepts a group-readable key
+ * only if root owns it.
  */
 function maskFor(directory: string, path: string): number {
   const { uid, mode } = statSync(join(directory, path));

@@ -28,7 +28,8 @@ import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
 /**
- * A listed record takes a few hundred bytes. This many are enough to see what was lost, and too few to fill the disk.
+ * The most records in one `pg_waldump` listing. Each takes a few hundred bytes, so this is enough to see what was lost,
+ * and too little to fill the disk.
  */
 export const LISTED_RECORDS = 100_000;
 

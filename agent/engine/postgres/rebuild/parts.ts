@@ -22,7 +22,10 @@ export const WAL_LINK = "pg_wal";
 const TABLESPACES = "pg_tblspc";
 const TIMESTAMP_SUFFIX = /\.\d{8}T\d{9}Z$/;
 
-/** `timestamp` makes the directory names unique to one copy. Throws the system error for a dangling symlink. */
+/**
+ * Lists the WAL directory and the tablespaces that lie outside the data directory, each with a new path for the copy.
+ * `timestamp` makes those paths unique. Throws the system error for a dangling symlink.
+ */
 export function partsOutside(dataDirectory: string, timestamp: string): ExternalPart[] {
   return listPartLinks(dataDirectory).map((link) => {
     const now = realpathSync(join(dataDirectory, link));

@@ -51,8 +51,9 @@ export async function provision(control: Provisioning): Promise<string> {
 }
 
 /**
- * A new host inherits the source server's configuration, if that is in the data directory. Its `listen_addresses` are
- * then the other host's, and a server that can bind none of its addresses does not start.
+ * Makes the copy listen on this host's address. A new host inherits the source server's configuration, if that is in
+ * the data directory. Its `listen_addresses` are then the other host's, and a server that can bind none of its
+ * addresses does not start.
  */
 function fixListenAddresses(fresh: string, { dataDirectory, configFile, listenHost }: PostgresOptions): void {
   const file = configFile ?? findPackagedCluster(dataDirectory)?.configFile ?? join(fresh, "postgresql.conf");

@@ -130,7 +130,8 @@ export async function assertNoWriters(control: Control): Promise<void> {
   const [rewindPid] = findRewindProcesses(dataDirectory);
   if (rewindPid !== undefined) throw new Error(`pg_rewind is at work there already (process ${rewindPid}): let it end`);
   if (listPossibleWriters(dataDirectory).length === 0) return;
-  // The control file is enough here, because a standby that lacks the WAL to reach consistency never answers a query.
+  // The control file is read before any query is tried, because a standby that lacks the WAL to reach consistency never
+  // answers one.
   if (readControlFile(dataDirectory)?.runsAs === "standby") return;
   await waitUntilResponding(control);
   const waitMs = Math.min(QUERY_TIMEOUT_MS, control.deadline.remainingMs);
@@ -138,7 +139,7 @@ export async function assertNoWriters(control: Control): Promise<void> {
   if (row?.["in_recovery"] !== true) throw new Error("the server accepts writes: fence it first");
 }
 
-/** Runs `work`, and gives any unexpected error the method's code for "nothing was changed". */
+/** Runs `work`, and turns any unexpected error into a Refusal with the strategy's code for "nothing was changed". */
 async function orRefuse<T>({ refusal }: RebuildStrategy, work: () => Promise<T>): Promise<T> {
   try {
     return await work();

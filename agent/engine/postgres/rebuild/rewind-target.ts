@@ -18,8 +18,8 @@ const DATA_PATHS = /^(?:(?:base|global|pg_tblspc|pg_wal)\/(?!archive_status\/)|P
 const PART = /^(?:pg_wal|pg_tblspc\/\d+)(?=\/)/;
 
 /**
- * A read-only key or script may be needed to reach the source or the archive. So a readable file is replaced with a
- * writable copy, and only other paths are removed.
+ * A script that replaces each readable file with a writable copy, and removes any other path. Files are not simply
+ * removed, because a read-only key or script may be needed to reach the source or the archive.
  */
 const MAKE_WRITABLE = `set -e; for path do
   if test -f "$path" && test -r "$path"; then

@@ -18,8 +18,8 @@ import type { SourceFiles } from "./source.ts";
 /** The offset of the redo pointer in a checkpoint record, after the record header and the data header. */
 const REDO_OFFSET = 26;
 /**
- * A lookup in the archive downloads the segment, and thousands may be needed. Only both ends of the range are checked,
- * because an archive most likely lacks the oldest or the newest segments.
+ * How many of the segments that only the archive can supply are looked up there, at each end of their range. A lookup
+ * downloads the segment, and thousands may be needed. An archive most likely lacks the oldest or the newest ones.
  */
 const LOOKUPS_AT_EACH_END = 16;
 
@@ -30,8 +30,8 @@ export interface NeededWal {
 }
 
 /**
- * Throws the Refusal `rebuild-not-allowed` if a segment is not on this server, on the source or in the archive. Only a
- * clone helps then.
+ * Works out where the WAL that the rewound server must replay will come from. Throws the Refusal `rebuild-not-allowed`
+ * if a segment is not on this server, on the source or in the archive. Only a clone helps then.
  */
 export async function findNeededWal(
   control: Control & { isArchived: Archive["has"] },

@@ -63,7 +63,10 @@ function assertTablespaceDirectories(tablespaces: ReadonlyMap<string, string>, d
   }
 }
 
-/** Without data checksums or `wal_log_hints`, a page may differ from the source's although no WAL record shows it. */
+/**
+ * Throws unless the server had data checksums or `wal_log_hints`. Without them, a page may differ from the source's
+ * although no WAL record shows it.
+ */
 async function assertHintsLogged(options: Control["options"]): Promise<void> {
   const result = await runProgram({
     path: join(options.binDirectory, "pg_controldata"),
@@ -93,8 +96,8 @@ export async function rewind(control: Rewind, kept: string): Promise<string> {
   const links = configurationLinks(dataDirectory);
   // `restore_command` is read now, because it may be in a file behind one of the symlinks that are replaced below.
   const isArchived = createArchiveLookup(control.options, control.signal);
-  // The source lists its symlinks as the files that they point to, and even a dry run fails if this server has a
-  // symlink instead. So if there are symlinks, the dry run must wait until they are replaced.
+  // pg_rewind sees the source's symlinks as regular files, and even its dry run fails if this server has a symlink at
+  // such a path. So if there are symlinks, the dry run must wait until they are replaced with files.
   let wal = links.length === 0 ? await checkRewind(control, isArchived) : null;
   assertStopped(dataDirectory);
   await assertOk(control.mayReplace());
@@ -202,8 +205,9 @@ async function checkRewind(control: Rewind, isArchived: Archive["has"]): Promise
   const dryRun = await runRewind(control, ["--dry-run"]);
   assertNotCancelled(control);
   const detail = `a dry run of pg_rewind says: ${formatLastOutput(dryRun)}`;
-  // Either this server has removed its own WAL from before the fork, or it crashed before the first checkpoint after
-  // its promotion. Up to version 15, pg_rewind then reads the timeline from the previous checkpoint.
+  // This error has two causes. This server may have removed its own WAL from before the fork. Or it crashed before the
+  // first checkpoint after its promotion, in which case pg_rewind up to version 15 takes the timeline from the previous
+  // checkpoint.
   if (/could not (?:find previous|read) WAL record/.test(dryRun.output)) throw cloneRequiredError(detail);
   if (!dryRun.ok) throw impossible(detail);
   const [, fork] = /diverged at WAL location (\S+)/.exec(dryRun.output) ?? [];

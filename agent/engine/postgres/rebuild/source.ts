@@ -70,9 +70,9 @@ export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): st
 }
 
 /**
- * Checks that the source is a primary whose files the role may read, and requests a checkpoint, from which pg_rewind
- * learns the timeline. The role need not be allowed to run CHECKPOINT, because every promotion is followed by one
- * anyway. Throws the Refusal `rewind-not-possible`.
+ * Checks that the source is a primary whose files the replication role may read. Then requests a checkpoint, from which
+ * pg_rewind learns the timeline. It is not an error if the role may not run CHECKPOINT, because every promotion is
+ * followed by one anyway. Throws the Refusal `rewind-not-possible`.
  */
 export async function prepareSource(upstream: Endpoint, options: PostgresOptions, deadline: Deadline): Promise<void> {
   const { replicationUser: user, database } = options;

@@ -51,8 +51,9 @@ export async function runTrialStart(trial: TrialStart): Promise<void> {
   const { dataDirectory } = options;
   ensureStandbySignal(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "stream", conninfo: primaryConninfo(upstream, options) });
-  // The archive is opened or shut explicitly, because a copy inherits that state from its source. After a rewind it is
-  // always opened, because the upstream may have removed WAL since the check.
+  // The archive is blocked or unblocked explicitly, because a copy inherits the file that blocks it from its source.
+  // After a rewind it is always unblocked, because the upstream may have removed WAL since the agent checked that it
+  // has all of it.
   if (trial.needsArchive || trial.isRewound === true) unblockArchive(dataDirectory);
   else markArchiveBlocked(dataDirectory);
   const failure = await tryStart(trial);
@@ -79,10 +80,13 @@ async function tryStart(trial: TrialStart): Promise<string | null> {
   }
 }
 
-/** A server reports that it is ready before it has opened any database, so it must also answer a query. */
+/**
+ * Starts the server, and checks with a query that it is a standby. The query is also needed because a server reports
+ * that it is ready before it has opened any database.
+ */
 async function start(trial: TrialStart): Promise<void> {
-  // The server needs the upstream's version of the segment with the fork. Otherwise it would replay its own, and
-  // diverge again.
+  // A rewound server that needs the archive must have it from the beginning, to get the upstream's version of the
+  // segment with the fork. Otherwise it would replay its own version, and diverge again.
   const keepsArchiveOpen = trial.isRewound === true && trial.needsArchive;
   const started = await startServer({ ...trial, keepsArchiveOpen, settings: await timelineSettings(trial) });
   if (!started.ok) throw new Error(`${started.code} ${started.detail}`);

@@ -24,8 +24,8 @@ const MARKER = "rewind-begun";
  */
 const RESTORED = "configuration-restored";
 /**
- * Versions before 0.6.0 left the marker behind after a clone had repaired the member. This file shows that a marker is
- * not such a leftover.
+ * This file is written and removed together with the marker. Versions before 0.6.0 did not write it, and left the
+ * marker behind after a clone had repaired the member. So it shows that a marker is not such a leftover.
  */
 const UNREPAIRED = "not-repaired-yet";
 const KILL_TIMEOUT_MS = 5_000;
@@ -107,7 +107,10 @@ function isRewindProcess(pid: number, directory: { dev: number; ino: number }): 
   }
 }
 
-/** An operator may have put a plain file among the saved WAL directories, or replaced one with a symlink. */
+/**
+ * Whether the path leads to a directory. An operator may have put a plain file among the saved WAL directories, or
+ * replaced one with a symlink.
+ */
 function isDirectory(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }

@@ -86,9 +86,9 @@ export async function checkPages(copy: CopyContext, remedy: string, onProgress: 
 }
 
 /**
- * Throws if the restored backup in `fresh` lacks a tablespace whose location is not an empty directory. Replaying
- * `CREATE TABLESPACE` writes to the location in the original statement, and would overwrite the tables of the old data
- * directory, which must be kept.
+ * Throws if the restored backup in `fresh` lacks a tablespace whose location on this host is not an empty directory.
+ * The server would replay the `CREATE TABLESPACE` with its original location. That would overwrite the tables of the
+ * old data directory, which must be kept.
  */
 export async function assertHasTablespaces(
   copy: CopyContext,

@@ -2,8 +2,8 @@
  * Decides when a standby with a new upstream may safely use the WAL archive again.
  *
  * A standby tries `restore_command` before it starts streaming. The old primary may have archived its last segment,
- * with WAL that its successor lacks, and a standby that replays that segment diverges. So the archive stays shut until
- * the standby streams on a primary's timeline, or cannot continue without the archive. Spec: CHOOSE-8
+ * with WAL that its successor lacks, and a standby that replays that segment diverges. So the archive stays blocked
+ * until the standby streams on a primary's timeline, or cannot continue without the archive. Spec: CHOOSE-8
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -24,7 +24,7 @@ import { isArchiveBlocked, unblockArchive } from "../archive/restore-command.ts"
 const POLL_EVERY_MS = 500;
 const QUERY_TIMEOUT_MS = 2_000;
 const REJECTION_WAIT_MS = 500;
-/** If a standby gets nothing from its upstream for this long, the archive is opened, whatever the cause. */
+/** If a standby gets nothing from its upstream for this long, the archive is unblocked, whatever the cause. */
 const STANDSTILL_MS = 10_000;
 const SEGMENT_REMOVED = "58P01";
 
@@ -50,8 +50,8 @@ export class ArchiveGate {
   }
 
   /**
-   * Starts watching if the archive is shut although the server has an upstream. Both facts are in files, so this also
-   * works after the agent restarts.
+   * Starts checking in the background whether the archive can be unblocked, if it is blocked although the server has an
+   * upstream. Both facts are in files, so this also works after the agent restarts.
    */
   watch(): void {
     if (this.#isWatching || !isArchiveBlocked(this.#deps.dataDirectory)) return;
@@ -114,8 +114,8 @@ export class ArchiveGate {
 }
 
 /**
- * Builds the command that the WAL receiver would send. It reads the segment that contains a timeline switch from the
- * newer timeline.
+ * Builds the `START_REPLICATION` command that the WAL receiver would send. For a segment that contains a timeline
+ * switch, the receiver requests the newer timeline.
  */
 function buildStartReplication(dataDirectory: string, position: Position): string {
   const timeline = newestTimeline(dataDirectory);

@@ -61,8 +61,8 @@ export async function follow(control: Control, upstream: Endpoint, slot: string 
 }
 
 /**
- * Shuts the archive of a standby that gets a new upstream, until `ArchiveGate` opens it again. Returns false if there
- * is no `restore_command`.
+ * Blocks the archive of a standby that gets a new upstream, until `ArchiveGate` unblocks it. Returns false if there is
+ * no `restore_command`.
  */
 export async function holdArchive(options: Control["options"]): Promise<boolean> {
   const hasArchive = operatorRestoreCommand(options) !== "";

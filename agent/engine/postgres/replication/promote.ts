@@ -46,7 +46,10 @@ export interface Promotion {
   isPaused?: boolean;
   /** Whether a lock replayed from the old primary would block any query until the promotion. */
   isBehindLock?: boolean;
-  /** Called before the promotion if the server will archive its WAL. Never rejects. */
+  /**
+   * Keeps the server from removing WAL that the archive may still lack. Called before the promotion if `archive_mode`
+   * is on. Never rejects.
+   */
   holdLog?: () => Promise<void>;
 }
 
@@ -82,8 +85,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   if (isLetIn)
     await stopRestoringFromArchive(control, String(standby["restore_command"]), () => reloadAllProcesses(control));
   else await blockArchive(dataDirectory);
-  // The server picks the first timeline number that has no history file. So numbers that another epoch may have used
-  // are given one.
+  // Make the server pick `timeline`. It takes the first number that has no history file, so the lower numbers, which
+  // other epochs may have used, get an empty one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
   if (known && standby["archive_mode"] === "on") markReceivedAsArchived(dataDirectory, known);
   const startup = Number(standby["startup"] ?? 0);
@@ -145,8 +148,8 @@ async function trigger(control: Control): Promise<void> {
 }
 
 /**
- * Most promotions finish within 100 ms. Until then this only watches the file, because queries would take CPU time from
- * the server.
+ * Waits until the promotion has removed `standby.signal`, but at most the 100 ms that most promotions take, and
+ * recreates the file. It sends no queries, which would take CPU time from the server.
  */
 async function untilSignalRemoved(control: Control): Promise<void> {
   const { dataDirectory } = control.options;

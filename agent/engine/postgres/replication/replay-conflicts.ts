@@ -45,8 +45,9 @@ export const CONFLICT_SQL = `
   FROM startup`;
 
 /**
- * Terminates the sessions that block replay during one promotion, tail transfer or reconnection. Each call of `step`
- * does a little of the work. Spec: CHOOSE-8, CHOOSE-10
+ * Terminates the sessions that block replay while a standby is promoted, replays WAL fetched from a dead primary, or
+ * reconnects to its upstream. Use one instance for each such occasion, and call `step` repeatedly.
+ * Spec: CHOOSE-8, CHOOSE-10
  */
 export class ReplayConflicts {
   readonly #control: Control;

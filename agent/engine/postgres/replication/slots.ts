@@ -34,8 +34,8 @@ const DROP_TIMEOUT_MS = 2_000;
 const DROP_EVERY_MS = 20;
 const IN_USE = "55006";
 /**
- * This file lists the foreign slots that the server had as the primary. A rebuild preserves it because it ends in
- * `.conf`.
+ * This file lists the slots of other consumers, such as backup tools, that the server had as the primary. Its name ends
+ * in `.conf`, so that a rebuild preserves it.
  */
 export const FORMER_SLOTS_FILE = "interrex.slots.conf";
 const STANDBY_SLOTS = "synchronized_standby_slots";
@@ -150,8 +150,8 @@ export class SlotKeeper {
   }
 
   /**
-   * Call this while the other members' positions are not being reported. Their slots do not advance then, and must not
-   * fill the disk.
+   * Checks that the members' slots do not fill the disk, but only if `keep` has not updated them for `NO_REPORT_MS`.
+   * The slots do not advance while the coordinator reports no positions. Call this regularly.
    */
   watch(): void {
     if (performance.now() - this.#roundMs >= NO_REPORT_MS) this.#startRound((server) => this.#checkDiskSpace(server));

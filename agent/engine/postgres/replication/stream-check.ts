@@ -17,11 +17,11 @@ const QUERY_TIMEOUT_MS = 2_000;
 /** An upstream that rejects a stream sends its error within this time. */
 const REJECTION_WAIT_MS = 500;
 /**
- * The slot is active. Either the standby is streaming after all, or its broken stream has not timed out yet, or a copy
- * of the standby uses the slot.
+ * The SQLSTATE for a slot that is already active. Either the standby is streaming after all, or its broken stream has
+ * not timed out yet, or a copy of the standby uses the slot.
  */
 const IN_USE = "55006";
-/** The slot does not exist, or the WAL that it retained is gone. */
+/** The SQLSTATEs for a slot that does not exist, or whose WAL is gone. */
 const SLOT_MISSING = /^(42704|55000)$/;
 
 const NO_ANSWER = "does not answer";
@@ -92,8 +92,9 @@ export class StreamCheck {
     connection.discard();
     if (this.#connection !== connection) return;
     this.#connection = null;
-    // The upstream would have dropped a broken stream by now, so a foreign standby must be using the slot. Once this
-    // standby streams without it, the upstream sees both and detects the foreign one. Spec: SYNC-10
+    // The slot was in use at two checks in a row. The upstream would have dropped a broken stream by now, so a copy of
+    // this standby must be using it. This standby then streams without the slot, so that the upstream sees both streams
+    // and detects the copy. Spec: SYNC-10
     if (reason === "" && this.#wasInUse) onSlotUnavailable();
     this.#wasInUse = reason === "";
     if (reason === null && this.#options.isReplayDelayed()) {
@@ -109,7 +110,10 @@ export class StreamCheck {
   }
 }
 
-/** The interval grows, because each failed attempt writes an error to the upstream's log. */
+/**
+ * The first and the longest interval between two attempts to use the slot again. It grows, because each failed attempt
+ * writes an error to the upstream's log.
+ */
 const SLOT_TRIAL_MS = { first: 5_000, longest: 60_000 };
 /**
  * A lagging standby does not switch slots. Its new stream would start at the replay position, and the slot may no

@@ -78,7 +78,10 @@ async function untilShown(context: SyncContext, value: string): Promise<void> {
   await wait(context, `${STANDBY_NAMES} to take effect`, async () => (await shown()) === value);
 }
 
-/** A WAL sender's `sync_priority` is above 0 exactly if its standby is named in the setting that it has read. */
+/**
+ * Waits until every WAL sender has read the new setting, and terminates those that do not in time. A sender's
+ * `sync_priority` is above 0 exactly if its standby is named in the setting that it has read.
+ */
 async function untilSendersAgree(context: SyncContext, members: Set<string>): Promise<void> {
   const timeout = new Deadline(SENDER_TIMEOUT_MS);
   await wait(context, "the walsenders to read their settings", async () => {

@@ -2,8 +2,8 @@
  * Gives a standby the tail: the end of a dead primary's WAL that was never streamed to it.
  *
  * The bytes are written where a WAL receiver would have put them: into the segments in `pg_wal`, after what the standby
- * has received. A standby whose stream has ended checks there on its own, and immediately after a reload. An
- * interruption has the same effect as a broken stream: the WAL ends with a partial record.
+ * has received. A standby whose stream has ended looks there for more WAL periodically, and immediately after a reload.
+ * An interruption has the same effect as a broken stream: the WAL ends with a partial record.
  *
  * `restore_command` is not used for this. It needs whole segments and a shell for each, and would leave a setting
  * behind that must be removed even after a crash. A freeze also requires that no such command is set.
@@ -73,7 +73,8 @@ export async function takeTail(control: Control, { own, until, fetch }: TailTran
   } finally {
     pages.close();
   }
-  // A promotion would end the apply delay too, but the tail counts only once the server has replayed it.
+  // The apply delay must be suspended now, and not only by the promotion, because the fetched WAL counts for the
+  // election only once the server has replayed it.
   if (isDelayed) suspendReplayDelay(control.options.dataDirectory);
   await untilReplayed(control, until.lsn);
   return end - from;
@@ -87,7 +88,10 @@ async function assertCanTakeTail({ connection, deadline }: Control): Promise<{ i
   return { isDelayed: row["delayed"] === true };
 }
 
-/** The timeout restarts with each chunk, so over a slow link the transfer may go on for as long as data arrives. */
+/**
+ * Fetches the WAL from `from` to `end` in chunks. The timeout restarts with each chunk, so over a slow link the
+ * transfer may go on for as long as data arrives.
+ */
 async function fetchAll(
   { deadline, signal }: Control,
   { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: TailTransfer["fetch"] },
@@ -161,8 +165,8 @@ function writePart(
 }
 
 /**
- * The timeout restarts while replay advances, because a promotion would have to wait for it too. Queries that block
- * replay are terminated, as in a promotion.
+ * Waits until the server has replayed up to `end`. The timeout restarts while replay advances, because a promotion
+ * would have to wait for that replay too. Queries that block replay are terminated, as in a promotion.
  */
 async function untilReplayed(control: Control, end: Lsn): Promise<void> {
   const { connection, deadline, signal } = control;

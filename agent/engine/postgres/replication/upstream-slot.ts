@@ -14,8 +14,9 @@ export const NO_FREE_SLOT = new Set(["53400", "55000"]);
 const UNDEFINED_OBJECT = "42704";
 
 /**
- * Creates the member's slot. Returns false if the upstream has no free slot, and the standby then streams without one.
- * A slow upstream may create it only after this returns, and `StreamCheck` notices if it does not. Never rejects.
+ * Creates the member's slot on the upstream. Returns false if the upstream has no free slot, and the standby then
+ * streams without one. This does not wait for a slow upstream, but returns true. If the slot is then never created,
+ * `StreamCheck` notices. Never rejects.
  */
 export async function createUpstreamSlot(connection: ServerConnection, member: string): Promise<boolean> {
   const created = connection.queryOnce(

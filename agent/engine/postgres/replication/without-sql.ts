@@ -63,14 +63,16 @@ export async function syncWithoutSql(control: Restartable, set: SyncSet): Promis
 }
 
 /**
- * Whether the agent has started the server since the settings were last written. This relies on the wall clock, which
- * may have been set back, so it is used only for settings that an earlier, interrupted attempt may have written.
+ * Whether the agent has started the server since the settings were last written. This compares file times, and the wall
+ * clock may have been set back. So callers rely on it only when they have changed no setting themselves, but an
+ * earlier, interrupted attempt may have.
  */
 function hasLoadedSettings(dataDirectory: string): boolean {
   const postmaster = findRunningPostmaster(dataDirectory);
   const writtenAt = (file: string) => statSync(join(dataDirectory, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   // The server writes `postmaster.opts` at each start, after it has read its settings.
   const isRead = Math.max(writtenAt(SETTINGS_FILE), writtenAt(MEMBER_FILE)) < writtenAt("postmaster.opts");
-  // The agent can shut the archive only of a server that it started itself.
+  // The agent must have started the server. Only then does it have the wrapper around `restore_command` that lets the
+  // agent block the archive.
   return isRead && postmaster !== null && readProcessTitle(postmaster.pid).includes(FIRST_OWN_SETTING);
 }

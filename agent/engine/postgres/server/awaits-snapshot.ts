@@ -4,8 +4,8 @@
  * Before a standby can answer queries, it must know which transactions were running on its primary. The primary logs
  * that snapshot at each checkpoint and every 15 seconds, but lists at most 64 subtransactions per transaction. If the
  * list overflowed, the standby waits for a newer snapshot, which only a running primary writes. So a primary that
- * crashed during a bulk load with savepoints accepts no connections until it is promoted or streams from its successor.
- * Both remain possible.
+ * crashed during a bulk load with savepoints, and was restarted as a standby, accepts no connections. It can still be
+ * promoted, or stream from its successor, and either ends the wait.
  */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn } from "#shared/domain/position.ts";
@@ -80,8 +80,8 @@ export function findEndIfBehindLock(
  */
 function findEndIfIdle(dataDirectory: string, log: WalEndScanner, known: LogPoint | null): LogPoint | null {
   const file = readControlFile(dataDirectory);
-  // A crashed primary counts as a standby once it has replayed its WAL. Any other standby must first reach
-  // `minRecovery`.
+  // The control file shows a crashed primary as a standby only once it has replayed its WAL. Any other standby must
+  // also have reached `minRecovery`, which is checked below.
   if (file?.runsAs !== "standby" || file.minRecovery === null || file.isBackup) return null;
   const segment = findIdleSegment(dataDirectory);
   const end = segment === null ? null : log.findEnd(known ?? file.minRecovery);

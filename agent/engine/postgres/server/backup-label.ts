@@ -52,8 +52,8 @@ export function renameInterruptedLabel(server: ServerPaths): boolean {
 }
 
 /**
- * Whether it is unclear if the label belongs to a killed server or to a restored copy. A restored copy should contain
- * no `postmaster.pid`.
+ * Whether the agent cannot tell if `backup_label` belongs to a killed server or to a restored copy. That is the case if
+ * it has not recorded the label, and there is a `postmaster.pid`, which a restored copy should not contain.
  */
 export function isLabelInDoubt(server: ServerPaths): boolean {
   const { dataDirectory } = server;

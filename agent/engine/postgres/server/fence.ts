@@ -173,7 +173,10 @@ export function killAll(pids: number[], postmaster: number | null): void {
 
 /** A replica that hangs delays a fence by no more than this. */
 const STREAMS_GRACE_MS = 500;
-/** A switch is undone if the successor's stream is cut off, so that stream may stall for this much longer. */
+/**
+ * The stream to a switch's successor may stall for this long in addition to `STREAMS_GRACE_MS`, because the switch is
+ * undone if that stream is cut off.
+ */
 const SUCCESSOR_PAUSE_MS = 1_000;
 
 /** Tracks the progress of the WAL senders during a shutdown. Spec: FENCE-1 */
@@ -191,8 +194,9 @@ export class ShutdownStreams {
   }
 
   /**
-   * Whether the server's processes `pids` are still worth waiting for. In a switch only the successor's stream is. The
-   * other streams are terminated after the grace period, so that it gets all the bandwidth.
+   * Whether the shutdown should keep waiting for the WAL senders among `pids`, because they make progress. In a switch
+   * only the successor's sender counts. The others are terminated after the grace period, so that the successor gets
+   * all the bandwidth.
    */
   shouldKeepWaiting(pids: number[]): boolean {
     const senders = pids.filter(isWalSender);

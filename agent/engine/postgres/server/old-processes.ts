@@ -69,8 +69,8 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
 }
 
 /**
- * Classifies the server's processes. The descendants of a running postmaster belong to it. An orphan is a process whose
- * parent is not a process of this server.
+ * Classifies the server's processes. The descendants of a running postmaster belong to it. An orphan is a postmaster's
+ * child whose parent is no longer among the server's processes.
  */
 export function classifyProcesses(dataDirectory: string): RemainingProcesses | CannotSeeProcesses {
   try {

@@ -16,9 +16,10 @@ const TIMELINE = "recovery_target_timeline";
 const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`)];
 
 /**
- * Returns the target of an unfinished restore, or null if there is none. The server deletes `recovery.signal` when a
- * restore ends. Without that file, a target still counts if it lies after the last checkpoint, because a base backup of
- * a member contains `standby.signal`, and a restore works with that too. Spec: OPEN-4
+ * Returns the target of an unfinished restore, or null if there is none. A restore is unfinished while
+ * `recovery.signal` exists, because the server deletes that file at the end. But a restore can also run with only
+ * `standby.signal`, which a base backup of a member contains. So without `recovery.signal`, a target still counts if it
+ * lies after the last checkpoint. Spec: OPEN-4
  */
 export function findPendingRecoveryTarget(
   server: Pick<PostgresOptions, "dataDirectory" | "configFile">,
@@ -33,7 +34,10 @@ export function findPendingRecoveryTarget(
   return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint, timezone)) ?? null;
 }
 
-/** Returns false for a named restore point and for `immediate`, because their position is unknown. */
+/**
+ * Whether the recovery target lies after the checkpoint. False for a named restore point and for `immediate`, because
+ * their position is unknown.
+ */
 function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: string): boolean {
   switch (name) {
     case "recovery_target_time":

@@ -16,17 +16,19 @@ import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
 /**
- * How long to wait for the successor to confirm all WAL. The coordinator waits for whatever is unconfirmed after that.
+ * How long to wait for the switch's successor to confirm that it has all WAL. If it takes longer, the coordinator does
+ * the rest of the waiting.
  */
 const SUCCESSOR_TIMEOUT_MS = 150;
 /**
- * A session that began during the block does not count as remaining until it reaches this age, because it is already
- * being terminated.
+ * A session that began during the block is terminated at once. So the block waits for it to end only if it reaches this
+ * age.
  */
 const NEW_SESSION_MS = 100;
 /**
- * A client that opens a connection per task soon closes it by itself. So a session younger than this that was active a
- * moment ago gets a grace period as long as its age, and at least `MIN_GRACE_S`. Pooled sessions are older.
+ * A client that opens a connection per task soon closes it by itself. So a session gets a grace period if it was
+ * younger than `YOUNG_S` when the block began, and was active within the last `IDLE_S`. The period equals that age, but
+ * is at least `MIN_GRACE_S`. Pooled sessions are older, and get none.
  */
 const YOUNG_S = 0.5;
 const MIN_GRACE_S = 0.1;
@@ -92,7 +94,8 @@ export class SessionBlock {
   /**
    * Starts the block. Succeeds once two consecutive scans have found no client session, and the successor has confirmed
    * all WAL or has run out of time to do so. New sessions that are being terminated do not count, because clients that
-   * reconnect at once would delay the result forever. The value comes from `encodeBlockResult`.
+   * reconnect at once would delay the result forever. The outcome's `value` holds the number of terminated sessions and
+   * whether the successor has all WAL (see `encodeBlockResult`).
    *
    * The block lasts until `end` is called, the server stops, or the deadline passes. Fails with `sessions-left`,
    * `stopped`, `called-off` or `refused-by-server`. Spec: SWITCH-1
@@ -241,7 +244,10 @@ const TRANSIENT_SQLSTATE = /^(57|53)/;
 
 const CLOCK_SQL = "SELECT extract(epoch FROM clock_timestamp())::float8 AS now";
 
-/** Only flushed WAL is compared, because the shutdown sends the rest. */
+/**
+ * Builds the query for whether the successor has all of this server's WAL. Only flushed WAL is compared, because the
+ * shutdown sends the rest.
+ */
 function successorSql(successor: string): string {
   return `
     SELECT pid, flush_lsn >= pg_current_wal_flush_lsn() AS has_all FROM pg_stat_replication

@@ -14,7 +14,8 @@ import { removeRecoverySignal, findPendingRecoveryTarget } from "./recovery-targ
  */
 const FIRST_CHECK_MS = 1_000;
 /**
- * A label that appears this soon after the server was primary is its own, because nobody restores a backup that fast.
+ * A `backup_label` that appears this soon after the server was last seen as a primary was written by that server,
+ * because nobody restores a backup that fast.
  */
 const RECENTLY_PRIMARY_MS = 2_000;
 
@@ -58,14 +59,18 @@ export class StartWatch {
     this.#options = options;
   }
 
-  /** Never throws. A start reports any file that cannot be read. */
+  /**
+   * Returns why a stopped server must not be started, or null. Never throws: if a file cannot be read, the attempt to
+   * start reports that.
+   */
   update(report: ServerReport): ProblemReport | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
       // Earlier versions of the agent adopted servers without removing `recovery.signal`.
       if (isPrimary && this.#wasPrimary.isExpired) removeRecoverySignal(this.#options.dataDirectory);
       if (isPrimary) this.#wasPrimary = new Deadline(RECENTLY_PRIMARY_MS);
-      // A backup may have begun between the last probe and the kill.
+      // The label is also recorded just after the primary has died, because a backup may have begun between the last
+      // probe and its death.
       if (!this.#wasPrimary.isExpired) this.#recordLabel();
       if (report.state === "stopped" || (report.state === "running" && !isPrimary)) this.#wasPrimary = new Deadline(0);
       this.#firstCheck = report.state === "stopped" ? (this.#firstCheck ?? new Deadline(FIRST_CHECK_MS)) : null;

@@ -159,16 +159,17 @@ function prepare(options: PostgresOptions): void {
   tryTo(options, "a directory that the server needs in /run cannot be made", () => makeRunDirectories(options));
   if (isRestoreCommandHidden(dataDirectory)) markArchiveBlocked(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "unchanged" });
-  // This may remove a timeline and leave reserved numbers above all real ones, so the reserved timelines are deleted
-  // afterward.
+  // This may hide the newest timeline's history file. The empty history files that reserved the numbers below it would
+  // then be the highest, so they are deleted afterward.
   tryTo(options, "forks cannot be fixed", () => repairForksWhileStopped(dataDirectory));
   deleteReservedTimelines(dataDirectory);
   ensureStandbySignal(dataDirectory);
 }
 
 /**
- * The server runs in its own session, so that whatever kills the agent does not kill the database. Its working
- * directory lets a fence find it at once. The agent's settings come last, so that they take precedence. Spec: FENCE-5
+ * Spawns the server in its own process session, so that whatever kills the agent does not kill the database. Its
+ * working directory is the data directory, by which a fence finds it at once. The agent's settings come last, so that
+ * they take precedence. Spec: FENCE-5
  */
 function spawnServer(options: PostgresOptions, settings: string[], log: number): ChildProcess {
   const { dataDirectory, binDirectory, port } = options;
@@ -248,8 +249,8 @@ const NO_TARGET = [
 ];
 
 /**
- * Returns the arguments for a start. This runs no program, because an old primary starts just when its clients are
- * reconnecting to its successor. Spec: OPEN-4
+ * Returns the agent's own settings for a start, as arguments. This runs no program, to save CPU time: an old primary
+ * starts just when its clients are reconnecting to its successor. Spec: OPEN-4
  */
 export function startArguments(options: PostgresOptions): string[] {
   const restore = operatorSetting(options, "restore_command");

@@ -13,9 +13,9 @@ const PROGRESS_EVERY_MS = 200;
 const FORCED_FENCE_LIMITS = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
 
 /**
- * Requests a fast shutdown, and fences the server once it has made no progress for `idleMs`. Its last restartpoint can
- * take minutes. If that were interrupted, the next start would replay the same WAL again, and pg_rewind could never
- * begin. Any progress restarts the task's `deadline`. Spec: RESTART-1
+ * Requests a fast shutdown, and fences the server once it has exited or has made no progress for `idleMs`. Any progress
+ * restarts the task's `deadline`, because the last restartpoint can take minutes. If that were interrupted, the next
+ * start would replay the same WAL again, and pg_rewind could never begin. Spec: RESTART-1
  */
 export async function stopCleanly(
   dataDirectory: string,

@@ -9,7 +9,10 @@ import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
 import { readParentPid, serverProcesses, readProcessTitle } from "../../../os/processes.ts";
 
-/** The title ends with a file name. A session's title never does, because it continues with the client's address. */
+/**
+ * Matches the title of an archiver that is copying a file. It ends with the file name. A session cannot imitate that,
+ * because its title continues with the client's address.
+ */
 const ARCHIVING = /^postgres: (?:.*: )?archiver archiving [0-9A-F]{8}(?:[0-9A-F]{16})?(?:\.[0-9A-Za-z]+)*$/;
 const HAS_CLIENT = /^postgres: .* (?:\S+\(\d+\)|\[local\])(?: |$)/;
 const SENDER = /^postgres: (?:.*: )?walsender (.+?)(?: \S+\(\d+\)| \[local\]) (\S.*)$/;

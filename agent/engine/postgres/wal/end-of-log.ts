@@ -18,7 +18,8 @@ export interface LogPoint {
 export interface LogFacts {
   inRecovery: boolean;
   /**
-   * The result of `IDENTIFY_SYSTEM`. Null if the server refuses a replication connection, or if `current` is enough.
+   * The result of `IDENTIFY_SYSTEM`. Null if the server refuses a replication connection, and on a primary, where
+   * `current` already gives the end of the WAL.
    */
   identified: LogPoint | null;
   /** A primary's WAL flush position. */
@@ -47,10 +48,14 @@ export function hasReplayedLocalWal({ inRecovery, received, startupWaitsFor }: L
 }
 
 /**
- * Whether `end` is certainly the end of a server's WAL, and not an earlier position. It is not certain for a standby
- * whose replay was paused before the end of its local WAL (even if it has since resumed), that has received WAL of a
- * later timeline than it is replaying, or that refuses a replication connection. `hasReachedTheEnd` is whether the
- * standby was seen waiting for more WAL since the agent connected to it.
+ * Whether `end` is certainly the end of a server's WAL, and not an earlier position. On a standby it is uncertain in
+ * three cases:
+ *
+ * - The standby refuses a replication connection.
+ * - Its replay was paused before the end of its local WAL, even if it has since resumed.
+ * - It has received WAL of a later timeline than it is replaying.
+ *
+ * `hasReachedTheEnd` is whether the standby was seen waiting for more WAL since the agent connected to it.
  */
 export function isWalEndCertain(facts: LogFacts, end: LogPoint | null, hasReachedTheEnd = false): boolean {
   const { inRecovery, received, startupWaitsFor, identified } = facts;
@@ -87,10 +92,10 @@ const ARCHIVE_EMPTY_MS = 10_000;
 const LATENESS_MS = 1_000;
 
 /**
- * Tracks whether a standby may still receive WAL. A standby with an archive turns to it when its stream ends, after a
- * sleep if the archive failed a moment ago. So it counts as receiving until it is seen sleeping more than `retryMs`
- * after the end of its stream, by which time it has tried all its sources. With a slow archive it never sleeps, so the
- * time that its replay has been idle decides instead.
+ * Tracks whether a standby may still receive WAL. When its stream ends, a standby tries its archive, but sleeps first
+ * if the archive failed a moment ago. So it counts as receiving until it is seen sleeping more than `retryMs` after the
+ * end of its stream. By then it has tried all its sources. A standby with a slow archive never sleeps, and counts as
+ * receiving until its replay has been idle for `ARCHIVE_EMPTY_MS`.
  */
 export class ArchiveReceptionWatch {
   #state: "idle" | "streaming" | { endedMs: number } = "idle";

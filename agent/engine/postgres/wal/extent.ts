@@ -21,14 +21,18 @@ const BARE_RECORD_BYTES = 24;
 const PREVIOUS_AT = 8;
 /** The padding of at most this many segments is added up. Each one costs a read that blocks the agent. */
 const MAX_SEGMENTS = 8;
-/** The most bytes of records that may lie between those paddings. A loss is overstated by at most this much. */
+/**
+ * Adding up stops once more than this many bytes of records lie between the first padding and the last. The size of a
+ * reported data loss is overstated by at most this much.
+ */
 const MAX_BETWEEN_BYTES = 128 * 1_024;
 
 /**
  * The total padding of consecutive segments, and the size of the records between the first padding and the last.
+ * Padding is the unused rest of a segment after a WAL switch, and does not count as lost WAL.
  *
- * A report can describe only one range without records. So all padding is reported as if it directly followed the
- * first, with those records after it. That way no position has more padding ahead of it in the report than in the
+ * The report to the coordinator can describe only one range of padding. So it pretends that all padding comes first,
+ * and the records in between come after it. That way no position has more padding ahead of it in the report than in the
  * actual WAL.
  */
 interface Paddings {
@@ -48,7 +52,10 @@ export class LogExtent {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** `end` is the end of the WAL. This is cheap as long as nothing has changed. */
+  /**
+   * Returns where the WAL on disk begins, and the padding before `end`, the end of the WAL. This is cheap as long as
+   * nothing has changed.
+   */
   measure(end: Position | null): Pick<ServerHealth, "logStart"> & Padding {
     try {
       this.#segmentBytes ??= end && readSegmentBytes(this.#dataDirectory, end.timeline);
@@ -157,8 +164,9 @@ function measurePadding(pages: LogPages, boundary: number): number {
   const last = findRecordBefore(pages, boundary);
   if (last === null || last >= boundary || last < boundary - pages.segmentBytes) return 0;
   const length = pages.raw(last, last + 4);
-  // If a shutdown has deleted the segment, a WAL switch is assumed. That is wrong only if the segment was filled to its
-  // last byte, and then only by one record.
+  // Only a WAL switch has the length of a bare record. If the length cannot be read because a shutdown has deleted the
+  // segment, a WAL switch is assumed. That is wrong only if the segment was filled to its last byte, and then only by
+  // one record.
   if (length.length === 4 && length.readUInt32LE(0) !== BARE_RECORD_BYTES) return 0;
   const isSplit = (last % pages.pageBytes) + BARE_RECORD_BYTES > pages.pageBytes;
   return boundary - last - BARE_RECORD_BYTES - (isSplit ? PAGE_HEADER_BYTES : 0);
@@ -181,7 +189,10 @@ function findRecordBefore(pages: LogPages, boundary: number): number | null {
   return walked?.end === boundary ? walked.previous : null;
 }
 
-/** Pages are written in order, and none after a WAL switch, so a binary search finds the last one. */
+/**
+ * Returns the last written page of the segment before `boundary`. Pages are written in order, and none after a WAL
+ * switch, so a binary search finds it.
+ */
 function lastWrittenPage(pages: LogPages, boundary: number): number | null {
   const first = boundary - pages.segmentBytes;
   if (!pages.page(first)) return null;
@@ -194,7 +205,10 @@ function lastWrittenPage(pages: LogPages, boundary: number): number | null {
   return first + written * pages.pageBytes;
 }
 
-/** A segment that contains a timeline switch is named after the newer timeline. */
+/**
+ * Returns the file name of segment `number` in the history that leads to `end`. A segment that contains a timeline
+ * switch is named after the newer timeline.
+ */
 export function getSegmentFileName(end: Position, number: number, segmentBytes: number): string {
   return segmentFile(timelineAt(end, (number + 1) * segmentBytes), number, segmentBytes);
 }

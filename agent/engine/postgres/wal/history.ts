@@ -41,7 +41,8 @@ export class TimelineHistories {
 }
 
 /**
- * Each reserved number costs a file write before the promotion. A coordinator that requests more than this is faulty.
+ * The most timeline numbers that one promotion may skip. Each costs a file write before the promotion, and a
+ * coordinator that requests more is faulty.
  */
 const MAX_RESERVED = 10_000;
 
@@ -60,9 +61,9 @@ export function reserveTimelines(dataDirectory: string, { above, below }: { abov
 }
 
 /**
- * Makes the server archive the reserved numbers below its own timeline. A restore to the latest timeline probes one
- * history file after another, and stops at the first gap. Only numbers below a real timeline are archived, because the
- * last file must be a real one.
+ * Makes the server archive the empty history files that `reserveTimelines` wrote below its own timeline. A restore to
+ * the latest timeline probes one history file after another, and stops at the first gap. Empty files above the newest
+ * real timeline are not archived, because the last file that a restore finds must be a real one.
  */
 export function archiveReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");
@@ -75,8 +76,9 @@ export function archiveReservedTimelines(dataDirectory: string): void {
 }
 
 /**
- * Deletes the reserved numbers above the newest real timeline. They are left over from a promotion that never happened,
- * and would make the next start fail. The server itself never writes an empty history file.
+ * Deletes the empty history files that `reserveTimelines` wrote above the newest real timeline. They are left over from
+ * a promotion that never happened, and would make the next start fail. The server itself never writes an empty history
+ * file.
  */
 export function deleteReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");

@@ -30,7 +30,7 @@ interface Fork {
   timeline: number;
   /** Where the timeline begins, as a byte position. */
   at: number;
-  /** The timeline whose WAL leads to the fork: the oldest of those that end there. */
+  /** The timeline whose WAL leads to the fork. If several timelines end at that position, it is the oldest of them. */
   parent: number;
   /** The timelines between `parent` and `timeline`, on which nothing was written. */
   between: number[];
@@ -94,7 +94,8 @@ function readControlFilePosition(dataDirectory: string): LogPoint | null {
 }
 
 /**
- * Returns null if the WAL is already past the fork, or if the newest timeline does not descend from the WAL's timeline.
+ * Returns the fork at which the newest known timeline begins. Returns null if the position `known` is already past it,
+ * or if that timeline does not descend from the timeline of `known`.
  */
 function findNewestFork(dataDirectory: string, known: LogPoint): Fork | null {
   const timeline = newestTimeline(dataDirectory);

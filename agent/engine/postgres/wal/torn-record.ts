@@ -1,5 +1,5 @@
 /**
- * Unblocks a standby whose WAL ends with the start of a record that its new primary has discarded.
+ * Unblocks a standby whose WAL ends with a torn record: the first part of a record that its new primary has discarded.
  *
  * If that record fills the rest of a segment, the standby requests the next segment of the new timeline. It then
  * replays nothing until the primary has written that far, which may be never, and a restart alone does not help. So the
@@ -62,7 +62,10 @@ export class TornRecordDetector {
   #lastApplied = 0;
   #cooldown = new Deadline(0);
 
-  /** Returns true if two checks in a row find the replay at the same torn record. It then pauses, to limit the restarts. */
+  /**
+   * Returns true if two checks in a row find the replay at the same torn record. It then returns false for
+   * `RESTART_EVERY_MS`, to limit the restarts.
+   */
   isRestartDue(dataDirectory: string, applied: number | null): boolean {
     if (applied === null || !this.#cooldown.isExpired) return false;
     const isStalled = applied === this.#lastApplied;
