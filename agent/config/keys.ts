@@ -343,7 +343,7 @@ const zPeer = z.strictObject({
   host: zHost.optional().describe("the address that it listens on; by default that of `[server]`"),
   port: zListenPort
     .default(0)
-    .describe("the port, open between the members' hosts. 0: any free one. `rex agent setup` writes 7432"),
+    .describe("the port, open between the hosts of all agents. 0: any free one. `rex agent setup` writes 7432"),
 });
 
 const zMonitoring = z.strictObject({

@@ -334,8 +334,8 @@ export interface MemberServerReport {
    */
   shutdownLsn: Lsn | null;
   /**
-   * The end of a dead server's log, read from its files; `position` is then the same. Null while the server runs, after
-   * a clean shutdown, and if the log could not be read.
+   * The end of a dead server's log, read from its files. After a crash `position` is the same; after a clean
+   * shutdown that is the start of the shutdown checkpoint. Null while the server runs, and if the log could not be read.
    */
   tail: LogPoint | null;
   /**

@@ -904,7 +904,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     what: "what a dead postmaster has left is not looked for",
     file: KILL,
     search: "const pids = serverProcesses(dataDirectory);",
-    replace: "const pids = livingPostmaster(dataDirectory) === null ? [] : serverProcesses(dataDirectory);",
+    replace: "const pids = tryFindPostmaster(dataDirectory) === null ? [] : serverProcesses(dataDirectory);",
     tests: ["test/unit/agent/guardian/kill.test.ts"],
   },
   {

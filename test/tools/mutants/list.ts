@@ -562,7 +562,7 @@ export const FAULTS: readonly Fault[] = [
     what: "a founded member leaves a server alone that somebody has opened",
     file: MEMBER,
     search: 'if (report.state === "running" && report.writable) fenceUnexpectedWriter(ctx);',
-    replace: "",
+    replace: "if (false) fenceUnexpectedWriter(ctx);",
   },
   {
     id: "started-uncovered",
