@@ -56,7 +56,7 @@ export interface OtherMember {
   server: Endpoint | null;
 }
 
-/** The other members, as the coordinator knows them. After a failover this server replicates with them. */
+/** The other members, as the coordinator knows them. Any of them may become this server's primary or replica. */
 export interface ClusterContext {
   durability: "async" | "sync";
   others: OtherMember[];

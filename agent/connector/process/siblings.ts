@@ -22,11 +22,9 @@ export type SiblingSocket = MessageSocket<SiblingMessage, SiblingMessage>;
 interface Sibling {
   messages: SiblingSocket;
   seats: SharedSessionIdEntry[];
-  /**
-   * Keyed by request id: `pending` holds this process's requests, and `cancels` holds the sibling's unfinished cancel
-   * requests.
-   */
+  /** The requests of this process to which the sibling has not responded yet, by request id. */
   pending: Map<number, () => void>;
+  /** The sibling's cancel requests that are still in progress here, by request id. */
   cancels: Map<number, CancelDone>;
 }
 

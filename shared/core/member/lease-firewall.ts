@@ -155,8 +155,8 @@ function recordFailure(
     return setFirewall(ctx, { requested: null });
   giveUpFirewall(ctx);
   setFirewall(ctx, failed);
-  // The coordinator relies on this firewall and will not wait for a fence, but the port may not close when the lease
-  // expires. So the server is fenced now.
+  // The coordinator assumes that the port closes when the lease expires, and allows no time for a fence. That is no
+  // longer certain, so the server is fenced now.
   if (isReliedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 

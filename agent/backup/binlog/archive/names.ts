@@ -16,7 +16,7 @@ export interface Segment {
   lastDigest: string;
   /** The time of its newest transaction; 0 if it has none. */
   newestWallMs: number;
-  /** When the primary last saw its log end at `last`; 0 if it never did. */
+  /** The latest time at which the primary had no transaction after `last`; 0 if that was never seen. */
   currentWallMs: number;
   /**
    * The size and the CRC-32 of the stored file. Data beyond `bytes` belongs to an unfinished append, and is ignored.

@@ -44,7 +44,7 @@ import type { BinlogEngine } from "../settings.ts";
 
 export const CLONE_FAILED = "clone-failed";
 const REBUILD_ERROR_CODES = new Set([CLONE_FAILED, CLONE_STUCK, "called-off"]);
-/** How long the server's stop may go without progress: until SIGKILL, and in total. */
+/** A stopping server is killed after `fastMs` without progress. The stop fails after `deadlineMs` without progress. */
 const STOP_LIMITS = { fastMs: 20_000, deadlineMs: 30_000 };
 /**
  * This file marks a copy that has not passed its test start yet. It contains the path to which the previous data

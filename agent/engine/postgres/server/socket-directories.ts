@@ -64,7 +64,7 @@ export function makeRunDirectories(options: PostgresOptions): void {
   const modes = new Map<string, number>();
   for (const directory of getDirectories(options).filter((each) => !each.startsWith("@"))) {
     if (!modes.has(dirname(directory))) modes.set(dirname(directory), SHARED_MODE);
-    // The agent's own directory admits only the server's account, as the lease firewall requires.
+    // The lease firewall cannot close a Unix socket, so only the server's account may enter the agent's own directory.
     modes.set(
       directory,
       directory === socketDirectory && !PACKAGE_DIRECTORY.test(directory) ? PRIVATE_MODE : SHARED_MODE,

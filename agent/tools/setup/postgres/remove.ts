@@ -50,7 +50,7 @@ export function restoreSettings(now: Setting[], before: Setting[], isPrimary: bo
 
 /**
  * Plans to remove Interrex's settings and files from the data directory. `hasOwnSlot` says whether `postgresql.conf`
- * sets `primary_slot_name`, as it does under Patroni. That slot has been dropped, so `postgresql.auto.conf` must keep
+ * sets `primary_slot_name`, as it does under Patroni. That slot no longer exists, so `postgresql.auto.conf` must keep
  * overriding the setting with an empty value.
  */
 export function planRestoreServer(

@@ -286,8 +286,8 @@ export function updateSuspicion(ctx: StepContext, phase: Reigning): void {
   }
   const mayAct = durable.policy === "automatic" && (durable.operation === null || isRecoveringAutomatically(ctx));
   if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
-  // Unless a member has polled just now, the coordinator itself may be the one that is cut off, and would end a healthy
-  // reign. Spec: PROOF-7
+  // If no electable member has polled lately, the coordinator itself may be cut off. Suspecting the primary could then
+  // end a healthy reign. Spec: PROOF-7
   if (!hasElectoratePolledSince(ctx, phase.primary, silentFrom(ctx, phase) - durable.settings.pollTimeoutMs)) return;
   // An automatic recovery must not delay a failover, so it ends here. Spec: REBUILD-3
   endPlan(ctx, "no-active-primary");

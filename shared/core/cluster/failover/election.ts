@@ -52,13 +52,14 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
   // An operator who leaves AUTOMATIC during the election wants no more automatic decisions.
   if (isForbiddenByPolicy(ctx, phase)) return abortElection(ctx, phase, "not-automatic", []);
 
-  // If the old primary has not itself reported that it has stopped, it may still be writing on the replicas' promises
-  // not to take over. Those promises must end first, unless the old primary reports its stop meanwhile. Spec: ALONE-4
+  // If neither the old primary nor an operator has said that it has stopped, it may still be writing on the replicas'
+  // promises not to take over. So this waits until those end, or until the old primary reports its stop. Spec: ALONE-4
   if (isProofByTimeout(phase.proof) && mustWaitForPromises(ctx, phase.epoch)) return upgradeProofIfReleased(ctx, phase);
   // A coordinator that was restored from a backup may have forgotten a newer primary, which writes on promises. A
   // successor would be a second writer. Only an operator's assertion overrides that.
   if (phase.proof !== "asserted" && mustWaitForForgottenReign(ctx, phase.epoch)) return;
-  // After a power loss, the first replica to boot may lack commits that are on a host that is still booting.
+  // After a power loss, the first replica to boot may lack commits that are on a host that is still booting. The
+  // phase then becomes `vacant` until the others are back.
   if (suspendForBootingMembers(ctx, phase)) return;
   // If only clocks say that the old primary has stopped, the replicas first ask its server. They keep receiving until
   // then, because log that still arrives is evidence that it writes.
@@ -69,8 +70,8 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
   // When a switch is undone, the stopped primary is healthy and has every commit. A short silence of its agent must not
   // lead to the election of another member.
   if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return;
-  // If the target's agent has refused to start its server, give up at once. Otherwise the operator would wait for
-  // `failoverMs`, and would not learn why the server does not start.
+  // An election can be for one named member, its `target`. If that member's agent has refused to start its server, give
+  // up at once. Otherwise the operator would wait for `failoverMs`, and would not learn why the server does not start.
   if (abortIfStartRefused(ctx, phase)) return;
   // An operator has asked to reopen the old primary, whose crash recovery can take minutes. That must not time out.
   if (startingOldPrimary(ctx) !== null) {
@@ -113,7 +114,8 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   // Likewise, a target that an operator has named must first have all the log that the other candidates have.
   const isTargetPending =
     phase.target !== null && (!ready.includes(phase.target) || mustWaitForCatchUp(ctx, phase, phase.target));
-  // With synchronous replication, an acknowledged commit may be only on replicas that are not ready. It would be lost.
+  // With synchronous replication, an acknowledged commit may be only on replicas that are not ready, and would be
+  // lost. A read quorum is so many ready replicas that one of them must have every acknowledged commit.
   const unmetQuorums = missingQuorums(ctx, ready);
   if (!mayDecide || isTargetPending || mustWaitForReadQuorums(ctx, phase, unmetQuorums)) {
     if (progress.waitedMs >= ctx.durable.settings.failoverMs) abortAfterTimeout(ctx, phase, ready, unmetQuorums);
@@ -157,7 +159,8 @@ function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, read
   // The fetch of the old primary's remaining log begins only after the delay, and resets `waitedMs`. That reset must
   // not start the delay again.
   if (waitedMs >= forMs || phase.salvage.kind !== "none") return false;
-  // The delay gives the old primary's server time to restart, so it ends when that server is back.
+  // The delay gives the old primary's server time to restart, so it ends when that server is back. A member whose
+  // promotion has failed does not end it, or that promotion would be repeated without a pause.
   const wasOpen = ctx.durable.reigns.some(({ epoch, opened }) => epoch === phase.epoch && opened);
   if (wasOpen && ready.includes(phase.deposed)) return false;
   emitOnce(ctx, { kind: "failover-held-back", op: phase.op, forMs }, phase.op);
@@ -173,7 +176,7 @@ function findReturningPrimary(ctx: StepContext, phase: Collecting): MemberName |
     return isReporting(ctx, plan.primary) && !isStoppedByHost(ctx, plan.primary) ? plan.primary : null;
   }
   if (waitsForOldPrimary === "always") return phase.deposed;
-  // While a failover is delayed, the old primary's server is started again, and may be reopened.
+  // While a failover is delayed, the old primary's server is started again. If it is back in time, it wins a tie.
   if (budgetDelayMs(ctx, phase) > 0 && waitsForOldPrimary === "while-held-back") return phase.deposed;
   if (isOldPrimaryAwaited(ctx, phase)) return phase.deposed;
   // A primary that stopped itself at the end of its lease (`failsafe-shun`) comes back by itself. One that is out for
@@ -221,6 +224,7 @@ function mustWaitForCatchUp(ctx: StepContext, phase: Collecting, name: MemberNam
 function lacksWinnerInSite(ctx: StepContext, phase: Collecting, ready: readonly MemberName[]): boolean {
   const candidates = buildCandidates(ctx, ready, null);
   const choice = chooseCandidate(ctx, candidates);
+  // A target is the only member that can win, so no other is looked for.
   return phase.target === null && choice.kind === "chosen" && !winnerInSite(ctx, phase, choice.winner, candidates);
 }
 

@@ -92,8 +92,8 @@ function wasNonceWithheld(before: Poll, { nonce, nonceClocks }: Poll): boolean {
 }
 
 /**
- * The newest nonce that this agent process has returned, including in `poll`. Nonces of other coordinator instances are
- * ignored, because they are not comparable.
+ * The newest nonce that this agent process has sent back, in this poll or an earlier one. Nonces that another
+ * coordinator instance issued cannot be compared, and are ignored.
  */
 export function newestReturnedNonce(live: LiveState, known: LiveHost | undefined, poll: Poll): string | null {
   return parseNonceCounter(live, poll.nonce) === null ? (known?.returned ?? null) : poll.nonce;
