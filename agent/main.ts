@@ -53,7 +53,10 @@ export async function agentMain(argv: { config: string }): Promise<number> {
   }
 }
 
-/** Spec: LOG-1 */
+/**
+ * Runs the agent with a log that drops lines if nobody reads them. An agent that waited for its log would not extend
+ * its lease, and the guardian would kill its server. Spec: LOG-1
+ */
 async function runAgent(config: AgentConfig, source: ConfigSource): Promise<number> {
   const stream = new LogStream(createStderrStream(), (lines) =>
     log.warn({ lines }, "nobody read the log: lines were dropped"),

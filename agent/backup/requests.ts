@@ -52,7 +52,10 @@ export async function handleBackupRequest(
   }
 }
 
-/** Spec: VERIFY-1 */
+/**
+ * Runs a verification job, which tests a backup by restoring it and reading its tables. The result says how far the
+ * recovery got and how much was read. Spec: VERIFY-1
+ */
 async function verify(server: ServerConfig, { signal, onProgress }: CallContext): Promise<JobFindings> {
   const { verifyBackup } = await loadVerification();
   const {

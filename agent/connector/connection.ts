@@ -696,7 +696,10 @@ export class Connection {
     this.#leaveIfIdle();
   };
 
-  /** Spec: KEEP-2 */
+  /**
+   * Saves the session if a switch is moving sessions off its server and no request or transaction is open. The saved
+   * session can then be restored on another server. Spec: KEEP-2
+   */
   readonly #leaveIfIdle = (): void => {
     const phase = this.#phase;
     if (phase.kind === "session" && this.#kept?.mayLeave && this.#context.isVacated(phase.destination))

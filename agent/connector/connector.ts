@@ -205,7 +205,10 @@ export class Connector {
     }
   }
 
-  /** Spec: KEEP-7 */
+  /**
+   * Starts or cancels the preparation for a switch, as the route asks. Catalogs are read and idle sessions are saved in
+   * advance, so that this work is done before any client is held. Spec: KEEP-7
+   */
   #followPreparation({ epoch, target, prepareFor }: ReadWriteRoute): void {
     if (!this.#moves || prepareFor?.op === this.#preparation?.op) return;
     this.#preparation?.ended.abort();

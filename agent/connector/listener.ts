@@ -539,7 +539,10 @@ export class Listener<State, AnyRoute extends Route> {
     if (this.#isListening) this.#options.onProblem();
   }
 
-  /** Spec: LOG-1 */
+  /**
+   * Logs how many clients were refused since the last such line, so that many refusals cannot flood the log.
+   * Spec: LOG-1
+   */
   #logRefusals(): void {
     this.#warn({ state: this.state, clients: this.#refused }, "clients were refused");
     this.#refused = 0;

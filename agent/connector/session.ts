@@ -88,7 +88,10 @@ export class Session {
     this.#up.wake();
   }
 
-  /** Spec: DOOR-3 */
+  /**
+   * Cuts the connection to the server, and discards buffered data so that it cannot reach that server later.
+   * Spec: DOOR-3
+   */
   resetServer(): void {
     resetLink(this.server, this.#up.hasForwarded);
   }

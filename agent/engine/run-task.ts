@@ -93,7 +93,10 @@ export async function runEngineTask(engine: Engine, task: Task, deps: TaskDeps):
   }
 }
 
-/** Spec: REBUILD-1 */
+/**
+ * Rebuilds or provisions this member's data, so that it can follow its upstream. An automatic task runs only if this
+ * host allows it: the agent checks that itself, although the coordinator has already done so. Spec: REBUILD-1
+ */
 async function replaceData(
   engine: Engine,
   task: Extract<Task, { kind: "rebuild" | "provision" }>,

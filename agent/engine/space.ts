@@ -28,7 +28,10 @@ interface Disk {
   detail: string;
 }
 
-/** Spec: FENCE-10 */
+/**
+ * Tracks how long a disk has been full, so that the coordinator can replace a primary that has no space left.
+ * Spec: FENCE-10
+ */
 export class SpaceWatch {
   readonly #stateDirectory: string | undefined;
   #noSpaceSinceMs: number | null = null;

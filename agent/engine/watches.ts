@@ -27,7 +27,10 @@ export interface AcceptWatchOptions {
   isStopped?: () => boolean;
 }
 
-/** Spec: FENCE-8 */
+/**
+ * Measures how long the primary has left a new connection unanswered, so that the coordinator can replace a primary
+ * that clients can no longer connect to. Spec: FENCE-8
+ */
 export class AcceptWatch {
   readonly #options: AcceptWatchOptions;
   /** When the next connection is due, or null while the server is not a primary. */
@@ -111,7 +114,10 @@ export interface UpstreamWatchOptions {
   onLost: () => void;
 }
 
-/** Spec: FREEZE-1, FENCE-9 */
+/**
+ * Notices when the upstream's server goes away, and measures how long it has been unreachable. The coordinator uses
+ * that time to replace a synchronous primary that its replicas cannot reach. Spec: FREEZE-1, FENCE-9
+ */
 export class UpstreamWatch {
   readonly #options: UpstreamWatchOptions;
   #upstream: Endpoint | null = null;

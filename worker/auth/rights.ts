@@ -83,7 +83,10 @@ export class Rights {
     return [kind, id, ...(label === null ? [] : [label])].join(":");
   }
 
-  /** Spec: TOKEN-2 */
+  /**
+   * Records in the event log that a valid token lacked a right. This happens at most once a minute for each token,
+   * because refused clients keep retrying. Spec: TOKEN-2
+   */
   #record({ id, kind, host }: StoredToken, right: Right): void {
     const wallMs = this.#options.wallMs();
     const recordedMs = this.#recordedMs.get(id);

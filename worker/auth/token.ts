@@ -82,7 +82,10 @@ export function isSameToken(storedSha256: string, presented: PresentedToken): bo
   return equalInConstantTime(storedSha256, presented.sha256);
 }
 
-/** Spec: ID-1 */
+/**
+ * Parses a token and checks its MAC, so that a forged token is refused before it reaches any Durable Object. Returns
+ * null if the token is malformed or forged. Spec: ID-1
+ */
 function verifyToken(text: string, macs: Macs): PresentedToken | null {
   const parts = /^(rex_([a-z]+)_([a-z0-9.-]+)_([0-9a-f]{12})_[0-9a-f]{40})([0-9a-f]{24})$/.exec(text);
   if (!parts) return null;

@@ -103,7 +103,10 @@ function earlierConflicts(settings: Settings): SettingProblem[] {
   return findConflicts({ ...settings, ...Object.fromEntries(keys.map((key) => [key, MEDIUM_SETTINGS[key]])) });
 }
 
-/** Spec: ID-12 */
+/**
+ * Builds the first state of a new dataservice. One that is created with `restored`, after the coordinator's storage was
+ * lost, first waits for every member's report. Spec: ID-12
+ */
 export function buildInitialState(create: Create, wallMs: number): DurableState {
   return bootstrapState({
     dataservice: create.name,

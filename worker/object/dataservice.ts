@@ -304,7 +304,10 @@ export class Dataservice {
     if (!this.referral) attempt("review", review);
   }
 
-  /** Spec: ID-8 */
+  /**
+   * Runs `change` in one storage transaction. It throws first if a newer instance of the coordinator has started, or if
+   * the dataservice was deleted and created again, so that an outdated instance stores nothing. Spec: ID-8
+   */
   #transaction<T>(change: () => T): T {
     return this.#storage.transactionSync(() => {
       this.#store.assertCurrent(this.#instance);

@@ -441,7 +441,9 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
 /** The event kinds to which a webhook can subscribe. */
 export const EVENT_KINDS: readonly string[] = Object.keys(EVENTS);
 
-/** Spec: TOKEN-2 */
+/**
+ * Builds the event for a refused command, so that the log also shows who tried it and whether with force. Spec: TOKEN-2
+ */
 export function refusedEvent(
   request: { command: OperatorRequest; by: string; force: boolean },
   code: string,

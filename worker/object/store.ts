@@ -96,7 +96,10 @@ export class Store {
     }
   }
 
-  /** Spec: SWITCH-8 */
+  /**
+   * Reads the stored state and lease. State that an older version has written is upgraded, so that an operation in
+   * progress can continue after an upgrade too. Spec: SWITCH-8
+   */
   load(): { durable: DurableState; lease: LeaseRecord | null } {
     const reigns = this.#sql
       .exec<{ body: string }>("SELECT body FROM reigns ORDER BY epoch")
@@ -132,7 +135,10 @@ export class Store {
     for (const event of step.events) this.appendEvent(event, wallMs, () => findIncident?.(event));
   }
 
-  /** Spec: HOOK-1 */
+  /**
+   * Adds an event to the log and queues its webhook deliveries with it, so that no webhook misses a stored event.
+   * From time to time it also deletes the oldest events. Spec: HOOK-1
+   */
   appendEvent(event: LoggedEvent, wallMs: number, findIncident?: () => Incident | undefined): void {
     const insert = "INSERT INTO events (wall_ms, body) VALUES (?, ?) RETURNING id";
     const { id } = this.#sql.exec<{ id: number }>(insert, wallMs, JSON.stringify(event)).one();

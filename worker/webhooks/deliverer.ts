@@ -86,7 +86,10 @@ export class Deliverer {
     this.#latestMs = 0;
   }
 
-  /** Spec: HOOK-1 */
+  /**
+   * Makes one attempt to send a delivery, and records the outcome unless the attempt was aborted. The webhook is marked
+   * as busy meanwhile, because its deliveries are sent one at a time to keep them in order. Spec: HOOK-1
+   */
   async #deliver(delivery: NextDelivery): Promise<void> {
     const { allowInsecure, wallMs, record } = this.#options;
     const controller = new AbortController();
@@ -101,7 +104,10 @@ export class Deliverer {
     record(() => this.#recordEnd(delivery, failure));
   }
 
-  /** Spec: HOOK-4 */
+  /**
+   * Records the outcome of an attempt. After a failure it schedules the next attempt, if any, and disables
+   * the webhook if the receiver answered 410, which means that it wants nothing more. Spec: HOOK-4
+   */
   #recordEnd(delivery: NextDelivery, failure: DeliveryFailure | null): void {
     const { outbox, disable } = this.#options;
     const wallMs = this.#options.wallMs();

@@ -95,7 +95,10 @@ function plainFailure(error: string): DeliveryFailure {
   return { error, isGone: false, isRefused: false, retryAfterMs: 0 };
 }
 
-/** Spec: HOOK-4 */
+/**
+ * Describes an unsuccessful response. A receiver can end all deliveries with status 410, or delay the next attempt with
+ * `Retry-After`. Spec: HOOK-4
+ */
 function responseToFailure({ status, headers }: Response, wallMs: number): DeliveryFailure {
   const isRedirect = status >= 300 && status < 400;
   return {

@@ -55,7 +55,10 @@ export class Slots {
     this.#provedUntilMs[slot] = untilMs;
   }
 
-  /** Spec: DOOR-2 */
+  /**
+   * Whether the flow's proof is still valid, so that it may forward data. This is checked before each chunk, because an
+   * old primary would still process a COMMIT that reaches it late. Spec: DOOR-2
+   */
   isProved(slot: number, nowMs: number): boolean {
     return nowMs < (this.#provedUntilMs[slot] ?? 0);
   }

@@ -53,7 +53,10 @@ type ReadOnlyPhase =
   | "draining"
   | "refused";
 
-/** Spec: READ-3 */
+/**
+ * Filters the session of a reader that was sent to the primary because no replica could serve it. No command passes
+ * until the server has confirmed that the session is read-only. Spec: READ-3
+ */
 export class MysqlReadOnly implements ReadOnlyFilter {
   readonly #ends: SessionEnds;
   readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#handleClientPacket(head));

@@ -100,7 +100,10 @@ export const MARIADB_CHECKS: EngineChecks = {
   ],
 };
 
-/** Spec: OPEN-4 */
+/**
+ * Checks that the option files make the server start read-only. Otherwise it would accept writes when something other
+ * than the agent starts it. Spec: OPEN-4
+ */
 function checkStart({ defaults }: ServerCheckContext): CheckFinding {
   if (startsReadOnly(defaults)) return passing("the server starts read-only");
   const remedy = "write read_only = 1 and skip_slave_start = 1 to an option file that is read after all others";

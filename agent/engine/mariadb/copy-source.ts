@@ -64,7 +64,10 @@ export const COPY_REQUIREMENT: Requirement<{ options: BinlogOptions }> = {
   },
 };
 
-/** Spec: PEER-5 */
+/**
+ * Provides copies of this server, made with `mariadb-backup`. A host that asks for one must prove that it knows the
+ * replication account's password. Spec: PEER-5
+ */
 export function mariadbCopySource(options: BinlogOptions): CopySource {
   const { passwordFile, replicationUser, listenHost: host, port, dataDirectory, log } = options;
   const tls = () => selectTlsOptions(readAccountOptions(passwordFile, replicationUser));

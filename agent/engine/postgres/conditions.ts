@@ -302,7 +302,10 @@ const NO_UPSTREAM: PostgresCondition = {
   },
 };
 
-/** Spec: SYNC-12 */
+/**
+ * Reports queries that hold up the replay on a synchronous replica. A replica connects to its primary only after it has
+ * replayed all that it has, so such a query can keep the primary's commits waiting. Spec: SYNC-12
+ */
 const NO_BLOCKING_READER: PostgresCondition = {
   code: "reader-blocks-stream",
   guarantees: ["G2"],

@@ -327,8 +327,9 @@ function findPromiseRefusal(
 }
 
 /**
- * The time left on a given promise, counted by the slowest clock. If the wall clock is set back, the promise lasts at
- * most twice as long, because the other two clocks cannot be set.
+ * The time left on a given promise, counted by the slowest clock. A wall clock that is set back could prolong the
+ * promise without limit. So it also ends once the monotonic clock and the boot clock, which cannot be set, have both
+ * counted twice its duration (`bindsMs`).
  */
 export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, currentBootId: string, clocks: Clocks): number {
   // After a reboot the elapsed time is unknown, so the whole promise is assumed to be left.

@@ -29,7 +29,10 @@ const REMOTE_ENGINE_ERROR = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT
 const DATABASES_SQL = `SELECT schema_name AS name FROM information_schema.schemata
   WHERE schema_name NOT IN ('information_schema', 'performance_schema') ORDER BY 1`;
 
-/** Spec: BACKUP-6 */
+/**
+ * Reads every table of the recovered server, and lists the damaged ones. If a table crashes the server, the server is
+ * started again, so that the remaining tables can still be checked. Spec: BACKUP-6
+ */
 export async function checkTables(server: RecoveryServer): Promise<TableCheckResult> {
   const { job, onProgress } = server.work;
   const databases = (await server.query(DATABASES_SQL)).map(({ name }) => columnText(name));

@@ -25,7 +25,10 @@ export interface MysqlActivityOptions {
   cut: (why: string) => void;
 }
 
-/** Spec: KEEP-2 */
+/**
+ * Follows one session's requests and responses, because a switch may move the session only while no request and no
+ * transaction is open. Spec: KEEP-2
+ */
 export class MysqlActivity {
   readonly statements: PreparedStatements;
   /** The payload of the latest successful COM_SET_OPTION, which is sent again after a move. */

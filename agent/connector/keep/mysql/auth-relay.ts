@@ -47,7 +47,7 @@ export interface AuthRelayOptions {
   prompter: PasswordPrompter;
 }
 
-/** Spec: TLS-3 */
+/** Relays one client's login. The client is let in only after the server has accepted its password. Spec: TLS-3 */
 export class AuthRelay {
   /** The client's latest auth response. */
   proof: AuthResponse;

@@ -18,7 +18,10 @@ export interface UnnamedStatement extends ParseConditions {
   hasRun: boolean;
 }
 
-/** Spec: KEEP-2 */
+/**
+ * Follows one session's requests and responses, because a switch may move the session only while no request and no
+ * transaction is open. Spec: KEEP-2
+ */
 export class PostgresActivity {
   readonly traces: SessionTraces;
   /** The bodies of the ParameterStatus messages that the client has received, by parameter name. */

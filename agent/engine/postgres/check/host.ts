@@ -24,7 +24,7 @@ export const POSTGRES_HOST_REQUIREMENTS: Requirement<PostgresOptions>[] = [
     code: "server-program",
     line: "server program",
     must: "`bin_directory` holds a `postgres` of the data directory's version, with the settings that the agent uses. An untried version warns",
-    // Spec: FOUND-7
+    // Runs `postgres --version` to learn whether the program works and which version it is. Spec: FOUND-7
     async evaluate(options) {
       const { binDirectory, dataDirectory } = options;
       const file = join(binDirectory, "postgres");

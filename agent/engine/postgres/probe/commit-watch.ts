@@ -33,7 +33,10 @@ export type CommitSample =
   /** No primary is running, so there are no commits to watch. */
   | "none";
 
-/** Spec: FENCE-2 */
+/**
+ * Measures how long the agent's test commit has gone unanswered, so that a primary that hangs can be replaced.
+ * Spec: FENCE-2
+ */
 export class CommitWatch {
   readonly connection: ServerConnection;
   /** Whether the server was a primary when it last answered. */

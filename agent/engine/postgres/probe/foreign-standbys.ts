@@ -39,7 +39,10 @@ export interface ContestedName {
   streams: { pid: number; address: string }[];
 }
 
-/** Spec: SYNC-10 */
+/**
+ * Tracks the streams that use a member's name without being that member, so that their acknowledgements do not count as
+ * the member's. Spec: SYNC-10
+ */
 export class ForeignStandbys {
   /** The other members, by their names in lower case. */
   readonly #members = new Map<string, string>();

@@ -32,7 +32,7 @@ interface SlotXminState {
   keepsRows: boolean;
 }
 
-/** Spec: SLOT-3 */
+/** Clears the xmin of slots that no replica is using, because it would hold back VACUUM forever. Spec: SLOT-3 */
 export class SlotXminReleaser {
   readonly #log: Logger;
   /** For each slot that has an xmin, the time since which it has been inactive. */

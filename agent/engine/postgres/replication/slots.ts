@@ -117,7 +117,9 @@ const SLOTS_SQL = `
   FROM (SELECT CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
     ELSE pg_current_wal_lsn() END AS end_lsn) AS log`;
 
-/** Spec: SLOT-1 */
+/**
+ * Keeps a slot for each other member and advances it, so that this server retains the WAL that they need. Spec: SLOT-1
+ */
 export class SlotKeeper {
   readonly #context: SlotKeeperOptions;
   #needs = "";

@@ -46,7 +46,10 @@ export async function followWithoutSql(
   archiveLeftoverWal(control);
 }
 
-/** Spec: FREEZE-2 */
+/**
+ * Stops the standby from receiving WAL, both from an upstream and from the archive, so that its position is final.
+ * Merely disconnecting it would not do, because it would connect again. Spec: FREEZE-2
+ */
 export async function freezeWithoutSql(control: Restartable): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
@@ -55,7 +58,10 @@ export async function freezeWithoutSql(control: Restartable): Promise<void> {
   if (isChanged || !hasLoadedSettings(dataDirectory)) await stopAndStart(control);
 }
 
-/** Spec: SYNC-3 */
+/**
+ * Writes the sync set to the standby's settings, and restarts the server unless it has already loaded them. The set
+ * must be in force before this member can be opened as the primary. Spec: SYNC-3
+ */
 export async function syncWithoutSql(control: Restartable, set: SyncSet): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });

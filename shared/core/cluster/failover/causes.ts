@@ -64,7 +64,11 @@ const FAILURE: Consequence = {
 const ORDERLY: Consequence = { ...FAILURE, electsWhen: "always", isBudgeted: false };
 const SWITCH: Consequence = { ...ORDERLY, isPlanned: true, operation: "switch", oldPrimaryState: OFFLINE };
 
-/** Spec: POLICY-1, CHOOSE-7, CHOOSE-11 */
+/**
+ * Says how a failover proceeds for each cause: for example, when a successor is elected, whether the old primary is
+ * waited for, and whether it counts toward the budget that slows down repeated failovers.
+ * Spec: POLICY-1, CHOOSE-7, CHOOSE-11
+ */
 export const CONSEQUENCES: Record<FailoverCause, Consequence> = {
   "server-died": { ...FAILURE, overridesOperator: true, waitsForOldPrimary: "while-held-back" },
   "stopped-by-host": { ...FAILURE, overridesOperator: true, isBudgeted: false },

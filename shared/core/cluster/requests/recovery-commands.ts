@@ -135,8 +135,9 @@ function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: bo
   const { deposed } = phase;
   setState(ctx, deposed, "offline", { kind: "none" });
   const attempt = { kind: "datasource-recover", cause: "operator-restart", byOperator: true, isForced: false } as const;
-  // An agent that has lost its state does not count as electable. Its member can be elected at once only if the
-  // operator asserts that the reign is over.
+  // With `force`, the operator asserts that the old reign is over. That matters because `force` also readmits an agent
+  // that has lost its state (`readmitOp` below). Readmission removes the member from the electable ones, and it can
+  // then be elected at once only with this assertion.
   const proof = force ? assertReignOver(ctx, phase) : phase.proof;
   const op = beginReopening(ctx, { ...phase, proof }, { ...attempt, target: deposed });
   emit(ctx, { kind: "recovery-started", op, member: deposed }, op);
