@@ -111,7 +111,7 @@ it("an old primary whose log has become shorter cannot correct the report", asyn
   await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
   await round(service, { silent: ["db1"] });
   expect((await report(1)).loss.text).toMatch(/corrected when db1 returns\.$/);
-  const { server } = service.members["db1"]!;
+  const { server } = service.members.db1;
   server.furthest = { ...server.position!, lsn: formatLsn(parseLsn(server.position!.lsn) + 64n) };
   await round(service);
   expect(await eventsOf("log-lost")).toHaveLength(1);
