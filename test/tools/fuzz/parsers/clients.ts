@@ -27,7 +27,7 @@ const CHUNK_BYTES = 1_400;
 const sources = (folder: string, names: string) =>
   wordsOf(...names.split(" ").map((name) => `agent/connector/keep/${folder}/${name}.ts`));
 
-const POSTGRES_WORDS = sources("postgres", "texts signals late-names commit-guard activity words");
+const POSTGRES_WORDS = sources("postgres", "sql-text signals late-names commit-guard activity words");
 const POSTGRES_SQL = [
   "set_config( cast('app.tenant' as text) , $1, true), current_setting('a.b', true)",
   "SET LOCAL app.user = e'it\\'s'; SET TIME ZONE 'UTC'; SHOW a.b -- why\n",
@@ -35,7 +35,7 @@ const POSTGRES_SQL = [
   "SELECT pg_cancel_backend( 57 ) /* a */, pg_terminate_backend($1::int), setseed (1)",
   "PREPARE p AS UPDATE t SET a = null, b = '{1,null}', c = '10:00 cet' WHERE d = 'now'; COMMIT",
 ];
-const MYSQL_WORDS = sources("mysql", "texts sql-text kill-texts parameter-types trail losses");
+const MYSQL_WORDS = sources("mysql", "sql-effects sql-text kill-parser parameter-types session-history losses");
 const MYSQL_SQL = [
   "KILL QUERY 57; KILL HARD QUERY USER 'a'@'b'; SELECT CONNECTION_ID()",
   "SET @a := 1, @`b c` = 'it\\'s', @@session.sql_mode = \"x\" /*!50000 , NAMES utf8 */ # why\n",
