@@ -7,14 +7,12 @@ import { type Endpoint, MAX_HEALTH_REPORT, type ProblemReport } from "#shared/do
 import { problemReport } from "../../engine.ts";
 import { failing, type CheckFinding, passing } from "../../requirements.ts";
 import { Refusal } from "../../refusal.ts";
-import { quoteString, type Row, columnText } from "../connection/connection.ts";
+import { type QueryFn, quoteString, type Row, columnText } from "../connection/connection.ts";
 import { runQuery, type Control } from "../control.ts";
 import { tlsClause, parseReplicaTls } from "./tls-clause.ts";
 import { withMariadbColumns, findManagedConnection } from "./status.ts";
 
 type EngineKind = "mariadb" | "mysql";
-type QueryFn = (sql: string) => Promise<Row[]>;
-
 export interface ReplicationConnections {
   /** The status row of the connection that the agent manages; undefined if there is none. */
   managed: Row | undefined;

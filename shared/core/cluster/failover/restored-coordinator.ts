@@ -51,6 +51,7 @@ import {
   setPhase,
   setState,
 } from "../context.ts";
+import { fencePrimary } from "./end-of-reign.ts";
 
 /**
  * Compares a poll's voucher (the summary of the coordinator's state that its sender last received) with the stored
@@ -532,9 +533,7 @@ function fenceIfExcluded(ctx: StepContext, primary: MemberName): void {
   const { epoch } = ctx.durable;
   if (!isSetByOperator(reason)) return;
   const cause = reason.kind === "manually-failed" ? "operator-failed" : "operator-shunned";
-  const op = nextOp(ctx);
-  emit(ctx, { kind: "primary-fencing", op, epoch, member: primary, cause });
-  setPhase(ctx, { kind: "deposing", epoch, primary, op, cause });
+  fencePrimary(ctx, { epoch, primary }, cause);
 }
 
 function restoreMember(
