@@ -20,7 +20,9 @@ import { CUT_REASONS, type CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
+import { isBeginRequest } from "./begin-request.ts";
 import type { Carrier } from "./carrier/carrier.ts";
+import type { Allowance, DrainGate } from "./drain-gate.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
 import { readFirstPacket } from "./first-packet.ts";
 import { completeCancelLater } from "./keep/cancels.ts";
@@ -70,9 +72,13 @@ export interface ConnectionContext {
   moves: Moves | null;
   /**
    * Returns the server to dial now, skipping the members in `tried`, or null if there is none. `isMoving` is true for a
-   * saved session.
+   * saved session, and `isLetIn` if the gate admits the client.
    */
-  nextDestination: (tried: ReadonlySet<MemberName>, isMoving: boolean) => Destination | null;
+  nextDestination: (
+    tried: ReadonlySet<MemberName>,
+    client: { isMoving: boolean; isLetIn: boolean },
+  ) => Destination | null;
+  gate: DrainGate;
   /** Whether a switch is about to end the sessions on this destination. */
   isVacated: (destination: Destination) => boolean;
   /** Whether a switch is being prepared: idle sessions are being saved, but new clients do not have to wait yet. */
@@ -164,6 +170,8 @@ export class Connection {
   #early: Buffer = NOTHING;
   #hasHoldTimedOut = false;
   #isOverdue = false;
+  #allowance: Allowance = "statements";
+  #isBeginWaiting = false;
   /** Members that have failed in this round of attempts, and that the next attempt skips. */
   readonly #tried = new Set<MemberName>();
 
@@ -314,6 +322,62 @@ export class Connection {
     return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
+  /** How long the transaction has been idle that keeps this session from leaving. Null if there is none. */
+  get transactionIdleMs(): number | null {
+    const transaction = this.#phase.kind === "session" && this.isLeaving ? this.#kept?.keeper.transaction : null;
+    if (!transaction) return null;
+    return transaction === "idle" ? this.idleMs : 0;
+  }
+
+  /** Whether a round of a switch has let this client in, and it still waits for its server's first response. */
+  get isEntering(): boolean {
+    if (this.#allowance !== "transaction") return false;
+    return this.#phase.kind === "held" || this.#phase.kind === "opening" || this.isParked || this.isWaitingForResponse;
+  }
+
+  /** Called when a round of a switch begins. A waiting client may then run one transaction. Spec: SWITCH-12 */
+  allowTransaction(): void {
+    const phase = this.#phase;
+    if (phase.kind === "held" ? !this.isDormant : this.#isBeginWaiting) this.#allowance = "transaction";
+    if (phase.kind === "session") this.onRoute("renewed");
+  }
+
+  /** Holds a client again that has sent its server nothing yet, and saves an idle session. */
+  onGateClosed(): void {
+    const phase = this.#phase;
+    // A session that cannot move keeps its allowance, because its login may not be complete yet.
+    const isPassingThrough = phase.kind === "session" && !this.isLeaving;
+    if (this.#allowance === "transaction" && !isPassingThrough) this.#allowance = "statements";
+    if (phase.kind === "opening" && phase.sent === 0) this.#runGuarded(() => this.#dial());
+    else this.#leaveIfIdle();
+  }
+
+  /** Whether the gate lets `request`, the client's next bytes, through to the server that a switch is leaving. */
+  #isLetIn(request: Buffer): boolean {
+    const beginsTransaction = (): boolean => this.#kept?.keeper.beginsImplicitly === true || isBeginRequest(request);
+    return this.#context.gate.admits(this.#allowance, beginsTransaction);
+  }
+
+  /**
+   * Whether a request may pass in a session that cannot move. After a stall, its next BEGIN waits, so that the primary
+   * terminates the session between two transactions. Spec: SWITCH-12
+   */
+  #mayPassThrough(request: Buffer): boolean {
+    const { gate, isForReaders, moves } = this.#context;
+    if (!gate.hasStalled || isForReaders || (moves?.keepsSessions && this.#kept?.passthroughReason === null))
+      return true;
+    if (!isBeginRequest(request)) return true;
+    this.#isBeginWaiting = this.#allowance !== "transaction" && !gate.isOpenToAll;
+    this.#allowance = "nothing";
+    return !this.#isBeginWaiting;
+  }
+
+  #nextDestination(): Destination | null {
+    const isLetIn = !this.isDormant && this.#isLetIn(this.#early);
+    if (isLetIn && this.#context.gate.isOpenToAll) this.#allowance = "transaction";
+    return this.#context.nextDestination(this.#tried, { isMoving: this.isParked, isLetIn });
+  }
+
   /**
    * Returns why a switch would cut the session, as far as is known without querying the server. Returns null if no
    * reason is known, or there is no session. Spec: KEEP-6
@@ -393,6 +457,7 @@ export class Connection {
    */
   vacate(): void {
     if (this.#kept) this.#kept.stayReason = null;
+    this.#allowance = "statements";
     if (this.isDormant) this.#holdParked();
     this.#watchForTermination();
     this.#leaveIfIdle();
@@ -457,7 +522,7 @@ export class Connection {
     this.#leavePhase();
     this.#tried.clear();
     const staysSaved = this.isDormant && this.#context.isPreparing();
-    const destination = staysSaved ? null : this.#context.nextDestination(this.#tried, this.isParked);
+    const destination = staysSaved ? null : this.#nextDestination();
     if (destination) {
       this.#open(destination);
       return;
@@ -556,7 +621,7 @@ export class Connection {
     this.#context.openingEnded(member);
     this.#context.failed(member, why);
     this.#tried.add(member);
-    const next = this.#hasHoldTimedOut ? null : this.#context.nextDestination(this.#tried, this.isParked);
+    const next = this.#hasHoldTimedOut ? null : this.#nextDestination();
     if (next) {
       this.#open(next);
       return;
@@ -624,7 +689,7 @@ export class Connection {
     passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
   ): void {
     const { server, fromServer, own = NOTHING, edits } = passed;
-    const { nextCarrier, covers, coveredForMs, isVacated, now } = this.#context;
+    const { nextCarrier, covers, coveredForMs, isVacated, gate, now } = this.#context;
     const { toServer, toClient, isHolding } = edits ?? {};
     this.#stopReadingEarly();
     let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
@@ -639,13 +704,21 @@ export class Connection {
     const session = new Session({
       client: this.#client,
       server,
-      toServer: { first, edit: toServer, isHolding },
+      toServer: {
+        first,
+        edit: toServer && ((chunk) => (this.#leaveBefore(chunk) ? NOTHING : toServer(chunk))),
+        isHolding,
+      },
       toClient: { first: greeting, edit: toClient },
       hasLoggedIn: this.#kept?.passthroughReason === null,
       mayForward: () => covers(destination),
+      mayForwardRequest: (request) => this.#mayPassThrough(request),
       // During a switch the carrier thread gets no time to forward, so it hands the traffic back. The connector must
       // see how the session ends.
-      lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
+      lending: carrier && {
+        carrier,
+        provedForMs: () => (isVacated(destination) || gate.hasStalled ? 0 : coveredForMs(destination)),
+      },
       onForwarded: this.#kept?.passthroughReason === null ? this.#onForwarded : undefined,
       buildFinalError: (why) =>
         this.#kept?.passthroughReason === null ? this.#kept.keeper.buildMidstreamError(why) : null,
@@ -702,18 +775,32 @@ export class Connection {
    */
   readonly #leaveIfIdle = (): void => {
     const phase = this.#phase;
-    if (phase.kind === "session" && this.#kept?.mayLeave && this.#context.isVacated(phase.destination))
-      this.#save().catch(this.#fail);
+    if (phase.kind !== "session" || !this.#kept?.mayLeave || !this.#context.isVacated(phase.destination)) return;
+    // A session that has had its transaction gets no more, however its client begins them.
+    if (this.#kept.keeper.transaction !== null) this.#allowance = "nothing";
+    if (!this.#context.gate.admits(this.#allowance, () => false)) this.#save().catch(this.#fail);
   };
 
-  async #save(): Promise<void> {
+  /**
+   * Saves a session that the gate has let stay, if `request` would begin a transaction. Returns true if the request now
+   * waits for the next server. Spec: SWITCH-12
+   */
+  #leaveBefore(request: Buffer): boolean {
+    if (!this.#context.gate.isOpen || !this.isLeaving || request.length === 0 || this.#isLetIn(request)) return false;
+    const phase = this.#phase;
+    this.#save(request).catch(this.#fail);
+    return this.#phase !== phase;
+  }
+
+  /** `request` is what the client has sent, and the server has not got. */
+  async #save(request = NOTHING): Promise<void> {
     const [phase, kept] = [this.#phase, this.#kept];
     if (phase.kind !== "session" || kept?.passthroughReason !== null) return;
     const { destination, session } = phase;
     if (!kept.keeper.isIdle || !session.isQuiet) return;
     if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
     session.detach();
-    this.#readEarly();
+    this.#readEarly(Buffer.from(request));
     const server = { link: session.server, first: NOTHING };
     await this.#runExchange({ purpose: "save", destination, kept, server, dialledMs: null });
   }
@@ -771,7 +858,8 @@ export class Connection {
     }
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
     const edits = kept.passthroughReason === null ? kept.keeper : (kept.keeper.filter ?? null);
-    this.#startForwarding(destination, { server, fromServer, own: kept.resume(!this.#context.isPreparing()), edits });
+    const hasMoved = !this.#context.isPreparing() && !this.#context.isVacated(destination);
+    this.#startForwarding(destination, { server, fromServer, own: kept.resume(hasMoved), edits });
     // The route may have changed, or the socket closed, while the keeper was finishing.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }

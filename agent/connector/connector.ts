@@ -12,6 +12,7 @@ import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/mes
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
+import { DrainGate } from "./drain-gate.ts";
 import { type PredictedCut, Forecast } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
@@ -88,6 +89,7 @@ export class Connector {
   readonly #logins: Moves | null;
   /** The same object as `#logins` if the connector also keeps sessions, otherwise null. */
   readonly #moves: Moves | null;
+  readonly #gate: DrainGate;
   readonly #forecast = new Forecast(() => this.#predictCuts());
   /** The latest switch that moved sessions. `isHolding` is true until writers are admitted again. */
   #switch: { epoch: number; isHolding: boolean; preparedFor?: number } | null = null;
@@ -112,7 +114,9 @@ export class Connector {
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
     this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#notifyIfMovesDone()) : null;
     this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
-    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins };
+    const [ports, keepsSessions] = [() => this.#listeners(), this.#moves !== null];
+    this.#gate = new DrainGate({ ports, keepsSessions, now, onProgress: options.onHeld });
+    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins, gate: this.#gate };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onProblem, log };
     this.#readWrite = new Listener({
       ...common,
@@ -177,10 +181,15 @@ export class Connector {
   }
 
   #setWritersRoute(route: ReadWriteRoute, sentMs: number): void {
+    // This comes first, so that the route releases the requests that the gate has delayed.
+    if (!route.hold && sentMs >= this.#newestRouteMs) this.#gate.reset();
     const change = this.#readWrite.setRoute(route, sentMs);
     if (change === "ignored") return;
     this.#followSwitch(route);
-    if (sentMs >= this.#newestRouteMs) this.#followPreparation(route);
+    if (sentMs >= this.#newestRouteMs) {
+      this.#followPreparation(route);
+      this.#gate.follow(route.round);
+    }
     this.#newestRouteMs = Math.max(this.#newestRouteMs, sentMs);
     if (change === "changed" && route.hold) this.#readWrite.onceHeld(this.#options.onHeld);
   }
@@ -282,8 +291,17 @@ export class Connector {
     });
     const sessions = this.#sessionMoves();
     const forecast = { keepsSessions: this.#moves !== null, wouldCut: this.#forecast.read() };
-    const { state } = this.#readWrite;
-    return { pid: process.pid, state, created, active, targets, ...(sessions && { sessions }), forecast };
+    const [{ state }, { report: round }] = [this.#readWrite, this.#gate];
+    return {
+      pid: process.pid,
+      state,
+      created,
+      active,
+      targets,
+      ...(sessions && { sessions }),
+      forecast,
+      ...(round && { round }),
+    };
   }
 
   *#predictCuts(): Generator<PredictedCut> {
@@ -294,7 +312,10 @@ export class Connector {
     if (!this.#moves || !this.#switch) return null;
     const { moved, cut } = this.#moves.latest;
     const { epoch, preparedFor } = this.#switch;
-    return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#countMoving(), moved, cut };
+    const { leaving, parked } = this.#countMoving();
+    // While the gate is open a saved session may return to its server, so the switch must keep waiting.
+    const awaited = Math.max(leaving, this.#gate.isOpen ? 1 : 0);
+    return { epoch, ...(preparedFor !== undefined && { preparedFor }), leaving: awaited, parked, moved, cut };
   }
 
   /** The file descriptors of the listening sockets. */
@@ -317,6 +338,7 @@ export class Connector {
   async close(): Promise<void> {
     this.#troubleSignal.close();
     this.#forecast.close();
+    this.#gate.reset();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
     this.#preparation?.ended.abort();
     this.#logins?.close();

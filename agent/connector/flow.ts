@@ -34,7 +34,7 @@ export interface FlowOptions {
   edit?: ((chunk: Buffer) => Buffer) | undefined;
   /** While `edit` holds bytes back, reading pauses and the source's EOF is not forwarded. `wake` runs `edit` again. */
   isHolding?: (() => boolean) | undefined;
-  mayForward: () => boolean;
+  mayForward: (chunk: Buffer) => boolean;
   /** Ignored if `edit` is set. */
   lending?: Lending | null;
   /** Called when everything read has been forwarded: once at the start, and then after each chunk. */
@@ -46,7 +46,7 @@ export interface FlowOptions {
 export class Flow {
   readonly #source: Socket;
   readonly #destination: Socket;
-  readonly #mayForward: () => boolean;
+  readonly #mayForward: FlowOptions["mayForward"];
   readonly #edit: FlowOptions["edit"];
   readonly #isHolding: FlowOptions["isHolding"];
   readonly #onForwarded: FlowOptions["onForwarded"];
@@ -158,7 +158,7 @@ export class Flow {
 
   /** Writes `chunk` if allowed. Returns true if the kernel has accepted all of it. Spec: DOOR-2 */
   #forward(chunk: Buffer): boolean {
-    if (!this.#mayForward()) return false;
+    if (!this.#mayForward(chunk)) return false;
     this.#pending = null;
     this.#hasForwarded = this.#isNotificationDue = true;
     this.#watcher?.(chunk);

@@ -9,6 +9,7 @@ import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { keepAlive } from "./keepalive.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
+import type { DrainGate, GatedPort } from "./drain-gate.ts";
 import type { PredictedCut } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import { withKeptBuffer, getDescriptor } from "./socket-io.ts";
@@ -55,6 +56,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   isSticky?: boolean | undefined;
   nextCarrier: ConnectionContext["nextCarrier"];
   moves: ConnectionContext["moves"];
+  gate: DrainGate;
   /**
    * The errors for refused clients: `unavailable` after the hold timeout, `offline` while the connector is offline, and
    * `unproxied` if the required PROXY header is missing.
@@ -98,7 +100,7 @@ const EARLY_END_BACKOFF_MS = { first: 100, longest: 10_000 };
  */
 const PENDING_LOGINS_TIMEOUT_MS = 1_000;
 
-export class Listener<State, AnyRoute extends Route> {
+export class Listener<State, AnyRoute extends Route> implements GatedPort {
   readonly #options: ListenerOptions<State, AnyRoute>;
   readonly #server: Server;
   readonly #context: ConnectionContext;
@@ -293,6 +295,24 @@ export class Listener<State, AnyRoute extends Route> {
     return this.#idlestFirst().filter(({ destination }) => destination?.target.member === member);
   }
 
+  listTransactionsIdleMs(): number[] {
+    return [...this.#connections].flatMap(({ transactionIdleMs }) => transactionIdleMs ?? []);
+  }
+
+  get hasEnteringClients(): boolean {
+    return [...this.#connections].some(({ isEntering }) => isEntering);
+  }
+
+  onGateOpened(isRound: boolean): void {
+    if (isRound) for (const connection of this.#connections) connection.allowTransaction();
+    this.#queueHeld();
+    this.#admit(INITIAL_ADMISSIONS);
+  }
+
+  onGateClosed(): void {
+    for (const connection of this.#idlestFirst()) connection.onGateClosed();
+  }
+
   #idlestFirst(): Connection[] {
     return [...this.#connections].toSorted((a, b) => a.lastTrafficMs - b.lastTrafficMs);
   }
@@ -420,16 +440,20 @@ export class Listener<State, AnyRoute extends Route> {
     return this.#idleRestores.size;
   }
 
-  #destinations(): Destination[] {
+  /** With `isLetIn`, the result includes the server that a switch is leaving. */
+  #destinations(isLetIn = false): Destination[] {
     if (!this.#isEnabled) return [];
-    const destinations = this.#options.rules.dialable(this.#route, this.#options.now());
-    const isOpen = (member: MemberName): boolean => !this.#drained.has(member) && member !== this.#vacated;
+    const { dialable, dialableInHold = dialable } = this.#options.rules;
+    const destinations = (isLetIn ? dialableInHold : dialable)(this.#route, this.#options.now());
+    const isOpen = (member: MemberName): boolean => !this.#drained.has(member) && (isLetIn || member !== this.#vacated);
     return destinations.filter(({ target, isFallback }) => isFallback || isOpen(target.member));
   }
 
   #createDestinationPicker(choose: ChooseDestination): ConnectionContext["nextDestination"] {
-    return (tried, isMoving) => {
-      const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
+    return (tried, { isMoving, isLetIn }) => {
+      const usual = this.#destinations();
+      const open = usual.length === 0 && isLetIn ? this.#destinations(true) : usual;
+      const untried = open.filter(({ target }) => !tried.has(target.member));
       // A restored session would not be read-only on the primary, so it cannot use the fallback.
       return choose(isMoving ? untried.filter(({ isFallback }) => !isFallback) : untried);
     };
@@ -455,6 +479,7 @@ export class Listener<State, AnyRoute extends Route> {
       dialTimeoutMs,
       lookup,
       moves: this.#options.moves,
+      gate: this.#options.gate,
       isForReaders: this.#options.service === "read-only",
       nextDestination: this.#createDestinationPicker(this.#leastLoaded),
       // Every switch ends the sessions of readers that have fallen back to the primary.
@@ -463,7 +488,8 @@ export class Listener<State, AnyRoute extends Route> {
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
       prioritize: (connection) => {
         if (this.#waiting.has(connection)) this.#urgent.add(connection);
-        else if (this.#isPreparing && connection.phase === "held") connection.onRoute("renewed");
+        else if ((this.#isPreparing || this.#options.gate.isOpen) && connection.phase === "held")
+          connection.onRoute("renewed");
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),

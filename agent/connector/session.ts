@@ -9,7 +9,10 @@ import type { TerminationDetector } from "./termination-detector.ts";
 
 type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
 
-export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lending" | "onForwarded"> {
+export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForwarded"> {
+  mayForward: () => boolean;
+  /** A further condition for the client's bytes. It is not checked while the carrier thread forwards them. */
+  mayForwardRequest: (chunk: Buffer) => boolean;
   client: Socket;
   server: Link;
   toServer: Direction;
@@ -45,7 +48,13 @@ export class Session {
     this.#options = options;
     this.server = server;
     const rules = { mayForward, lending, onForwarded, onFault };
-    this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
+    this.#up = new Flow({
+      source: client,
+      destination: server.stream,
+      ...toServer,
+      ...rules,
+      mayForward: (chunk) => mayForward() && options.mayForwardRequest(chunk),
+    });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
     client.once("end", this.#onClientEnd);
     // The listener is prepended so that it runs before the flow forwards the EOF.
@@ -141,6 +150,7 @@ export class Session {
 
   #reportServerLeft(how: "closed" | "reset"): void {
     const { hasLoggedIn, onServerLeft } = this.#options;
+    if (this.#termination?.hasLoggedOut) return;
     this.#hasServerLeft ||= this.isClientOpen;
     if (this.isClientOpen && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
   }

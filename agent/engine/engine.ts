@@ -80,6 +80,8 @@ export interface BlockTask {
    * be about to catch up.
    */
   successor: string;
+  /** If a transaction has been idle for this long, the block ends and reports a stall (`drain-watch.ts`). */
+  stallMs?: number | undefined;
   deadlineMs: number;
 }
 

@@ -116,6 +116,15 @@ export interface ConnectorReport {
   sessions?: SessionMoves | undefined;
   /** The sessions that a switch would cut. Protocol version 4. */
   forecast?: CutForecast | undefined;
+  /** Present while a switch holds new connections. Protocol version 6. */
+  round?: RoundReport | undefined;
+}
+
+export interface RoundReport {
+  /** The latest `DrainRound` whose waiting clients have been let in. */
+  number: number;
+  /** The longest time that a transaction has been idle whose session is still to be saved. */
+  stalledMs: number;
 }
 
 /** The maximum length of a command result's `value` and `detail` in a poll, in characters. */
@@ -531,9 +540,10 @@ export type Command =
    * Block sessions. New and idle sessions are terminated immediately, and the others when their transaction ends or
    * after `drainMs`. The command is done when no session is left. `heir` is the successor. The result's value says how
    * many sessions were terminated, and whether the successor has confirmed all of their writes
-   * (`shared/domain/session-block.ts`). The block ends automatically at the deadline.
+   * (`shared/domain/session-block.ts`). The block ends automatically at the deadline. With `stallMs` (protocol version
+   * 6) it also ends, and reports a stall, when a transaction has been idle for that long.
    */
-  | ({ kind: "shut"; drainMs: number; heir: MemberName } & CommandHead)
+  | ({ kind: "shut"; drainMs: number; heir: MemberName; stallMs?: number | undefined } & CommandHead)
   /** Lift the session block. */
   | ({ kind: "reopen" } & CommandHead)
   /** Query whether `upstream` accepts writes. The result's value is `writable`, `read-only` or `no-answer`. */
@@ -607,6 +617,8 @@ export type Route =
       switchTo?: MemberName | undefined;
       /** The switch for which the connector is to save idle sessions, while clients continue. Protocol version 5. */
       prepareFor?: SessionPreparation | undefined;
+      /** Set while the primary does not block sessions yet, so that clients may be let in. Protocol version 6. */
+      round?: DrainRound | undefined;
       /**
        * Set if this epoch began with a switch from that earlier epoch, and so has all of its commits. Protocol version
        * 3.
@@ -774,4 +786,14 @@ export interface SessionPreparation {
    * absent, the switch waits for those readers while clients are already waiting.
    */
   readersMs?: number | undefined;
+}
+
+/** One attempt of a switch to wait for the open transactions. Every round after round 0 lets the waiting clients in. */
+export interface DrainRound {
+  op: number;
+  number: number;
+  /** Clients that arrive within this time are let in too. */
+  openMs: number;
+  /** For how long a connector may let statements outside of transactions pass. */
+  forMs: number;
 }

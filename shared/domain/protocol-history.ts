@@ -124,7 +124,11 @@ export const KNOWS_OWN_BAR = 5;
 // - A refusal can order an agent that has lost its state to stop its server (`fenceOrder`).
 // - Polls say that a member's name could not be resolved (`isUnresolved`), and which readers a promotion has terminated
 //   (`Transactions`).
+// - A switch drains in rounds: routes name the round (`DrainRound`), polls confirm it (`RoundReport`), and `shut` can
+//   end in a stall (`stallMs`).
 
+/** Connectors let waiting clients in for a round of a switch, and a primary reports a stalled transaction. */
+export const KNOWS_DRAIN_ROUNDS = 6;
 /** An agent that has lost its state stops its server when a refusal orders it to (`fenceOrder`). */
 export const KNOWS_FENCE_ORDER = 6;
 /** Agents find out whether a server that was made writable by hand has written. */

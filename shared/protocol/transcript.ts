@@ -71,7 +71,7 @@ export type TranscriptEvent =
   | TargetDiffers
   | { kind: "target-has-defects"; member: MemberName; defects: string[] }
   | { kind: "connectors-holding"; waitedFor: HostName[] }
-  | { kind: "sessions-purging" | "transactions-flushing"; member: MemberName }
+  | { kind: "clients-let-in" | "sessions-purging" | "transactions-flushing"; member: MemberName }
   | { kind: "sessions-purged" | "readers-cut"; member: MemberName; count: number }
   | ({ kind: "readers-terminated"; member: MemberName } & Transactions)
   | { kind: "sessions-moved"; moved: number; parked: number; cut: CutCount[] }
@@ -270,6 +270,9 @@ const LINES: Renderers = {
     ...defects.map((defect) => `  ${defect}`),
   ],
   "connectors-holding": ({ waitedFor }) => [`CONNECTORS DO NOT HOLD NEW CONNECTIONS YET ON: ${waitedFor.join(", ")}`],
+  "clients-let-in": ({ member }, { dataservice: s }) => [
+    `A TRANSACTION ON '${member}@${s}' IS IDLE, AND MAY NEED A SECOND SESSION. LETTING WAITING CLIENTS IN`,
+  ],
   "sessions-purging": ({ member }, { dataservice: s }) => [
     `PURGE REMAINING ACTIVE SESSIONS ON CURRENT MASTER '${member}@${s}'`,
   ],

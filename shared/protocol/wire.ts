@@ -165,6 +165,8 @@ export const zConnectorReport = z.strictObject({
       wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST_ENTRIES),
     })
     .optional(),
+  /** How far the connector has come in the switch that holds its clients; protocol version 6. */
+  round: z.strictObject({ number: zCount, stalledMs: zCount }).optional(),
 });
 
 const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_HEALTH_REPORT.detail) };
@@ -519,7 +521,13 @@ export const zCommand = z.discriminatedUnion("kind", [
     mayDemote: z.literal(true).optional(),
   }),
   /** Block sessions, and terminate those of clients. */
-  z.strictObject({ kind: z.literal("shut"), ...zCommandHead, drainMs: zCount, heir: zName }),
+  z.strictObject({
+    kind: z.literal("shut"),
+    ...zCommandHead,
+    drainMs: zCount,
+    heir: zName,
+    stallMs: zCount.optional(),
+  }),
   /** Lift the session block. */
   z.strictObject({ kind: z.literal("reopen"), ...zCommandHead }),
   /** Ask `upstream` whether it accepts writes. */
@@ -584,6 +592,7 @@ export const zRoute = z.discriminatedUnion("service", [
     heardMsAgo: zCount.optional(),
     switchTo: zName.optional(),
     prepareFor: z.strictObject({ op: zCount, target: zName, readersMs: zCount.optional() }).optional(),
+    round: z.strictObject({ op: zCount, number: zCount, openMs: zCount, forMs: zCount }).optional(),
     inherits: zCount.optional(),
   }),
   /** The replicas that may serve readers. */

@@ -192,6 +192,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
       `The switch ${e.fate === "awaited" ? "waits for" : `has ${e.fate}`} open transactions on ${e.member}: ${formatTransactionLines(e).join("; ")}.`,
   ],
   "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
+  "clients-let-in": [
+    "primary",
+    (e) => `The switch lets waiting clients in, because an idle transaction on ${e.member} may need a second session.`,
+    INTERNAL,
+  ],
   "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
   "sessions-purged": [
     "primary",

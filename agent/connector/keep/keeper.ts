@@ -87,6 +87,10 @@ export interface Keeper {
   isHolding?: () => boolean;
   /** Whether the session has no open or partly sent request, and no open transaction. */
   readonly isIdle: boolean;
+  /** Null outside of a transaction. It is `idle` while the server waits for the client. */
+  readonly transaction: "idle" | "running" | null;
+  /** Whether any statement begins a transaction, as with `autocommit = 0`. */
+  readonly beginsImplicitly?: boolean;
   /**
    * Why the session cannot move, as far as is known without querying it. It is read often, so it must be cheap. `save`
    * reports the same reason.

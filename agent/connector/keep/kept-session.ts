@@ -106,8 +106,8 @@ export class KeptSession {
 
   /**
    * Called when relaying resumes. Returns the bytes to send to the client first. A restored session is counted as moved
-   * if `isCounted` is true. That is false while a switch is only being prepared, when the session has merely returned
-   * to its old server.
+   * if `isCounted` is true. That is false if the session has merely returned to the server that a switch is about to
+   * leave.
    */
   resume(isCounted: boolean): Buffer {
     if (this.from !== null && isCounted) this.moves.count("moved");

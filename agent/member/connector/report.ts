@@ -94,7 +94,7 @@ function servingPart(
   own: ConnectorReport,
   processes: readonly ProcessView[],
   reports: ConnectorReport[],
-): Pick<ConnectorReport, "state" | "sessions" | "forecast"> {
+): Pick<ConnectorReport, "state" | "sessions" | "forecast" | "round"> {
   const mayAdmitWriters = ({ status, isSilent, openedSeq }: ProcessView): boolean =>
     status === null ||
     isSilent ||
@@ -105,9 +105,15 @@ function servingPart(
     reports.flatMap(({ forecast }) => forecast?.wouldCut ?? []),
     ["count"],
   );
+  const rounds = reports.flatMap(({ round }) => round ?? []);
+  const round = {
+    number: Math.min(...rounds.map(({ number }) => number)),
+    stalledMs: Math.max(...rounds.map(({ stalledMs }) => stalledMs)),
+  };
   return {
     state: own.state !== "online" && processes.some(mayAdmitWriters) ? "online" : own.state,
     ...(sessions && { sessions }),
+    ...(rounds.length > 0 && { round }),
     ...(own.forecast && { forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST_ENTRIES) } }),
   };
 }

@@ -361,6 +361,8 @@ export type LogEvent =
   | { kind: "savepoint-created"; op: number; operation: "switch" | "failover"; wallMs: number }
   | ({ kind: "open-transactions"; op: number; member: MemberName } & TransactionFate & Transactions)
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
+  /** A transaction has stalled, so a switch lets the clients in that it holds. */
+  | { kind: "clients-let-in"; op: number; member: MemberName }
   | { kind: "sessions-purging"; op: number; member: MemberName }
   | { kind: "sessions-purged"; op: number; member: MemberName; count: number }
   /** The connectors are about to cut `count` read-only sessions that are open on the target of a switch. */

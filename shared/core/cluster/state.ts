@@ -170,6 +170,10 @@ export interface SwitchPlan {
   needsNoRestart?: true;
   /** The primary's logical replication slots that the target lacks. */
   missingSlots?: string[];
+  /**
+   * Set once a transaction has stalled (`drain-rounds.ts`). `ended` counts the sessions that earlier rounds terminated.
+   */
+  rounds?: { number: number; ended: number; isLast: boolean };
 }
 
 /**
@@ -730,6 +734,8 @@ export interface ReplacedStart {
 export interface WritersRoute {
   hold: boolean;
   target: MemberName | null;
+  /** The round of a switch in which the waiting writers are let in. */
+  round?: number;
 }
 
 export interface LiveState {

@@ -119,6 +119,7 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
     const proof = findDialableProof(state, nowMs);
     return proof ? [proof] : [];
   },
+  dialableInHold: (state, nowMs) => READ_WRITE.dialable({ ...state, accepting: true }, nowMs),
   reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
   covers: isCoveredByProof,
   isSuperseded,

@@ -36,6 +36,8 @@ export interface RouteRules<State, AnyRoute extends Route> {
   foundDown?: (state: State, destination: Destination, nowMs: number) => State;
   /** The destinations to which a new connection may be opened at `nowMs`; empty if the client has to wait. */
   dialable: (state: State, nowMs: number) => Destination[];
+  /** Like `dialable`, for a client that a switch lets in although it holds new connections. Absent if it is the same. */
+  dialableInHold?: (state: State, nowMs: number) => Destination[];
   /** The destinations on which sessions may be open at `nowMs`, even if new connections have to wait. */
   reachable: (state: State, nowMs: number) => Destination[];
   /** Whether data may be forwarded to and from `destination` at `nowMs`. */

@@ -281,8 +281,8 @@ function restart(ctx: StepContext, command: CommandOf<"restart">): void {
  * so it also ends if the coordinator disappears.
  */
 function shut(ctx: StepContext, command: CommandOf<"shut">): void {
-  const { drainMs, heir: successor, deadlineMs } = command;
-  if (!runTaskWhileOpen(ctx, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
+  const { drainMs, heir: successor, stallMs, deadlineMs } = command;
+  if (!runTaskWhileOpen(ctx, command, { kind: "shut", drainMs, successor, stallMs, deadlineMs })) return;
   const { phase } = ctx;
   if (phase.kind === "open") ctx.phase = { ...phase, sessionBlock: { base: ctx.clocks, forMs: deadlineMs } };
 }

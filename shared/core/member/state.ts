@@ -263,7 +263,14 @@ export type Task =
   | { id: number; kind: "fence"; patienceMs: number; mayDemote?: true; deadlineMs: number }
   /** Waits until no process of the old server can write. A server that was restarted read-only is left alone. */
   | { id: number; kind: "settle"; deadlineMs: number }
-  | { id: number; kind: "shut"; drainMs: number; successor: MemberName; deadlineMs: number }
+  | {
+      id: number;
+      kind: "shut";
+      drainMs: number;
+      successor: MemberName;
+      stallMs?: number | undefined;
+      deadlineMs: number;
+    }
   | { id: number; kind: "ask-upstream"; upstream: Upstream; deadlineMs: number }
   | { id: number; kind: "fetch-tail"; from: Peer; epoch: Epoch; until: LogPoint; deadlineMs: number }
   | {

@@ -347,6 +347,12 @@ export class Engine {
     });
     const failure: Outcome = { ok: false, code: "sessions-left", detail: "" };
     const isWatched = random.chance(0.7);
+    const { stallMs: stalledMs = Infinity } = task;
+    if (this.#ports.hasLongTransactions && !fails && !isWatched && takesMs > stalledMs) {
+      this.#later(running, stalledMs, () => (server.isSessionBlocked = false));
+      const value = encodeBlockResult({ ended: 1, hasSuccessorAll: false, stalledMs });
+      return { takesMs: stalledMs + 1, outcome: () => ({ ok: true, value }) };
+    }
     const outcome = (): Outcome => {
       const hasSuccessorAll = isWatched && server.isConfirmedBy(task.successor);
       return { ok: true, value: encodeBlockResult({ ended: 2, hasSuccessorAll }) };

@@ -15,9 +15,9 @@ export function releasedRequest({ holder, epoch, bindsMs }: PromiseRequest): Pro
 
 /** A released agent refuses a whole reply that has an unknown field. */
 export function isUnreadable({ returnPromises, promiseReturned, commands, routes }: Reply): boolean {
-  if (routes.some((route) => "prepareFor" in route)) return true;
+  if (routes.some((route) => "prepareFor" in route || "round" in route)) return true;
   return (
-    commands.some((command) => "mayDemote" in command || "isUrgent" in command) ||
+    commands.some((command) => "mayDemote" in command || "isUrgent" in command || "stallMs" in command) ||
     returnPromises !== undefined ||
     promiseReturned !== undefined
   );

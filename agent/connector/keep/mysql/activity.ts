@@ -5,6 +5,7 @@
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type PacketHead, PacketRelay, type PacketAction } from "../../protocol/mysql-packets.ts";
+import type { Keeper } from "../keeper.ts";
 import { ResponseTracker, RESPONSE_HEAD_BYTES, STATUS } from "./response-tracker.ts";
 import { forceAuthSwitch } from "./handshake.ts";
 import type { Kills } from "./kills.ts";
@@ -36,6 +37,7 @@ export class MysqlActivity {
   readonly history: SessionHistory;
   /** The latest statement ended with an ERR packet. That has no status flags, so a transaction may be open. */
   hasFailed = false;
+  isAutocommit = true;
   readonly #options: MysqlActivityOptions;
   readonly #requests = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
   readonly #responses = new PacketRelay(RESPONSE_HEAD_BYTES, (head) => this.#fromServer(head));
@@ -71,6 +73,11 @@ export class MysqlActivity {
       this.#requests.isAtPacketBoundary &&
       this.#responses.isAtPacketBoundary
     );
+  }
+
+  get transaction(): Keeper["transaction"] {
+    if (!this.#isInTransaction) return null;
+    return this.#openRequest ? "running" : "idle";
   }
 
   /**
@@ -127,7 +134,10 @@ export class MysqlActivity {
     const verdict = kills.packet(head, response, part);
     if (!response.isOver) return verdict;
     this.#openRequest = null;
-    if (response.status !== null) this.#isInTransaction = (response.status & STATUS.inTransaction) !== 0;
+    if (response.status !== null) {
+      this.#isInTransaction = (response.status & STATUS.inTransaction) !== 0;
+      this.isAutocommit = (response.status & STATUS.autocommit) !== 0;
+    }
     if (response.status !== null || response.error !== null) this.hasFailed = response.error !== null;
     if (this.#isInTransaction) this.#awaitsTransaction = false;
     open.onEnd(response);

@@ -148,6 +148,14 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.isIdle ?? false;
   }
 
+  get transaction(): Keeper["transaction"] {
+    return this.#session?.activity.transaction ?? null;
+  }
+
+  get beginsImplicitly(): boolean {
+    return this.#session?.activity.isAutocommit === false;
+  }
+
   get passwordFileAccount(): SessionAccount | null {
     const session = this.#session;
     return session?.credentials.needsPasswordFile ? toAccount(session.hello) : null;

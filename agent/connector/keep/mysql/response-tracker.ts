@@ -2,7 +2,13 @@
 import { ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
 import { COM, type ProtocolDialect, EOF, readInt, readLengthEncoded, OK } from "./packets.ts";
 
-export const STATUS = { inTransaction: 0x01, moreResults: 0x08, cursorExists: 0x40, lastRowSent: 0x80 } as const;
+export const STATUS = {
+  inTransaction: 0x01,
+  autocommit: 0x02,
+  moreResults: 0x08,
+  cursorExists: 0x40,
+  lastRowSent: 0x80,
+} as const;
 /** Every field that is read from a response packet lies within this many bytes. */
 export const RESPONSE_HEAD_BYTES = 32;
 const LOCAL_FILE = 0xfb;

@@ -2,6 +2,7 @@
  * Tracks the traffic of a PostgreSQL session: whether it is idle, and the few parts of its state that cannot be queried
  * from the server.
  */
+import type { Keeper } from "../keeper.ts";
 import { MessageScanner, readCString } from "./messages.ts";
 import { stripNonCode, type SettingMention, normalizeSettingName, REPORTED_PARSING_SETTINGS } from "./sql-text.ts";
 import { MAX_NAMES, type ParseConditions, SessionTraces } from "./traces.ts";
@@ -78,6 +79,11 @@ export class PostgresActivity {
   get isIdle(): boolean {
     const isAnswered = this.#pendingReady === 0 && !this.#isUnsynced && !this.#isOutOfSync;
     return isAnswered && !this.#isInTransaction && this.#requests.isAtBorder && this.#responses.isAtBorder;
+  }
+
+  get transaction(): Keeper["transaction"] {
+    if (!this.#isInTransaction) return null;
+    return this.#pendingReady === 0 ? "idle" : "running";
   }
 
   fromClient(chunk: Buffer): void {

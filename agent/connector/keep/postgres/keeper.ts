@@ -123,6 +123,10 @@ class PostgresKeeper implements Keeper {
     return this.#activity.isIdle && this.#guard?.isEmpty === true;
   }
 
+  get transaction(): Keeper["transaction"] {
+    return this.#activity.transaction;
+  }
+
   get blocker(): CutReason | null {
     return this.#shared.states.findBlocker(this.#activity.traces);
   }

@@ -6,6 +6,7 @@
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
+import { DrainWatch } from "../../drain-watch.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { getErrorCode, isServerError, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import {
@@ -16,13 +17,15 @@ import {
   TRANSACTIONS_EVERY_MS,
 } from "./sessions.ts";
 import { listTransactions } from "./transactions.ts";
-import { repeat, until } from "../../../os/wait.ts";
+import { pause, repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 /** Once the sessions are gone, polling slows down, to leave the CPU to the server's shutdown. */
 const KEEP_EMPTY_EVERY_MS = 10;
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
+
+type SessionTransaction = Pick<ClientSession, "id" | "transaction">;
 
 interface BlockState {
   drain: Deadline;
@@ -41,6 +44,10 @@ interface BlockState {
   leaving: Set<number>;
   /** Whether the drain period is longer than the block, so that no transaction may be terminated. */
   sparesAll: boolean;
+  watch: DrainWatch;
+  /** When each session was last seen executing, by `performance.now()`. The server counts only whole seconds. */
+  activeAt: Map<number, number>;
+  stalledMs: number | null;
 }
 
 export class SessionBlock {
@@ -51,6 +58,8 @@ export class SessionBlock {
   #loop: Promise<unknown> = Promise.resolve();
   /** The latest block that has terminated all sessions. */
   #reached: BlockState | null = null;
+  /** The latest block, until it is ended. */
+  #latest: BlockState | null = null;
 
   /** `sessions.connection` is used for the session block alone. */
   constructor(sessions: SessionContext, isServerGone: () => boolean) {
@@ -63,20 +72,36 @@ export class SessionBlock {
    * sessions are terminated but not waited for, because clients that reconnect at once would delay the end forever.
    * Fails with `sessions-left`, `stopped`, `called-off`. Spec: SWITCH-1
    */
-  async begin({ drainMs, deadlineMs }: BlockTask): Promise<EngineOutcome> {
+  async begin(task: BlockTask): Promise<EngineOutcome> {
+    const { drainMs, deadlineMs } = task;
     this.#request += 1;
     const request = this.#request;
     const isCancelled = () => this.#request !== request;
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
     await withTimeout(this.#loop, deadline.remainingMs, "the last look").catch(() => {});
-    const seen = { ended: new Set<number>(), known: null, listed: [], leaving: new Set<number>() };
-    const sparesAll = drainMs > deadlineMs;
-    const block: BlockState = { drain, deadline, isCancelled, transactions: new Deadline(0), sparesAll, ...seen };
+    // If InnoDB's list were read again too soon, it would still show the transactions of the previous round.
+    if (this.#latest?.watch.hasStalled) await pause(this.#latest.transactions.remainingMs);
+    const block: BlockState = {
+      drain,
+      deadline,
+      isCancelled,
+      ended: new Set(),
+      known: null,
+      transactions: new Deadline(0),
+      listed: [],
+      leaving: new Set(),
+      sparesAll: drainMs > deadlineMs,
+      watch: new DrainWatch(task, this.#latest?.watch ?? null),
+      activeAt: new Map(),
+      stalledMs: null,
+    };
+    this.#latest = block;
     const draining = this.#drainSessions(block);
     this.#loop = draining;
     const outcome = await draining;
     if (isCancelled()) return CANCELLED;
-    if (outcome.ok) [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
+    if (outcome.ok && !block.watch.hasStalled)
+      [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
     else this.#sessions.connection.discard();
     return {
       ...outcome,
@@ -91,6 +116,7 @@ export class SessionBlock {
   /** Once this resolves, no more sessions are terminated. */
   async end(deadlineMs: number): Promise<void> {
     this.#request += 1;
+    this.#latest = null;
     await withTimeout(this.#loop, deadlineMs, "the last look").catch(() => {});
     this.#sessions.connection.discard();
   }
@@ -98,6 +124,7 @@ export class SessionBlock {
   /** Ends the block without waiting for the current poll. */
   abandon(): void {
     this.#request += 1;
+    this.#latest = null;
     this.#sessions.connection.discard();
   }
 
@@ -110,6 +137,8 @@ export class SessionBlock {
       if (emptyPolls === 2)
         return { ok: true, value: encodeBlockResult({ ended: block.ended.size, hasSuccessorAll: false }) };
       if (block.isCancelled()) return CANCELLED;
+      const { ended, stalledMs } = block;
+      if (stalledMs !== null) return { ok: true, value: block.watch.reportStall({ ended: ended.size, stalledMs }) };
       if (block.deadline.isExpired) return { ok: false, code: "sessions-left", detail: `${left} are still there` };
       try {
         left = await this.#poll(block);
@@ -145,8 +174,10 @@ export class SessionBlock {
       block.leaving = selectLeavingSessions(found, block.sparesAll ? [] : block.listed);
       block.listed = found;
     } else if (block.sparesAll) block.leaving.clear();
+    const repeaters = new Set(watchTransactions(block, found, includesTransactions));
+    const finishers = block.watch.sparesIdle ? new Set(block.watch.finishers) : known;
     const isDue = ({ id, isExecuting }: ClientSession) =>
-      !known.has(id) || (block.leaving.has(id) && !isExecuting) || isDrained;
+      !known.has(id) || (block.leaving.has(id) && finishers.has(id) && !isExecuting) || repeaters.has(id) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
       await killSession(this.#sessions, id, block.deadline.remainingMs);
@@ -156,17 +187,35 @@ export class SessionBlock {
   }
 }
 
+/** Passes a poll to the block's watch, and returns the sessions that the watch wants terminated. */
+function watchTransactions(
+  block: BlockState,
+  found: readonly ClientSession[],
+  includesTransactions: boolean,
+): number[] {
+  const now = performance.now();
+  for (const { id, isExecuting } of found) if (isExecuting || !block.activeAt.has(id)) block.activeAt.set(id, now);
+  if (!includesTransactions) return [];
+  const open = found.flatMap(({ id: session, transaction: id, sleepMs }) => {
+    const idleMs = Math.max(sleepMs, now - (block.activeAt.get(session) ?? now));
+    return id === null || block.ended.has(session) ? [] : [{ session, id, idleMs }];
+  });
+  const { repeaters, stalledMs } = block.watch.record(open);
+  block.stalledMs = stalledMs;
+  return repeaters;
+}
+
 /**
  * Selects the sessions to terminate after their current statement: those that have no transaction now, or a different
  * one than in `before`. The second case catches a busy client, which is rarely seen without a transaction. Its new
  * transaction began after the block did, and is rolled back. Spec: SWITCH-10
  */
 export function selectLeavingSessions(
-  sessions: readonly ClientSession[],
-  before: readonly ClientSession[],
+  sessions: readonly SessionTransaction[],
+  before: readonly SessionTransaction[],
 ): Set<number> {
   const open = new Map(before.map(({ id, transaction }) => [id, transaction]));
-  const hasEnded = ({ id, transaction }: ClientSession): boolean =>
+  const hasEnded = ({ id, transaction }: SessionTransaction): boolean =>
     transaction === null || (transaction !== "" && !!open.get(id) && transaction !== open.get(id));
   return new Set(sessions.filter(hasEnded).map(({ id }) => id));
 }

@@ -26,6 +26,8 @@ export interface SessionContext {
 export interface ClientSession {
   id: number;
   isExecuting: boolean;
+  /** The session has been waiting for its client for at least this long. */
+  sleepMs: number;
   /**
    * The session's open transaction: InnoDB's id if it has changed rows, and otherwise the empty string. Null if there
    * is none, if its commit is waiting for a replica, or if transactions were not queried.
@@ -35,7 +37,8 @@ export interface ClientSession {
 
 /** The process list commands of threads that are not clients. */
 const NON_CLIENT_COMMANDS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
-const COLUMNS = "p.id AS id, p.command IN ('Query', 'Execute') AS executes";
+const COLUMNS =
+  "p.id AS id, p.command IN ('Query', 'Execute') AS executes, IF(p.command = 'Sleep', p.time, 0) AS slept";
 const SESSIONS_SQL = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
 const SESSIONS_WITH_TRANSACTIONS_SQL = `
   SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
@@ -75,10 +78,11 @@ export async function listClientSessions(
   return rows.map(parseSession).filter(({ id }) => !spared.has(id));
 }
 
-function parseSession({ id, executes, trx = null, writes, commits }: Row): ClientSession {
+function parseSession({ id, executes, slept, trx = null, writes, commits }: Row): ClientSession {
   const isOpen = trx !== null && Number(commits) !== 1;
   const transaction = Number(writes) === 1 ? String(trx) : "";
-  return { id: Number(id), isExecuting: Number(executes) === 1, transaction: isOpen ? transaction : null };
+  const sleepMs = Math.max(0, Number(slept) - 1) * 1_000;
+  return { id: Number(id), isExecuting: Number(executes) === 1, sleepMs, transaction: isOpen ? transaction : null };
 }
 
 /**

@@ -8,6 +8,7 @@
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
+import { DrainWatch } from "../../drain-watch.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { getErrorCode, isServerError, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
@@ -59,12 +60,15 @@ interface Block {
   /** When the block began, by the server's clock. A session that began later may be terminated at any time. */
   sinceSeconds: number;
   ended: Set<number>;
+  watch: DrainWatch;
+  /** The sessions that the next scan terminates, whatever their state. */
+  due: number[];
   /** The transactions that were still open when the drain time ended. */
   overdue?: Transaction[];
 }
 
 type SessionScan =
-  | { kind: "seen"; left: number }
+  | { kind: "seen"; left: number; stalledMs: number | null }
   /** The server is running but did not respond, so the next scan may succeed. */
   | { kind: "unanswered"; detail: string }
   | { kind: "over"; failure: Failure };
@@ -76,6 +80,7 @@ export class SessionBlock {
   #loop: Promise<unknown> = Promise.resolve();
   #currentScan: Promise<unknown> = Promise.resolve();
   #successorPid: number | null = null;
+  #watch: DrainWatch | null = null;
 
   constructor(options: SessionBlockOptions) {
     this.#options = options;
@@ -97,23 +102,34 @@ export class SessionBlock {
    * reconnect at once would delay the result forever. The outcome's `value` holds the number of terminated sessions and
    * whether the successor has all WAL (see `encodeBlockResult`).
    *
-   * The block lasts until `end` is called, the server stops, or the deadline passes. Fails with `sessions-left`,
+   * The block lasts until `end` is called, the server stops, the deadline passes, or a transaction stalls. Fails with `sessions-left`,
    * `stopped`, `called-off` or `refused-by-server`. Spec: SWITCH-1
    */
-  async begin({ drainMs, successor, deadlineMs }: BlockTask): Promise<EngineOutcome> {
+  async begin(task: BlockTask): Promise<EngineOutcome> {
+    const { drainMs, successor, deadlineMs } = task;
     const isCancelled = this.#newRequest();
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
     await this.#waitForLastScan(deadline.remainingMs);
     const postmaster = this.#options.postmaster();
     if (postmaster === null) return STOPPED;
-    const block: Block = { postmaster, drain, deadline, isCancelled, sinceSeconds: 0, ended: new Set<number>() };
+    const watch = (this.#watch = new DrainWatch(task, this.#watch));
+    const block: Block = {
+      postmaster,
+      drain,
+      deadline,
+      isCancelled,
+      sinceSeconds: 0,
+      ended: new Set(),
+      watch,
+      due: [],
+    };
     const draining = this.#drainSessions(block, successor);
     this.#loop = draining;
     const outcome = await draining;
     if (isCancelled()) return CANCELLED;
     // An error in the loop ends the block.
     const onLoopError = () => (isCancelled() ? undefined : this.abandon());
-    if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(onLoopError);
+    if (outcome.ok && !watch.hasStalled) this.#loop = this.#keepEmpty(block).catch(onLoopError);
     else this.#options.connection.discard();
     return {
       ...outcome,
@@ -124,6 +140,7 @@ export class SessionBlock {
   /** Once this settles, no more sessions are terminated. */
   async end(deadlineMs: number): Promise<void> {
     this.#newRequest();
+    this.#watch = null;
     await this.#waitForLastScan(deadlineMs);
     this.#options.connection.discard();
   }
@@ -139,6 +156,7 @@ export class SessionBlock {
   /** Ends the block without waiting for the running scan. */
   abandon(): void {
     this.#newRequest();
+    this.#watch = null;
     this.#options.connection.discard();
   }
 
@@ -162,6 +180,9 @@ export class SessionBlock {
       if (scan.kind === "over") return scan.failure;
       if (scan.kind === "unanswered") ({ detail } = scan);
       else detail = `${scan.left} are still there`;
+      const stalledMs = scan.kind === "seen" ? scan.stalledMs : null;
+      if (stalledMs !== null)
+        return { ok: true, value: block.watch.reportStall({ ended: block.ended.size, stalledMs }) };
       emptyScans = scan.kind === "seen" && scan.left === 0 ? emptyScans + 1 : 0;
       if (emptyScans < 2) return null;
       const hasSuccessorAll = await this.#watchSuccessor(block, successor);
@@ -209,18 +230,28 @@ export class SessionBlock {
    */
   async #scan(block: Block): Promise<SessionScan> {
     const { connection, own, postmaster } = this.#options;
-    const { deadline, drain, ended } = block;
+    const { deadline, drain, ended, watch } = block;
     try {
       block.sinceSeconds ||= Number((await connection.queryWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
       const isDrained = drain.isExpired;
       if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
-      const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained, ended });
+      const sql = sessionsSql(own(), block, isDrained);
       const sessions = await connection.queryWithin(sql, deadline.remainingMs);
       // The backend of a connection that the agent has just closed may still exist, and must not be counted as a client
       // session.
       const clientSessions = sessions.filter((session) => session["is_agent"] !== true);
       for (const session of clientSessions) if (session["ended"] === true) ended.add(Number(session["pid"]));
-      return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };
+      const { repeaters, stalledMs } = watch.record(
+        clientSessions
+          .filter((row) => row["transaction"] !== null && !ended.has(Number(row["pid"])))
+          .map((row) => ({
+            session: Number(row["pid"]),
+            id: String(row["transaction"]),
+            idleMs: Number(row["idle_ms"]),
+          })),
+      );
+      block.due = repeaters;
+      return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length, stalledMs };
     } catch (error) {
       const detail = error instanceof Error ? error.message : String(error);
       if (postmaster() !== block.postmaster) return { kind: "over", failure: STOPPED };
@@ -260,26 +291,32 @@ function successorSql(successor: string): string {
  * just begun. While the agent is opening a connection, any new session on the Unix socket could be that connection, so
  * those are spared. Replication streams are not client backends, and are not affected.
  */
-function sessionsSql(
-  own: ServerConnection[],
-  at: { sinceSeconds: number; isDrained: boolean; ended: Set<number> },
-): string {
+function sessionsSql(own: ServerConnection[], at: Block, isDrained: boolean): string {
   const pids = own.flatMap(({ backendPid }) => backendPid ?? []);
   const isOneOpening = own.some(({ isOpening }) => isOpening);
   const { sinceSeconds: since } = at;
   return `
-    SELECT pid, is_agent, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
-      CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR is_idle AND turn <= ${MAX_TERMINATED_PER_SCAN})
+    SELECT pid, is_agent, transaction, idle_ms, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
+      CASE WHEN ${isDrained} OR pid = ANY (${intArray(at.due)})
+          OR NOT has_grace AND (is_new OR is_idle AND NOT is_spared AND turn <= ${MAX_TERMINATED_PER_SCAN})
         THEN pg_terminate_backend(pid) END AS ended
     FROM (SELECT pid, is_idle, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
         client_port = -1 AND application_name LIKE 'interrex-%' AS is_agent,
-        row_number() OVER (ORDER BY pid = ANY ('{${[...at.ended].join(",")}}'::int[]), NOT is_idle, changed) AS turn,
+        CASE WHEN NOT is_idle THEN coalesce(extract(epoch FROM xact_start)::text, '') END AS transaction,
+        CASE WHEN state LIKE 'idle in%' THEN (now - changed) * 1000 ELSE 0 END AS idle_ms,
+        ${at.watch.sparesIdle} AND NOT is_finisher AND bool_or(NOT is_idle) OVER () AS is_spared,
+        row_number() OVER (ORDER BY pid = ANY (${intArray(at.ended)}), NOT is_idle, NOT is_finisher, changed) AS turn,
         began BETWEEN ${(since - YOUNG_S).toFixed(6)} AND ${since.toFixed(6)}
           AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})
           AND now - coalesce(changed, now) < ${IDLE_S} AS has_grace
       FROM (SELECT *, extract(epoch FROM backend_start) AS began, extract(epoch FROM state_change) AS changed,
-          extract(epoch FROM clock_timestamp()) AS now, coalesce(state, 'idle') IN ('idle', 'starting') AS is_idle
+          extract(epoch FROM clock_timestamp()) AS now, coalesce(state, 'idle') IN ('idle', 'starting') AS is_idle,
+          pid = ANY (${intArray(at.watch.finishers)}) AS is_finisher
         FROM pg_stat_activity) activity
-      WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pid <> ALL ('{${pids.join(",")}}'::int[])) inside
+      WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pid <> ALL (${intArray(pids)})) inside
     WHERE NOT (${isOneOpening} AND is_new AND client_port = -1 AND age_ms <= ${NEW_SESSION_MS})`;
+}
+
+function intArray(numbers: Iterable<number>): string {
+  return `'{${[...numbers].join(",")}}'::int[]`;
 }

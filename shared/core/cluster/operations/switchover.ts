@@ -4,6 +4,8 @@
  *   preparing -> holding -> settling -> draining -> flushing -> stopping -> returning
  *        `----------`-----------`-----------`-----------`-> undoing
  *
+ * `settling` and `draining` return to `holding` if a transaction seems to wait for a held client (drain-rounds.ts).
+ *
  * Up to `flushing`, undoing a switch only lifts the session block: the reign continues, and only the terminated sessions
  * notice. From `stopping` on, the old primary must be opened in a new epoch instead. The successor's epoch is started
  * only when the target has everything that the stopped server wrote.
@@ -11,6 +13,7 @@
 import {
   emitSavepoint,
   emit,
+  emitOnce,
   endPlan,
   recordUnconfirmedHosts,
   setHost,
@@ -38,6 +41,7 @@ import { isBarred } from "../identity/barred-hosts.ts";
 import { isMemberUnreachable, evaluateReach } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { beginNextRound, findConnectorStallMs, isLettingClientsIn } from "./drain-rounds.ts";
 import { emitLostSlots, warnOfSlots } from "./logical-slots.ts";
 import {
   beginStage,
@@ -332,8 +336,13 @@ function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const admitting = Object.entries(ctx.live.hosts)
     .filter(([name, { poll }]) => isReporting(ctx, name) && mayAdmitClients(ctx, name, poll.connector?.state))
     .map(([name]) => name);
+  const isOverdue = waited >= holdLimitMs(ctx.durable.settings);
+  const isEntering = Object.keys(ctx.live.hosts).some(
+    (name) => isReporting(ctx, name) && isLettingClientsIn(ctx, name, plan),
+  );
+  if (isEntering && !isOverdue) return;
   if (admitting.length === 0) return setStep(ctx, { ...plan, step: { kind: "settling" } });
-  if (waited < holdLimitMs(ctx.durable.settings)) return;
+  if (!isOverdue) return;
   emit(ctx, { kind: "connectors-holding", op: plan.op, waitedFor: admitting }, plan.op);
   rollBack(ctx, plan, "hold-timed-out");
 }
@@ -362,11 +371,13 @@ function holdLimitMs({ pollMs, pollTimeoutMs }: ClusterState["durable"]["setting
  */
 function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { drainMs } = ctx.durable.settings;
+  const stalledMs = findConnectorStallMs(ctx, plan, waited);
+  if (stalledMs !== null) return beginNextRound(ctx, plan, { stalledMs });
   if (waited < SETTLE_MS + (areSessionsLeaving(ctx) ? drainMs : 0)) return;
   if (plan.noKill && areSessionsLeaving(ctx)) return rollBack(ctx, plan, "open-transactions");
   const isKeeping = Object.values(ctx.live.hosts).some(({ poll }) => poll.connector?.sessions !== undefined);
   const usedMs = Math.min(drainMs, Math.floor(waited - SETTLE_MS));
-  emit(ctx, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
+  emitOnce(ctx, { kind: "sessions-purging", op: plan.op, member: plan.primary }, plan.op);
   setStep(ctx, { ...plan, step: { kind: "draining", ...(isKeeping && { usedMs }) } });
 }
 
@@ -379,9 +390,10 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const result = findCommandResult(ctx, primary, { kind: "shut", op });
   const position = ctx.live.hosts[primary]?.poll.server?.position;
   if (hasCommandEnded(result) && result.outcome === "done" && position) {
-    const { ended, hasSuccessorAll } = parseBlockResult(result.value);
+    const { ended, hasSuccessorAll, stalledMs } = parseBlockResult(result.value);
     emitOpenTransactions(ctx, plan, result, { fate: "terminated" });
-    emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
+    if (stalledMs !== undefined) return beginNextRound(ctx, plan, { stalledMs, ended });
+    emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended + (plan.rounds?.ended ?? 0) }, op);
     emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
     // The target has confirmed over its replication stream that it has all the log, so there is no need to wait for the
     // target's next poll.

@@ -39,6 +39,7 @@ import { UPSTREAM_CHECK_TIMEOUT_MS, type PhaseOf, type RecoverPlan, type Salvage
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
 import { withDemotion } from "../operations/demotion.ts";
+import { withStallLimit } from "../operations/drain-rounds.ts";
 import { getPreparingStage, transactionOrder } from "../operations/long-transactions.ts";
 import { isSavingSessions } from "../operations/moving-sessions.ts";
 import { hasCommandEnded, findCommandResult, blockForMs } from "../operations/switchover.ts";
@@ -104,7 +105,7 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   // agent that died after its rebuild runs the repeated command too, and its second new id would otherwise be refused.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
   ctx.confirm = true;
-  return [withDemotion(ctx, poll, command)];
+  return [withStallLimit(ctx, poll, withDemotion(ctx, poll, command))];
 }
 
 /** Whether a command tells a member to open in the current epoch. */

@@ -34,8 +34,10 @@ export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: Wri
 }
 
 /** The part of the route for writers that a connector must learn at once. */
-export function toWritersRoute(route: Route | null): WritersRoute | null {
-  return route?.service === "read-write" ? { hold: route.hold, target: route.target?.member ?? null } : null;
+export function toWritersRoute({ durable: { plan } }: StepContext, route: Route | null): WritersRoute | null {
+  if (route?.service !== "read-write") return null;
+  const round = plan?.kind === "switch" && plan.rounds && { round: plan.rounds.number };
+  return { hold: route.hold, target: route.target?.member ?? null, ...round };
 }
 
 /**
@@ -52,7 +54,7 @@ function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
  */
 function hasRouteChanged(known: WritersRoute | null, now: WritersRoute | null): boolean {
   if (known === null || now === null) return false;
-  if (now.hold) return !known.hold;
+  if (now.hold) return !known.hold || known.round !== now.round;
   return now.target !== null && (known.hold || known.target !== now.target);
 }
 

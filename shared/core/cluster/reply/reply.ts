@@ -9,7 +9,13 @@ import {
   pickPadding,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { KNOWS_AGES, KNOWS_INSTALLATIONS, KNOWS_ORDERS, KNOWS_WATCH } from "../../../domain/protocol-history.ts";
+import {
+  KNOWS_AGES,
+  KNOWS_DRAIN_ROUNDS,
+  KNOWS_INSTALLATIONS,
+  KNOWS_ORDERS,
+  KNOWS_WATCH,
+} from "../../../domain/protocol-history.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, toWritersRoute } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
@@ -29,6 +35,7 @@ import { coordinatorsFor } from "../identity/standby.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isLeaseHolder, isRestoring, buildVoucher } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
+import { buildDrainRound } from "../operations/drain-rounds.ts";
 import { buildInherits, buildSessionPreparation } from "../operations/moving-sessions.ts";
 import { isHolding, isUndoable } from "../operations/switchover.ts";
 import { buildDivergence } from "../errant.ts";
@@ -105,7 +112,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
   const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(ctx, poll) : NOTHING_DECIDED;
   const { number } = ctx.durable.installation;
-  const writersRoute = toWritersRoute(writers);
+  const writersRoute = toWritersRoute(ctx, writers);
   const orders = ordersFor(ctx, poll);
   const coordinators = coordinatorsFor(ctx, poll);
   const call = nudgeTargets(ctx, poll.host, writersRoute);
@@ -344,6 +351,7 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
     ...route,
     heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
     ...(isBeingLeft && { switchTo: plan.target }),
+    ...(isBeingLeft && protocol >= KNOWS_DRAIN_ROUNDS && buildDrainRound(ctx)),
     ...buildSessionPreparation(ctx, protocol),
     ...buildInherits(ctx, route),
   };

@@ -1,0 +1,120 @@
+/** A switch among clients that need a second session inside each of their transactions. Spec: SWITCH-12 */
+import { setTimeout as pause } from "node:timers/promises";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
+import { POSTGRES, type SqlClient, withClient } from "../../support/harness/database.ts";
+import { MARIADB } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
+import { Stage } from "../../support/harness/stage.ts";
+import { until } from "../../support/harness/until.ts";
+import { startWorkloadCluster } from "../../support/harness/workload/servers.ts";
+import { Writer } from "../../support/harness/writer.ts";
+
+const TIMEOUT = { timeout: 300_000 };
+const QUERY_TIMEOUT_MS = 35_000;
+const WORK_MS = 200;
+const CLIENTS = 3;
+
+interface Habit {
+  title: string;
+  /** The session with the transaction stays open between transactions. */
+  keepsFirst?: true;
+  /** The second session is an idle one, as from a pool. */
+  keepsSecond?: true;
+  /** What the client runs on its second session. */
+  second: string[];
+}
+
+const HABITS: Habit[] = [
+  { title: "new connections", second: ["select 1"] },
+  { title: "a transaction on the second connection too", second: ["begin", "select 1", "commit"] },
+  { title: "a second session from a pool", keepsSecond: true, second: ["select 1"] },
+  { title: "one transaction after another on the first session", keepsFirst: true, second: ["select 1"] },
+];
+
+let lastNumber = 0;
+
+/** `failedMidway` has the errors that ended a transaction after it had written. */
+function startClient({ database, connectorPort: port }: RealCluster, habit: Habit, failedMidway: string[]) {
+  let pooled: ReturnType<typeof database.open> | null = null;
+  const runSecond = async (client: SqlClient) => {
+    for (const sql of habit.second) await client.query(sql);
+  };
+  const useSecond = async () => {
+    if (!habit.keepsSecond) return withClient(database, { port, deadlineMs: QUERY_TIMEOUT_MS }, runSecond);
+    if (!pooled?.isUsable) await (pooled = database.open(port)).client.connect();
+    return runSecond(pooled.client);
+  };
+  const writer = new Writer({
+    open: () => database.open(port),
+    insert: async (client, n) => {
+      await client.query("begin");
+      await client.query(database.sql.direct, [n]);
+      try {
+        await pause(WORK_MS);
+        await useSecond();
+        await client.query("commit");
+      } catch (error) {
+        failedMidway.push(String(error));
+        throw error;
+      }
+    },
+    nextNumber: () => (lastNumber += 1),
+    connectsPerWrite: !habit.keepsFirst,
+    pauseMs: 0,
+  });
+  writer.start();
+  return { writer, stop: () => writer.stop().finally(() => pooled?.cut("the test is over")) };
+}
+
+describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
+  describe.each([true, false])("with keep_sessions = %s", (keepsSessions) => {
+    let stage: Stage;
+    let cluster: RealCluster;
+    const query = (sql: string) =>
+      withClient(database, { port: cluster.connectorPort, deadlineMs: QUERY_TIMEOUT_MS }, (client) =>
+        client.query(sql),
+      );
+
+    beforeAll(async () => {
+      stage = await Stage.open(() => {}, database);
+      cluster = await (keepsSessions
+        ? startWorkloadCluster(stage, { hasData: false, count: 2 })
+        : stage.cluster({ count: 2 }));
+      await cluster.untilOnline();
+      await query(database.sql.createDirect);
+    }, TIMEOUT.timeout);
+
+    afterAll(() => stage.end());
+
+    test.each(HABITS)("no transaction is terminated: $title", TIMEOUT, async (habit) => {
+      const failedMidway: string[] = [];
+      const clients = [];
+      for (let index = 0; index < CLIENTS; index += 1) {
+        clients.push(startClient(cluster, habit, failedMidway));
+        await pause(WORK_MS / CLIENTS);
+      }
+      const writers = clients.map(({ writer }) => writer);
+      const untilAllWrite = () => {
+        const before = writers.map(({ acks }) => acks.length);
+        return until("writes", () => writers.every(({ acks }, index) => acks.length > before[index]! + 1));
+      };
+      try {
+        await untilAllWrite();
+        const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+        const { transcript } = await untilSwitched(cluster, op);
+        await untilAllWrite();
+        expect(transcript.join("\n")).not.toMatch(/TERMINATED|SESSIONS CUT/);
+      } finally {
+        await Promise.all(clients.map(({ stop }) => stop()));
+      }
+      expect(failedMidway).toEqual([]);
+      // Without `keep_sessions`, a session that stays open is closed once.
+      const mayFail = !keepsSessions && habit.keepsFirst ? 1 : 0;
+      for (const { errors } of writers) expect(errors.slice(mayFail)).toEqual([]);
+      const present = new Set((await query("select n from direct")).rows.map(({ n }) => Number(n)));
+      expect(writers.flatMap(({ acknowledged }) => acknowledged).filter((n) => !present.has(n))).toEqual([]);
+    });
+  });
+});

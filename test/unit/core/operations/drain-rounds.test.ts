@@ -1,0 +1,74 @@
+/** A switch whose transactions stall. Spec: SWITCH-12 */
+import { expect, test } from "vitest";
+import type { Command, ConnectorReport } from "#shared/domain/messages.ts";
+import { KNOWS_DRAIN_ROUNDS } from "#shared/domain/protocol-history.ts";
+import { encodeBlockResult } from "#shared/domain/session-block.ts";
+import { ask, type Cluster, epochOf, ROUTER, runningCluster } from "../builders.ts";
+import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
+import { live, liveUntil, say } from "../living.ts";
+import { switchRows } from "../tables/plan-events.ts";
+
+const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
+
+/** Runs a switch whose primary reports a stall of `stalledMs` whenever it may. Returns each block's stall limit. */
+function stallLimits(stalledMs: number, protocol = KNOWS_DRAIN_ROUNDS) {
+  const cluster = runningCluster();
+  say(cluster, "db1", { protocol });
+  say(cluster, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
+  live(cluster, 2_000);
+  const told = listen(cluster);
+  const limits: (number | undefined)[] = [];
+  const obey = (_: string, command: Command) => {
+    if (command.kind !== "shut") return undefined;
+    limits.push(command.stallMs);
+    const value = encodeBlockResult({ ended: 1, hasSuccessorAll: false, ...(command.stallMs && { stalledMs }) });
+    return { results: [{ id: command.id, op: command.op, outcome: "done" as const, code: "", value, detail: "" }] };
+  };
+  ask(cluster, { kind: "switch", to: "db2" });
+  liveUntil(cluster, () => cluster.state.durable.plan === null, { obey });
+  expect(endOf(told, "switch")).toBe("succeeded");
+  expect(reasonsOf(told, "sessions-purging")).toHaveLength(1);
+  expect(reasonsOf(told, "sessions-purged")).toMatchObject([{ count: limits.length }]);
+  return limits;
+}
+
+function report(cluster: Cluster, round: ConnectorReport["round"]): void {
+  const sessions = { epoch: epochOf(cluster), leaving: 1, parked: 0, moved: 0, cut: [] };
+  say(cluster, ROUTER, {
+    protocol: KNOWS_DRAIN_ROUNDS,
+    connector: { pid: 7, state: "on-hold", created: 1, active: 1, targets: [], sessions, round },
+  });
+}
+
+test("the rounds grow longer, and the last one waits for the whole drain time", () => {
+  expect(stallLimits(400)).toEqual([...[400, 800, 1_600, 3_200].flatMap((ms) => [ms, ms, ms]), undefined]);
+});
+
+test("a transaction that has been idle for the whole drain time gets only one more round", () => {
+  expect(stallLimits(5_000)).toEqual([400, undefined]);
+});
+
+test("a released agent is not asked for stalls", () => {
+  expect(stallLimits(400, 5)).toEqual([undefined]);
+});
+
+test("a connector's stall begins a round, which waits until that connector has let its clients in", () => {
+  const cluster = switchRows["switch-holding"]();
+  report(cluster, { number: 0, stalledMs: 399 });
+  live(cluster, 1_000);
+  expect(routeOf(cluster, "read-write").round).toMatchObject({ number: 0 });
+  report(cluster, { number: 0, stalledMs: 400 });
+  live(cluster, 1_000);
+  expect(stepOf(cluster)).toBe("holding");
+  expect(routeOf(cluster, "read-write")).toMatchObject({ hold: true, round: { number: 1, openMs: 0 } });
+  report(cluster, { number: 1, stalledMs: 0 });
+  live(cluster, 200);
+  expect(stepOf(cluster)).toBe("settling");
+});
+
+test("nobody is let in while the primary blocks sessions, and a released connector is told of no round", () => {
+  const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
+  say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
+  say(holding, ROUTER, { protocol: 5 });
+  for (const cluster of [draining, holding]) expect(routeOf(cluster, "read-write")).not.toHaveProperty("round");
+});
