@@ -168,10 +168,12 @@ buildAgent();
 const sites: Site[] = [];
 let stage: Stage | undefined;
 async function endAll(): Promise<void> {
-  await Promise.all(sites.splice(0).map((site) => site.stop()));
+  await Promise.all(sites.map((site) => site.stop()));
+  sites.length = 0;
   for (const left of (await stage?.end()) ?? []) console.error(`left behind: ${left}`);
 }
-for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, () => void endAll().then(() => process.exit(1)));
+// The handler stays, because scripts/run.mjs passes on a signal that the whole process group has already got.
+for (const name of ["SIGINT", "SIGTERM"] as const) process.on(name, () => void endAll().then(() => process.exit(1)));
 for (const database of databases) {
   stage = await Stage.open(console.error, database);
   let cluster: RealCluster | undefined;

@@ -97,6 +97,7 @@ async function start(site: Site): Promise<User[]> {
 export const MEDIAWIKI: Application = {
   start,
   storedSql: "SELECT substr(page_title, 7) FROM page WHERE page_title LIKE 'Write%'",
-  // Each entry of `$wgDBerrorLog` has the date, the host and the wiki's name, between tabs.
-  loggedError: /\tmediawiki\S*\t/,
+  // Each entry of `$wgDBerrorLog` has the date, the host and the wiki's name, between tabs. On PostgreSQL, two
+  // requests that fill the same cache entry cause a harmless duplicate key.
+  loggedError: /\tmediawiki\S*\t(?!Error 23505 from SqlBagOStuff)/,
 };
