@@ -7,6 +7,7 @@ import type { Endpoint, LogPoint, SwitchStopOptions, SyncSet } from "#shared/dom
 import type { Position } from "#shared/domain/position.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
+import type { ClientWatch } from "./client-watch.ts";
 import type { ConditionMonitor } from "./conditions.ts";
 import type { Configurer } from "./config/configurer.ts";
 import type {
@@ -107,6 +108,7 @@ export interface Driver extends Pick<Engine, PassThroughMethod> {
    * its `isIdle` already reflects the earlier items.
    */
   backgroundWork(observation: Observation, options: ObserveOptions): Iterable<BackgroundWork>;
+  readonly clients: Pick<ClientWatch, "groups">;
   readonly conditions: Pick<ConditionMonitor<unknown, unknown, unknown>, "observe">;
 
   /** Whether the probe has a connection to the server. */

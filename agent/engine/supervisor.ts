@@ -283,7 +283,12 @@ export class Supervisor implements Engine, Supervision {
     const mayRestart = options?.mayRestart === true && !fence.aborted;
     for (const work of this.#driver.backgroundWork(observation, { ...options, mayRestart }))
       void this.#inBackground(work);
-    return this.#addOwnProblems(observation);
+    return this.#addOwnProblems(this.#addClients(observation, options));
+  }
+
+  #addClients(observation: Observation, options?: ObserveOptions): Observation {
+    const clients = options?.getDesired?.()?.role === "primary" ? this.#driver.clients.groups : [];
+    return clients.length === 0 ? observation : { ...observation, health: { ...observation.health, clients } };
   }
 
   /**

@@ -1,5 +1,6 @@
 /** Renders the problems and their remedies, which appear below the status screen. */
 import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
+import { describeDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
@@ -129,8 +130,8 @@ export function renderUnderWay({ operation, coordinator }: Status, width: number
   return ["", "UNDER WAY:", ...lines, ""].join("\n");
 }
 
-function renderForecast({ routers }: Status, width: number): string {
-  const sentences = describeCutForecast(routers);
+function renderForecast(status: Status, width: number): string {
+  const sentences = [...describeDirectSessions(status), ...describeCutForecast(status.routers)];
   return sentences.length === 0 ? "" : ["", "SESSIONS:", ...bulleted(sentences, width), ""].join("\n");
 }
 

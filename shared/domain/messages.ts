@@ -9,6 +9,7 @@
 import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
 import type { CutForecast } from "./cut-forecast.ts";
+import type { ClientGroup, ConnectorOrigin } from "./direct-sessions.ts";
 import type { SessionMoves } from "./kept-sessions.ts";
 import type { Clocks } from "./clocks.ts";
 import type { Policy, State } from "./datasource.ts";
@@ -112,6 +113,8 @@ export interface ConnectorReport {
   active: number;
   /** The same counts for each member that served the connections. */
   targets: { member: MemberName; created: number; active: number }[];
+  /** Absent with `send_proxy`, and until every connector process has reported. Protocol version 6. */
+  origin?: ConnectorOrigin | undefined;
   /** Present with `keep_sessions`, from the first switch on. Protocol version 3. */
   sessions?: SessionMoves | undefined;
   /** The sessions that a switch would cut. Protocol version 4. */
@@ -244,6 +247,8 @@ export interface ServerHealth {
   noSpaceMs?: number | undefined;
   /** A disk of the server is full, or was so recently that the server may still be waiting for space. Protocol version 6. */
   wasDiskFull?: boolean | undefined;
+  /** The primary's client sessions. Protocol version 6. */
+  clients?: ClientGroup[] | undefined;
   /** The oldest position that this server still has on disk. A replica that needs earlier log cannot stream from it. */
   logStart: Lsn | null;
   /**

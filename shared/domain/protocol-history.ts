@@ -121,6 +121,8 @@ export const KNOWS_OWN_BAR = 5;
 // - Polls list the collations whose version may differ from the one that built the indexes (`IndexCollation`).
 // - A poll that follows an unanswered one says when the server's log last grew (`logGrewMsAgo`).
 // - Polls say that the server may still be waiting for disk space (`wasDiskFull`).
+// - Polls count the primary's sessions by address (`ClientGroup`), and say where a connector's come from
+//   (`ConnectorOrigin`).
 // - A refusal can order an agent that has lost its state to stop its server (`fenceOrder`).
 // - Polls say that a member's name could not be resolved (`isUnresolved`), and which readers a promotion has terminated
 //   (`Transactions`).

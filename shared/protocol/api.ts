@@ -344,6 +344,13 @@ export const zStatus = z.strictObject({
       tags: z.array(z.string()),
     }),
   ),
+  /**
+   * The primary's sessions that are known to bypass the connectors: at least `count` of the `total` from `address`, which
+   * is empty for the Unix socket. Absent if none is known.
+   */
+  directSessions: z
+    .array(z.strictObject({ address: z.string(), users: z.string(), count: z.int(), total: z.int() }))
+    .optional(),
   routers: z.array(
     z.strictObject({
       name: z.string(),

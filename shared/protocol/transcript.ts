@@ -7,6 +7,7 @@
  */
 import { type CutCount, formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
+import { DIRECT_SESSIONS_REMEDY, type DirectSessions, formatDirectSessions } from "../domain/direct-sessions.ts";
 import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, parseLsn, type Lsn } from "../domain/position.ts";
@@ -67,6 +68,7 @@ export type TranscriptEvent =
   | { kind: "sync-set-told"; member: MemberName; k: number; members: MemberName[] }
   | { kind: "sync-set-taken"; member: MemberName }
   | { kind: "catching-up"; member: MemberName; upstream: MemberName }
+  | { kind: "direct-sessions"; member: MemberName; sessions: DirectSessions[] }
   | ({ kind: "open-transactions"; member: MemberName } & TransactionFate & Transactions)
   | TargetDiffers
   | { kind: "target-has-defects"; member: MemberName; defects: string[] }
@@ -248,6 +250,11 @@ const LINES: Renderers = {
   ],
   "catching-up": ({ member, upstream }, { dataservice: s }) => [
     `'${member}@${s}' FIRST CATCHES UP FROM '${upstream}@${s}', WHICH IS MORE ADVANCED`,
+  ],
+  "direct-sessions": ({ member, sessions }, { dataservice: s }) => [
+    `WARNING: CLIENTS OF '${member}@${s}' BYPASS THE CONNECTORS, AND WILL BE LEFT ON A SLAVE`,
+    ...sessions.map((each) => `  ${formatDirectSessions(each)}`),
+    `  ${DIRECT_SESSIONS_REMEDY}`,
   ],
   "open-transactions": (event, { dataservice: s }) => [
     formatTransactionsHeading(

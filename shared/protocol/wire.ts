@@ -9,6 +9,7 @@ import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/host-replacement.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
 import { MAX_REBUILD_REPORT } from "../domain/auto-rebuild.ts";
 import { MAX_FORECAST_ENTRIES } from "../domain/cut-forecast.ts";
+import { MAX_CLIENTS } from "../domain/direct-sessions.ts";
 import { MAX_ERRANT } from "../domain/errant.ts";
 import {
   GUARANTEES,
@@ -137,6 +138,8 @@ export const zCommandResult = z.strictObject({
 
 const zCutCount = z.strictObject({ reason: z.string().regex(/^[a-z-]{1,64}$/), count: zCount });
 
+const zGroupText = z.string().max(MAX_CLIENTS.text);
+
 /** The connector that this agent runs. */
 export const zConnectorReport = z.strictObject({
   /** The connector's process. */
@@ -147,6 +150,8 @@ export const zConnectorReport = z.strictObject({
   active: zCount,
   /** The same, for each member that served them. */
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
+  /** The host's addresses, and the most sessions that the connector has recently had with one server; protocol version 6. */
+  origin: z.strictObject({ addresses: z.array(zGroupText).max(MAX_CLIENTS.addresses), peak: zCount }).optional(),
   /** With `keep_sessions`: what happened to the sessions in the latest switch. Since protocol version 3. */
   sessions: z
     .strictObject({
@@ -191,6 +196,10 @@ export const zHealth = z.strictObject({
   isUpstreamRefused: z.boolean().optional(),
   noSpaceMs: zCount.optional(),
   wasDiskFull: z.boolean().optional(),
+  clients: z
+    .array(z.strictObject({ address: zGroupText, users: zGroupText, count: zCount, lasting: zCount }))
+    .max(MAX_CLIENTS.addresses)
+    .optional(),
   logStart: zLsn.nullable(),
   paddingBytes: zCount,
   paddingEnd: zLsn.optional(),

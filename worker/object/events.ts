@@ -5,6 +5,7 @@
  */
 import { formatSecondsToTenths } from "#shared/domain/durations.ts";
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
+import { formatDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatSessionLines, formatTransactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { describeIneligible } from "#shared/core/cluster/failover/candidates.ts";
@@ -186,6 +187,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   ],
   "electorate-empty": ["primary", (e) => `No other member can replace ${e.member}.`],
   "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${humanize(e.answer)}.`, INTERNAL],
+  "direct-sessions": [
+    "primary",
+    (e) =>
+      `Clients of ${e.member} bypass the connectors, and will be left on a replica: ${e.sessions.map(formatDirectSessions).join("; ")}.`,
+  ],
   "open-transactions": [
     "primary",
     (e) =>

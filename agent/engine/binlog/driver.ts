@@ -63,6 +63,8 @@ import { assertPromotable, assertCanRepoint, stopNamedReceivers } from "./replic
 import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
+import { ClientWatch } from "../client-watch.ts";
+import { ClientCounter } from "./probe/clients.ts";
 import { ScheduledEvents, schedulerSetting, stopEventScheduler } from "./server/events.ts";
 import { forgetFilters } from "./replication/filters.ts";
 import { updateMetadata, readMetadata, serverDirectories } from "./server/metadata.ts";
@@ -144,6 +146,8 @@ class BinlogDriver implements Driver {
   readonly #space: SpaceWatch;
   readonly #upstreamWatch: UpstreamWatch;
   readonly #manualChanges = new ManualChanges();
+  readonly clients = new ClientWatch();
+  readonly #clientCounter = new ClientCounter();
   readonly #events = new ScheduledEvents(
     (use) => this.#withExtraConnection(use),
     (error) => this.#options.log.warn({ error: String(error) }, "scheduled events were not recorded or restored"),
@@ -310,6 +314,11 @@ class BinlogDriver implements Driver {
       yield {
         start: () => this.#events.watch((sql) => this.#probe.query(sql), desired?.role === "primary"),
         risk: "scheduled events were not recorded",
+      };
+    if (isWritable && this.#supervisor.isIdle && desired?.role === "primary")
+      yield {
+        start: () => this.clients.update(() => this.#clientCounter.count(this.#probe, this.#options)),
+        risk: "sessions that bypass the connectors may not be named",
       };
   }
 

@@ -383,6 +383,10 @@ class PostgresDriver implements Driver {
     return unfinishedRewind(this.#options.keepDirectory, this.#options.dataDirectory) !== null;
   }
 
+  get clients(): Driver["clients"] {
+    return this.#probe.clients;
+  }
+
   get isConnected(): boolean {
     return this.#probe.isConnected;
   }

@@ -18,6 +18,7 @@ import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { until } from "../../os/wait.ts";
 import { listConnectorPids, dialConnector } from "../../process/connector-sockets.ts";
 import { Child, type ChildHandle, HUNG_MS, ProcessHealth } from "../child.ts";
+import { OriginWatch } from "./origin.ts";
 import { hostReport, NO_TOTALS, sumTotals, computeCorrection, zConnectorStatus } from "./report.ts";
 import { spawnConnector } from "./spawn.ts";
 
@@ -56,6 +57,7 @@ export class ConnectorLink {
   readonly health = new ProcessHealth("connector");
   readonly #options: ConnectorLinkOptions;
   readonly #timer: NodeJS.Timeout;
+  readonly #origin = new OriginWatch();
   #processes: ConnectorProcess[] = [];
   #exited = NO_TOTALS;
   #orders: ToConnector | null = null;
@@ -85,7 +87,11 @@ export class ConnectorLink {
       openedSeq,
       isSilent: child.isSilent,
     }));
-    return hostReport(views, this.#exited);
+    const report = hostReport(views, this.#exited);
+    const origin = this.#origin.record(report);
+    const isCounted = views.length > 0 && views.every(({ status }) => status !== null);
+    // With `send_proxy` a server sees the clients' addresses, or the sessions of a pooler.
+    return isCounted && this.#options.keys.send_proxy === false ? { ...report, origin } : report;
   }
 
   untilStarted(timeoutMs: number): Promise<ConnectorStatus | undefined> {

@@ -6,6 +6,7 @@
 import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
+import type { DirectSessions } from "../../domain/direct-sessions.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
@@ -359,6 +360,7 @@ export type LogEvent =
   | { kind: "operation-locked"; op: number; policy: Policy }
   | { kind: "operation-unlocked"; op: number; policy: Policy }
   | { kind: "savepoint-created"; op: number; operation: "switch" | "failover"; wallMs: number }
+  | { kind: "direct-sessions"; op: number; member: MemberName; sessions: DirectSessions[] }
   | ({ kind: "open-transactions"; op: number; member: MemberName } & TransactionFate & Transactions)
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
   /** A transaction has stalled, so a switch lets the clients in that it holds. */

@@ -11,11 +11,13 @@ import {
   type StatusWord,
 } from "../../domain/datasource.ts";
 import { explainCut, type ExplainedCut } from "../../domain/cut-forecast.ts";
+import type { DirectSessions } from "../../domain/direct-sessions.ts";
 import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
 import { activePrimary, staysFrozen } from "./datasources.ts";
+import { findDirectSessions } from "./direct-sessions.ts";
 import { getMemberEngine } from "./engines.ts";
 import { type BootstrapView, bootstrapView } from "./requests/bootstrap-commands.ts";
 import { isDeciding, isStandby } from "./identity/installation.ts";
@@ -103,6 +105,7 @@ export interface DataserviceView {
   operation: OperationView | null;
   datasources: DatasourceView[];
   routers: RouterView[];
+  directSessions?: DirectSessions[];
   problems: Problem[];
   backups?: BackupSummary;
   sites?: SiteView[];
@@ -166,6 +169,7 @@ export function buildStatus(
   const { phase } = durable;
   const standby = describeStandby(state);
   const polls = lastPolls(state);
+  const directSessions = findDirectSessions(state);
   return {
     dataservice: durable.dataservice,
     wallMs: live.wallMs,
@@ -186,6 +190,7 @@ export function buildStatus(
     operation: operationView(state),
     datasources: Object.values(durable.members).map((record) => datasourceView(state, record, polls)),
     routers: routerViews(state, polls),
+    ...(directSessions.length > 0 && { directSessions }),
     problems: buildProblemList(state, failures, context).listed,
     ...backupSummary(state),
     ...siteViews(state),

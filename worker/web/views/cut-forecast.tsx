@@ -1,10 +1,11 @@
 /** The sessions that a switch would cut. They are not a problem of the dataservice, so they have their own section. */
 import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
+import { describeDirectSessions } from "#shared/domain/direct-sessions.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { Remedy } from "./problems.tsx";
 
 export function CutForecast({ status }: { status: Status }) {
-  const sentences = describeCutForecast(status.routers);
+  const sentences = [...describeDirectSessions(status), ...describeCutForecast(status.routers)];
   if (sentences.length === 0) return null;
   return (
     <section aria-labelledby="cut-forecast">

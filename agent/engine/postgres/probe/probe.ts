@@ -47,6 +47,8 @@ import {
   parseLoadedSettings,
   withServerDefaults,
 } from "./facts.ts";
+import { ClientWatch } from "../../client-watch.ts";
+import { CLIENTS_SQL } from "./clients.ts";
 import { StaleDefaults, SESSIONS_SQL } from "./session-defaults.ts";
 import { Subscriptions, SUBSCRIPTIONS_SQL } from "./subscriptions.ts";
 import { ForeignStandbys, STREAMS_SQL } from "./foreign-standbys.ts";
@@ -89,6 +91,7 @@ export class Probe {
   readonly #archiver: ArchiveBacklog;
   readonly #extent: LogExtent;
   readonly #target: ConnectionTarget;
+  readonly clients = new ClientWatch();
   readonly #staleDefaults = new StaleDefaults();
   readonly #subscriptions = new Subscriptions();
   readonly #archive = new ArchiveReceptionWatch();
@@ -314,6 +317,7 @@ export class Probe {
     else await this.#subscriptions.update(() => connection.queryLast(SUBSCRIPTIONS_SQL));
     if (row["in_recovery"] === true) this.#wraparound.forget();
     else await this.#wraparound.update((sql) => connection.query(sql));
+    if (row["in_recovery"] !== true) await this.clients.update(() => connection.query(CLIENTS_SQL));
     const commitDefaults = (row["commit_defaults"] ?? []) as CommitDefault[];
     await this.#staleDefaults.update(commitDefaults, () => connection.query(SESSIONS_SQL));
     this.#facts = this.#buildFacts(row, commitDefaults);

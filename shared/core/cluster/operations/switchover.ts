@@ -36,6 +36,7 @@ import {
   activePrimary,
   streamsFrom,
 } from "../datasources.ts";
+import { findDirectSessions } from "../direct-sessions.ts";
 import type { SwitchFailure } from "../events.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
 import { isMemberUnreachable, evaluateReach } from "../reach.ts";
@@ -113,7 +114,10 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
 
 /** Begins a switch as part of operation `op`, which is under way. */
 export function beginSwitchTo(ctx: StepContext, switching: Omit<SwitchPlan, "kind" | "step">): void {
-  emitChosen(ctx, switching.op, switching.target);
+  const { op, primary: member, target } = switching;
+  emitChosen(ctx, op, target);
+  const sessions = findDirectSessions(ctx);
+  if (sessions.length > 0) emit(ctx, { kind: "direct-sessions", op, member, sessions }, op);
   requestProfiles(ctx, "forSwitch");
   setPlan(ctx, { kind: "switch", ...switching, step: { kind: "preparing" } });
 }
