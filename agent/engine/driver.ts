@@ -46,7 +46,7 @@ export interface TakeTailOptions {
   fetch: (range: TailRange) => Promise<Buffer>;
 }
 
-/** The open transactions of clients. The agent's own are excluded. */
+/** The open transactions of clients, and the jobs inside the server. The agent's own are excluded. */
 export interface OpenTransactions {
   list: () => Promise<Transaction[]>;
   /** Lists the sessions that are committing, or are queued behind another commit. */

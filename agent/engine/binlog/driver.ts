@@ -70,6 +70,7 @@ import { forgetFilters } from "./replication/filters.ts";
 import { updateMetadata, readMetadata, serverDirectories } from "./server/metadata.ts";
 import { Fence } from "./server/fence.ts";
 import { SessionBlock } from "./server/session-block.ts";
+import { RunningEvents } from "./server/running-events.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
 import { pause, until } from "../../os/wait.ts";
@@ -148,6 +149,7 @@ class BinlogDriver implements Driver {
   readonly #manualChanges = new ManualChanges();
   readonly clients = new ClientWatch();
   readonly #clientCounter = new ClientCounter();
+  readonly #runningEvents = new RunningEvents();
   readonly #events = new ScheduledEvents(
     (use) => this.#withExtraConnection(use),
     (error) => this.#options.log.warn({ error: String(error) }, "scheduled events were not recorded or restored"),
@@ -222,7 +224,12 @@ class BinlogDriver implements Driver {
       },
     });
     this.#sessionBlock = new SessionBlock(
-      { connection: this.#blockConnection, replicationUser, ownSessionIds: () => this.#ownSessionIds() },
+      {
+        connection: this.#blockConnection,
+        replicationUser,
+        ownSessionIds: () => this.#ownSessionIds(),
+        events: this.#runningEvents,
+      },
       () => serverProcesses(dataDirectory).length === 0,
     );
     this.#commitLock = new CommitLock(new ServerConnection(this.#localTarget()), {
@@ -445,7 +452,10 @@ class BinlogDriver implements Driver {
 
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
     const clients = { replicationUser: this.#options.replicationUser, ownSessionIds: () => this.#ownSessionIds() };
-    return this.#withExtraConnection((connection) => withTransactions({ connection, ...clients }, deadline, use));
+    const events = this.#runningEvents;
+    return this.#withExtraConnection((connection) =>
+      withTransactions({ connection, events, ...clients }, deadline, use),
+    );
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {

@@ -46,6 +46,7 @@ const TOOLS = [
   ["promtool", "prometheus"],
   ["/usr/lib/postgresql/15/bin/postgres", "postgresql-15"],
   ["/usr/lib/postgresql/15/bin/repmgrd", "postgresql-15-repmgr"],
+  ["/usr/lib/postgresql/15/lib/pg_cron.so", "postgresql-15-cron"],
   ["/usr/sbin/mariadbd", "mariadb-server-core"],
   ["/usr/bin/systemd-analyze", "systemd"],
   ...DRIVERS,

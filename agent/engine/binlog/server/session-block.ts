@@ -9,14 +9,8 @@ import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { DrainWatch } from "../../drain-watch.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { getErrorCode, isServerError, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
-import {
-  listClientSessions,
-  killSession,
-  type ClientSession,
-  type SessionContext,
-  TRANSACTIONS_EVERY_MS,
-} from "./sessions.ts";
-import { listTransactions } from "./transactions.ts";
+import { listClientSessions, killSession, type ClientSession, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+import { listTransactions, type TransactionContext } from "./transactions.ts";
 import { pause, repeat, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
@@ -51,7 +45,7 @@ interface BlockState {
 }
 
 export class SessionBlock {
-  readonly #sessions: SessionContext;
+  readonly #sessions: TransactionContext;
   readonly #isServerGone: () => boolean;
   /** Grows with every request to begin or end a block. Only the newest request counts. */
   #request = 0;
@@ -62,7 +56,7 @@ export class SessionBlock {
   #latest: BlockState | null = null;
 
   /** `sessions.connection` is used for the session block alone. */
-  constructor(sessions: SessionContext, isServerGone: () => boolean) {
+  constructor(sessions: TransactionContext, isServerGone: () => boolean) {
     this.#sessions = sessions;
     this.#isServerGone = isServerGone;
   }
@@ -170,6 +164,10 @@ export class SessionBlock {
     const found = await listClientSessions(this.#sessions, { ms, includesTransactions });
     const known = block.known ?? new Set(found.map(({ id }) => id));
     block.known = known;
+    const events = found.filter(({ isEvent }) => isEvent).map(({ id }) => id);
+    this.#sessions.events.record(events);
+    // If nothing may be terminated, the drain also waits for an event that has started meanwhile.
+    if (block.sparesAll && block !== this.#reached) for (const id of events) known.add(id);
     if (includesTransactions) {
       block.leaving = selectLeavingSessions(found, block.sparesAll ? [] : block.listed);
       block.listed = found;

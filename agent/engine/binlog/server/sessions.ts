@@ -9,6 +9,7 @@ import {
   TOO_MANY_CONNECTIONS,
 } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
+import { IS_EVENT_SQL } from "./running-events.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { type Control, taskPollOptions } from "../control.ts";
@@ -25,6 +26,8 @@ export interface SessionContext {
 
 export interface ClientSession {
   id: number;
+  /** A running event counts as one statement without a transaction, so that it is never taken to be between two. */
+  isEvent: boolean;
   isExecuting: boolean;
   /** The session has been waiting for its client for at least this long. */
   sleepMs: number;
@@ -37,8 +40,8 @@ export interface ClientSession {
 
 /** The process list commands of threads that are not clients. */
 const NON_CLIENT_COMMANDS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
-const COLUMNS =
-  "p.id AS id, p.command IN ('Query', 'Execute') AS executes, IF(p.command = 'Sleep', p.time, 0) AS slept";
+const COLUMNS = `p.id AS id, p.command IN ('Query', 'Execute') AS executes, IF(p.command = 'Sleep', p.time, 0) AS slept,
+  ${IS_EVENT_SQL} AS is_event`;
 const SESSIONS_SQL = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
 const SESSIONS_WITH_TRANSACTIONS_SQL = `
   SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
@@ -78,11 +81,18 @@ export async function listClientSessions(
   return rows.map(parseSession).filter(({ id }) => !spared.has(id));
 }
 
-function parseSession({ id, executes, slept, trx = null, writes, commits }: Row): ClientSession {
-  const isOpen = trx !== null && Number(commits) !== 1;
+function parseSession({ id, executes, slept, trx = null, writes, commits, ...row }: Row): ClientSession {
+  const isEvent = Number(row["is_event"]) === 1;
+  const isOpen = !isEvent && trx !== null && Number(commits) !== 1;
   const transaction = Number(writes) === 1 ? String(trx) : "";
   const sleepMs = Math.max(0, Number(slept) - 1) * 1_000;
-  return { id: Number(id), isExecuting: Number(executes) === 1, sleepMs, transaction: isOpen ? transaction : null };
+  return {
+    id: Number(id),
+    isEvent,
+    isExecuting: isEvent || Number(executes) === 1,
+    sleepMs,
+    transaction: isOpen ? transaction : null,
+  };
 }
 
 /**

@@ -12,7 +12,7 @@ import { DrainWatch } from "../../drain-watch.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { getErrorCode, isServerError, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
-import { openTransactions } from "./transactions.ts";
+import { IS_BUSY_WORKER_SQL, IS_JOB_SQL, openTransactions } from "./transactions.ts";
 import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
@@ -63,6 +63,8 @@ interface Block {
   watch: DrainWatch;
   /** The sessions that the next scan terminates, whatever their state. */
   due: number[];
+  /** Set during a drain that may terminate no transaction. It then also waits for jobs that have started meanwhile. */
+  awaitsNewJobs: boolean;
   /** The transactions that were still open when the drain time ended. */
   overdue?: Transaction[];
 }
@@ -122,10 +124,12 @@ export class SessionBlock {
       ended: new Set(),
       watch,
       due: [],
+      awaitsNewJobs: drainMs > deadlineMs,
     };
     const draining = this.#drainSessions(block, successor);
     this.#loop = draining;
     const outcome = await draining;
+    block.awaitsNewJobs = false;
     if (isCancelled()) return CANCELLED;
     // An error in the loop ends the block.
     const onLoopError = () => (isCancelled() ? undefined : this.abandon());
@@ -290,19 +294,28 @@ function successorSql(successor: string): string {
  * Builds the query that lists all client sessions and terminates those that are due. A session without a state has only
  * just begun. While the agent is opening a connection, any new session on the Unix socket could be that connection, so
  * those are spared. Replication streams are not client backends, and are not affected.
+ *
+ * A job is never idle. Of any other background worker only a transaction counts that is older than the block, or is not
+ * short, because a permanent worker may run one after another. From version 18 on, a session is listed before its login
+ * shows whether it is a job. It is left to a later scan if new jobs are awaited.
  */
 function sessionsSql(own: ServerConnection[], at: Block, isDrained: boolean): string {
   const pids = own.flatMap(({ backendPid }) => backendPid ?? []);
   const isOneOpening = own.some(({ isOpening }) => isOpening);
   const { sinceSeconds: since } = at;
+  const workersBefore = at.awaitsNewJobs
+    ? `greatest(${since.toFixed(6)}, now - ${NEW_SESSION_MS / 1_000})`
+    : since.toFixed(6);
   return `
     SELECT pid, is_agent, transaction, idle_ms, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
       CASE WHEN ${isDrained} OR pid = ANY (${intArray(at.due)})
           OR NOT has_grace AND (is_new OR is_idle AND NOT is_spared AND turn <= ${MAX_TERMINATED_PER_SCAN})
         THEN pg_terminate_backend(pid) END AS ended
-    FROM (SELECT pid, is_idle, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
+    FROM (SELECT pid, is_idle, client_port, (now - began) * 1000 AS age_ms,
+        began > ${since.toFixed(6)} AND NOT is_worker AND NOT (is_job AND ${at.awaitsNewJobs}) AS is_new,
         client_port = -1 AND application_name LIKE 'interrex-%' AS is_agent,
-        CASE WHEN NOT is_idle THEN coalesce(extract(epoch FROM xact_start)::text, '') END AS transaction,
+        coalesce(state, 'starting') = 'starting' AND application_name = '' AS is_logging_in,
+        CASE WHEN NOT (is_idle OR is_job OR is_worker) THEN coalesce(extract(epoch FROM xact_start)::text, '') END AS transaction,
         CASE WHEN state LIKE 'idle in%' THEN (now - changed) * 1000 ELSE 0 END AS idle_ms,
         ${at.watch.sparesIdle} AND NOT is_finisher AND bool_or(NOT is_idle) OVER () AS is_spared,
         row_number() OVER (ORDER BY pid = ANY (${intArray(at.ended)}), NOT is_idle, NOT is_finisher, changed) AS turn,
@@ -310,11 +323,14 @@ function sessionsSql(own: ServerConnection[], at: Block, isDrained: boolean): st
           AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})
           AND now - coalesce(changed, now) < ${IDLE_S} AS has_grace
       FROM (SELECT *, extract(epoch FROM backend_start) AS began, extract(epoch FROM state_change) AS changed,
-          extract(epoch FROM clock_timestamp()) AS now, coalesce(state, 'idle') IN ('idle', 'starting') AS is_idle,
+          extract(epoch FROM clock_timestamp()) AS now,
+          coalesce(state, 'idle') IN ('idle', 'starting') AND NOT (is_job OR is_worker) AS is_idle,
           pid = ANY (${intArray(at.watch.finishers)}) AS is_finisher
-        FROM pg_stat_activity) activity
-      WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND pid <> ALL (${intArray(pids)})) inside
-    WHERE NOT (${isOneOpening} AND is_new AND client_port = -1 AND age_ms <= ${NEW_SESSION_MS})`;
+        FROM pg_stat_activity, LATERAL (SELECT ${IS_JOB_SQL} AS is_job, ${IS_BUSY_WORKER_SQL} AS is_worker) kind) activity
+      WHERE pid <> pg_backend_pid() AND pid <> ALL (${intArray(pids)}) AND (backend_type = 'client backend' OR is_job
+        OR is_worker AND extract(epoch FROM xact_start) < ${workersBefore})) inside
+    WHERE NOT (${isOneOpening} AND is_new AND client_port = -1 AND age_ms <= ${NEW_SESSION_MS})
+      AND NOT (${at.awaitsNewJobs} AND is_new AND is_logging_in)`;
 }
 
 function intArray(numbers: Iterable<number>): string {
