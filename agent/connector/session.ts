@@ -31,6 +31,8 @@ export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForward
 }
 
 const SERVER_LEFT = "the server has closed the connection";
+/** A client's logout: PostgreSQL's Terminate, and MySQL's COM_QUIT. */
+const LOGOUTS = ["5800000004", "0100000001"].map((hex) => Buffer.from(hex, "hex"));
 
 export class Session {
   readonly server: Link;
@@ -41,6 +43,8 @@ export class Session {
   /** Whether the server ended the session before the client did. */
   #hasServerLeft = false;
   #isClosingClient = false;
+  /** After a logout the server closes first, and that is no failure. */
+  #hasLoggedOut = false;
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
@@ -53,7 +57,7 @@ export class Session {
       destination: server.stream,
       ...toServer,
       ...rules,
-      mayForward: (chunk) => mayForward() && options.mayForwardRequest(chunk),
+      mayForward: this.#mayForwardRequest,
     });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
     client.once("end", this.#onClientEnd);
@@ -132,6 +136,11 @@ export class Session {
     this.server.stream.off("end", this.#onServerEnd).off("close", this.#onServerClose);
   }
 
+  readonly #mayForwardRequest = (chunk: Buffer): boolean => {
+    this.#hasLoggedOut ||= LOGOUTS.some((logout) => logout.length === chunk.length && logout.equals(chunk));
+    return this.#options.mayForward() && this.#options.mayForwardRequest(chunk);
+  };
+
   readonly #onClientEnd = (): void => keepAliveSoon(this.server.raw);
 
   readonly #onServerEnd = (): void => {
@@ -150,7 +159,7 @@ export class Session {
 
   #reportServerLeft(how: "closed" | "reset"): void {
     const { hasLoggedIn, onServerLeft } = this.#options;
-    if (this.#termination?.hasLoggedOut) return;
+    if (this.#hasLoggedOut) return;
     this.#hasServerLeft ||= this.isClientOpen;
     if (this.isClientOpen && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
   }

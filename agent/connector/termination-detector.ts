@@ -6,8 +6,6 @@
 
 /** PostgreSQL's error for a session that it terminates. MariaDB and MySQL close without one. */
 const ADMIN_SHUTDOWN = Buffer.from("\0C57P01\0", "latin1");
-/** A client's logout: PostgreSQL's Terminate, and MySQL's COM_QUIT. */
-const LOGOUTS = ["5800000004", "0100000001"].map((hex) => Buffer.from(hex, "hex"));
 /** The record headers of a TLS alert: for TLS 1.3, for TLS 1.2 with AES-GCM, and for TLS 1.2 with ChaCha20. */
 const ALERT_HEADERS = ["1703030013", "150303001a", "1503030012"].map((hex) => Buffer.from(hex, "hex"));
 /**
@@ -19,8 +17,6 @@ const SILENCE_MS = 25;
 export class TerminationDetector {
   /** Whether the server has announced that it is terminating the session. */
   isTerminatedByServer = false;
-  /** Whether the client has logged out. The server then closes first, without having terminated anything. */
-  hasLoggedOut = false;
   readonly #isEncrypted: boolean;
   readonly #now: () => number;
   #lastSender: "client" | "server" | null = null;
@@ -36,10 +32,7 @@ export class TerminationDetector {
     this.#lastServerDataMs = now();
   }
 
-  readonly fromClient = (chunk: Buffer): void => {
-    this.#lastSender = "client";
-    this.hasLoggedOut = LOGOUTS.some((logout) => logout.equals(chunk));
-  };
+  readonly fromClient = (): void => void (this.#lastSender = "client");
 
   readonly fromServer = (chunk: Buffer): void => {
     this.isTerminatedByServer = this.#isEncrypted

@@ -127,7 +127,7 @@ test.for<[string, boolean, Step[], boolean]>([
   const words = new TerminationDetector(isEncrypted, () => nowMs);
   for (const step of steps) {
     if (typeof step === "number") nowMs += step;
-    else if (step === "client") words.fromClient(Buffer.from("request"));
+    else if (step === "client") words.fromClient();
     else words.fromServer(step);
   }
   expect(words.isTerminatedByServer).toBe(areServers);
