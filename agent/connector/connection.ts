@@ -31,6 +31,7 @@ import { isFromThisHost } from "./keep/client-tls.ts";
 import type { IsPasswordMissing } from "./keep/missing-passwords.ts";
 import { KeptSession, type ExchangePurpose, KeeperExchange } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
+import { RecentLocks, takesLock } from "./keep/recent-locks.ts";
 import { Reception } from "./keep/reception.ts";
 import { TerminationDetector } from "./termination-detector.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
@@ -154,6 +155,8 @@ type PhaseOf<K extends ConnectionPhase["kind"]> = Extract<ConnectionPhase, { kin
 const RETRY_MS = 100;
 /** The time that a login is assumed to take at most, from the server's first response. */
 const LOGIN_MS = 1_000;
+/** A client that has only just connected probably closes its session by itself, so a switch lets it go on. */
+const NEW_SESSION_MS = 500;
 const STOPPING = "the connector is stopping, or was set offline";
 /** Larger than any startup packet. If a client sends more than this before the server responds, reading pauses. */
 const MAX_EARLY_BYTES = 65_536;
@@ -165,13 +168,18 @@ export class Connection {
   /** Null unless the servers expect the PROXY protocol. */
   readonly #proxyHeader: Buffer | null;
   readonly #kept: KeptSession | null;
+  readonly #acceptedMs: number;
+  readonly #locks: RecentLocks;
+  /** Saves the session when its locks are no longer waited for. */
+  #lockTimer: NodeJS.Timeout | undefined;
   #holdTimer: NodeJS.Timeout;
   #phase: ConnectionPhase = { kind: "held", retry: null };
   #early: Buffer = NOTHING;
   #hasHoldTimedOut = false;
   #isOverdue = false;
   #allowance: Allowance = "statements";
-  #isBeginWaiting = false;
+  /** For how many rounds of a switch a BEGIN has been delayed. Null if none is. */
+  #beginWaitedRounds: number | null = null;
   /** Members that have failed in this round of attempts, and that the next attempt skips. */
   readonly #tried = new Set<MemberName>();
 
@@ -182,6 +190,8 @@ export class Connection {
   constructor(client: Socket, context: ConnectionContext, received: Buffer | null = null) {
     this.#link = { raw: client, stream: client };
     this.#context = context;
+    this.#acceptedMs = context.now();
+    this.#locks = new RecentLocks(context.now);
     this.#proxyHeader = context.sendProxy === false ? null : (received ?? proxyHeader(client));
     this.#holdTimer = setTimeout(this.#onHoldTimeout, context.holdTimeoutMs);
     client.on("error", ignoreError);
@@ -322,11 +332,12 @@ export class Connection {
     return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
-  /** How long the transaction has been idle that keeps this session from leaving. Null if there is none. */
+  /** How long the transaction or lock has been idle that keeps this session from leaving. Null if there is none. */
   get transactionIdleMs(): number | null {
-    const transaction = this.#phase.kind === "session" && this.isLeaving ? this.#kept?.keeper.transaction : null;
-    if (!transaction) return null;
-    return transaction === "idle" ? this.idleMs : 0;
+    if (this.#phase.kind !== "session" || !this.#kept || !this.isLeaving) return null;
+    const { transaction, isIdle } = this.#kept.keeper;
+    if (transaction === null && this.#locks.remainingMs === 0) return null;
+    return transaction === "idle" || isIdle ? this.idleMs : 0;
   }
 
   /** Whether a round of a switch has let this client in, and it still waits for its server's first response. */
@@ -338,7 +349,9 @@ export class Connection {
   /** Called when a round of a switch begins. A waiting client may then run one transaction. Spec: SWITCH-12 */
   allowTransaction(): void {
     const phase = this.#phase;
-    if (phase.kind === "held" ? !this.isDormant : this.#isBeginWaiting) this.#allowance = "transaction";
+    if (this.#beginWaitedRounds !== null) this.#beginWaitedRounds += 1;
+    // A delayed BEGIN is more often a client's next transaction than its second session, so it misses the first round.
+    if (phase.kind === "held" ? !this.isDormant : (this.#beginWaitedRounds ?? 0) >= 2) this.#allowance = "transaction";
     if (phase.kind === "session") this.onRoute("renewed");
   }
 
@@ -354,22 +367,31 @@ export class Connection {
 
   /** Whether the gate lets `request`, the client's next bytes, through to the server that a switch is leaving. */
   #isLetIn(request: Buffer): boolean {
-    const beginsTransaction = (): boolean => this.#kept?.keeper.beginsImplicitly === true || isBeginRequest(request);
+    const beginsTransaction = (): boolean =>
+      this.#kept?.keeper.beginsImplicitly === true || isBeginRequest(request) || takesLock(request);
     return this.#context.gate.admits(this.#allowance, beginsTransaction);
   }
 
+  /** Whether a switch is about to terminate this session, because the connector cannot move it. */
+  get #awaitsTermination(): boolean {
+    const { gate, isForReaders, moves } = this.#context;
+    return gate.isDraining && !isForReaders && !(moves?.keepsSessions && this.#kept?.passthroughReason === null);
+  }
+
   /**
-   * Whether a request may pass in a session that cannot move. After a stall, its next BEGIN waits, so that the primary
-   * terminates the session between two transactions. Spec: SWITCH-12
+   * Delays the next BEGIN of a session that awaits its termination, so that it ends between two transactions.
+   * Spec: SWITCH-12
    */
   #mayPassThrough(request: Buffer): boolean {
-    const { gate, isForReaders, moves } = this.#context;
-    if (!gate.hasStalled || isForReaders || (moves?.keepsSessions && this.#kept?.passthroughReason === null))
-      return true;
-    if (!isBeginRequest(request)) return true;
-    this.#isBeginWaiting = this.#allowance !== "transaction" && !gate.isOpenToAll;
-    this.#allowance = "nothing";
-    return !this.#isBeginWaiting;
+    const isBegin = this.#awaitsTermination && isBeginRequest(request);
+    if (isBegin && this.#allowance !== "transaction") {
+      const isNew = this.#allowance === "statements" && this.#context.now() - this.#acceptedMs < NEW_SESSION_MS;
+      if (!isNew) this.#beginWaitedRounds ??= 0;
+      return this.#beginWaitedRounds === null;
+    }
+    if (isBegin) this.#allowance = "nothing";
+    this.#beginWaitedRounds = null;
+    return true;
   }
 
   #nextDestination(): Destination | null {
@@ -689,8 +711,14 @@ export class Connection {
     passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
   ): void {
     const { server, fromServer, own = NOTHING, edits } = passed;
-    const { nextCarrier, covers, coveredForMs, isVacated, gate, now } = this.#context;
-    const { toServer, toClient, isHolding } = edits ?? {};
+    const { nextCarrier, covers, coveredForMs, isVacated, now } = this.#context;
+    const { toClient, isHolding } = edits ?? {};
+    const toServer =
+      edits &&
+      ((chunk: Buffer): Buffer => {
+        this.#locks.inspect(chunk);
+        return edits.toServer(chunk);
+      });
     this.#stopReadingEarly();
     let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
     // If a filter throws, the session is still created, so that it is closed and counted like any other.
@@ -706,7 +734,7 @@ export class Connection {
       server,
       toServer: {
         first,
-        edit: toServer && ((chunk) => (this.#leaveBefore(chunk) ? NOTHING : toServer(chunk))),
+        edit: toServer ? (chunk) => (this.#leaveBefore(chunk) ? NOTHING : toServer(chunk)) : undefined,
         isHolding,
       },
       toClient: { first: greeting, edit: toClient },
@@ -717,7 +745,7 @@ export class Connection {
       // see how the session ends.
       lending: carrier && {
         carrier,
-        provedForMs: () => (isVacated(destination) || gate.hasStalled ? 0 : coveredForMs(destination)),
+        provedForMs: () => (isVacated(destination) || this.#awaitsTermination ? 0 : coveredForMs(destination)),
       },
       onForwarded: this.#kept?.passthroughReason === null ? this.#onForwarded : undefined,
       buildFinalError: (why) =>
@@ -798,6 +826,9 @@ export class Connection {
     if (phase.kind !== "session" || kept?.passthroughReason !== null) return;
     const { destination, session } = phase;
     if (!kept.keeper.isIdle || !session.isQuiet) return;
+    clearTimeout(this.#lockTimer);
+    const { remainingMs } = this.#locks;
+    if (remainingMs > 0) return void (this.#lockTimer = setTimeout(this.#leaveIfIdle, remainingMs).unref());
     if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
     session.detach();
     this.#readEarly(Buffer.from(request));

@@ -181,8 +181,11 @@ export class Connector {
   }
 
   #setWritersRoute(route: ReadWriteRoute, sentMs: number): void {
-    // This comes first, so that the route releases the requests that the gate has delayed.
-    if (!route.hold && sentMs >= this.#newestRouteMs) this.#gate.reset();
+    // This comes first, because sessions look at the gate when they get the route.
+    if (sentMs >= this.#newestRouteMs) {
+      if (route.round) this.#gate.isDraining = true;
+      else if (!route.hold) this.#gate.reset();
+    }
     const change = this.#readWrite.setRoute(route, sentMs);
     if (change === "ignored") return;
     this.#followSwitch(route);

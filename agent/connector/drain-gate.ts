@@ -42,8 +42,8 @@ export interface DrainGateOptions {
 
 export class DrainGate {
   isOpen = false;
-  /** Whether the switch that holds new connections has needed more than one round. */
-  hasStalled = false;
+  /** True from the first round of a switch until clients are admitted again. */
+  isDraining = false;
   /** Null unless a switch holds new connections. */
   report: RoundReport | null = null;
   readonly #options: DrainGateOptions;
@@ -60,8 +60,7 @@ export class DrainGate {
     if (round.op === this.#round?.op && round.number === this.#round.number) return;
     this.#round = { ...round, sinceMs: this.#options.now() };
     this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
-    this.hasStalled = round.number > 0;
-    if (this.hasStalled) this.#open(true);
+    if (round.number > 0) this.#open(true);
     else this.report = { number: 0, stalledMs: 0 };
   }
 
@@ -79,7 +78,7 @@ export class DrainGate {
   /** Called when no switch holds new connections any more. */
   reset(): void {
     this.report = null;
-    this.hasStalled = false;
+    this.isDraining = false;
     this.#stop();
   }
 

@@ -21,47 +21,39 @@ export class DrainWatch {
   readonly #stall: Deadline;
   /** Transactions that idle sessions begin meanwhile need the other half of the drain time. */
   readonly #sparing: Deadline;
-  /** The first transaction of each session that has had one, in this or an earlier round of the switch. */
-  readonly #first: Map<number, string>;
-  /** Empty in the first round, and if no transaction may be terminated. */
-  readonly #stalledBefore: ReadonlyMap<number, string>;
+  /** The transaction of each session at the end of the previous round. It is empty if none may be terminated. */
+  readonly #earlier: ReadonlyMap<number, string>;
+  #open: ReadonlyMap<number, string> = new Map();
   /** The transactions that were open when this block began, and still are. Null before the first scan. */
-  #awaited: WatchedTransaction[] | null = null;
+  #awaited: readonly WatchedTransaction[] | null = null;
 
   /** `previous` is the watch of the last block. It counts only if that block ended in a stall. */
   constructor({ stallMs, drainMs, deadlineMs }: BlockTask, previous: DrainWatch | null) {
     this.#stallMs = stallMs ?? Infinity;
     this.#stall = new Deadline(stallMs ?? 0);
     this.#sparing = new Deadline(stallMs === undefined ? 0 : Math.min(drainMs, deadlineMs) / 2);
-    const earlier = previous?.hasStalled ? previous.#first : [];
-    this.#first = new Map(earlier);
-    this.#stalledBefore = new Map(drainMs > deadlineMs ? [] : earlier);
+    this.#earlier = previous?.hasStalled && drainMs <= deadlineMs ? previous.#open : new Map();
   }
 
-  /** Whether idle sessions are spared for now, except for those in `finishers`. */
   get sparesIdle(): boolean {
     return !this.#sparing.isExpired && this.#awaited?.length !== 0;
   }
 
-  /** The sessions that have had a transaction. They are not spared, or their clients would never stop. */
-  get finishers(): number[] {
-    return [...this.#first.keys()];
-  }
-
   /**
-   * Records a scan. `repeaters` are to be terminated although they are in a transaction: their clients were let in to
-   * finish one, and have begun another, which would stall in the same way. `stalledMs` is null unless one has stalled.
+   * Records a scan. `stalledMs` is null unless a transaction has stalled. `repeaters` are to be terminated: their
+   * clients were let in to finish one transaction, and have stalled in the next, so more rounds would not help.
    */
   record(open: readonly WatchedTransaction[]): { repeaters: number[]; stalledMs: number | null } {
-    const ids = new Map(open.map(({ session, id }) => [session, id]));
-    this.#awaited = (this.#awaited ?? open).filter(({ session, id }) => !isAnother(id, ids.get(session) ?? null));
-    // A session that is never seen idle in a transaction may only be running single statements, as second sessions do.
-    for (const { session, id, idleMs } of open)
-      if (idleMs > 0 && !this.#first.get(session)) this.#first.set(session, id);
-    const repeaters = new Set(open.filter(({ session, id }) => isAnother(this.#stalledBefore.get(session) ?? "", id)));
-    const longestMs = open.reduce((most, each) => (repeaters.has(each) ? most : Math.max(most, each.idleMs)), 0);
-    const stalledMs = this.#stall.isExpired && longestMs >= this.#stallMs ? Math.floor(longestMs) : null;
-    return { repeaters: [...repeaters].map(({ session }) => session), stalledMs };
+    this.#open = new Map(open.map(({ session, id }) => [session, id]));
+    this.#awaited = (this.#awaited ?? open).filter(({ session, id }) => !hasEnded(id, this.#open.get(session)));
+    const repeaters: number[] = [];
+    let stalledMs: number | null = null;
+    for (const { session, id, idleMs } of this.#stall.isExpired ? open : []) {
+      if (idleMs < this.#stallMs) continue;
+      if (hasEnded(this.#earlier.get(session) ?? "", id)) repeaters.push(session);
+      else stalledMs = Math.max(stalledMs ?? 0, Math.floor(idleMs));
+    }
+    return { repeaters, stalledMs };
   }
 
   /** Returns the result of a block that ends because of a stall. The next block continues this watch. */
@@ -71,7 +63,7 @@ export class DrainWatch {
   }
 }
 
-/** Whether the transaction `before` has certainly ended. `now` is null if its session has none. */
-function isAnother(before: string, now: string | null): boolean {
-  return now === null || (before !== "" && now !== "" && now !== before);
+/** Whether the transaction `before` has certainly ended. `now` is undefined if its session has none. */
+function hasEnded(before: string, now: string | undefined): boolean {
+  return now === undefined || (before !== "" && now !== "" && now !== before);
 }

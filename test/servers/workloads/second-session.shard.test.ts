@@ -1,6 +1,6 @@
 /** A switch among clients that need a second session inside each of their transactions. Spec: SWITCH-12 */
 import { setTimeout as pause } from "node:timers/promises";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { POSTGRES, type SqlClient, withClient } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
@@ -115,6 +115,33 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
       for (const { errors } of writers) expect(errors.slice(mayFail)).toEqual([]);
       const present = new Set((await query("select n from direct")).rows.map(({ n }) => Number(n)));
       expect(writers.flatMap(({ acknowledged }) => acknowledged).filter((n) => !present.has(n))).toEqual([]);
+    });
+
+    if (!keepsSessions) return;
+
+    test("a lock that is held for a moment is waited for", TIMEOUT, async () => {
+      const [take, release] =
+        database === POSTGRES
+          ? [(n: number) => `select pg_advisory_lock(${n})`, (n: number) => `select pg_advisory_unlock(${n})`]
+          : [(n: number) => `select get_lock('${n}', 1)`, (n: number) => `select release_lock('${n}')`];
+      const writer = new Writer({
+        open: () => database.open(cluster.connectorPort),
+        insert: async (client, n) => {
+          for (const sql of [take(n), "begin", `insert into direct(n) values (${n})`, "commit"])
+            await client.query(sql);
+          await pause(WORK_MS);
+          await client.query(release(n));
+        },
+        nextNumber: () => (lastNumber += 1),
+        sessions: CLIENTS,
+      });
+      writer.start();
+      onTestFinished(() => writer.stop());
+      await writer.more(2 * CLIENTS);
+      const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+      expect((await untilSwitched(cluster, op)).transcript.join("\n")).not.toContain("SESSIONS CUT");
+      await writer.more(2 * CLIENTS);
+      expect(writer.errors).toEqual([]);
     });
   });
 });

@@ -173,9 +173,9 @@ export class SessionBlock {
       block.listed = found;
     } else if (block.sparesAll) block.leaving.clear();
     const repeaters = new Set(watchTransactions(block, found, includesTransactions));
-    const finishers = block.watch.sparesIdle ? new Set(block.watch.finishers) : known;
+    const { sparesIdle } = block.watch;
     const isDue = ({ id, isExecuting }: ClientSession) =>
-      !known.has(id) || (block.leaving.has(id) && finishers.has(id) && !isExecuting) || repeaters.has(id) || isDrained;
+      !known.has(id) || (block.leaving.has(id) && !sparesIdle && !isExecuting) || repeaters.has(id) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
       await killSession(this.#sessions, id, block.deadline.remainingMs);

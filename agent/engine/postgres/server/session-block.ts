@@ -317,15 +317,14 @@ function sessionsSql(own: ServerConnection[], at: Block, isDrained: boolean): st
         coalesce(state, 'starting') = 'starting' AND application_name = '' AS is_logging_in,
         CASE WHEN NOT (is_idle OR is_job OR is_worker) THEN coalesce(extract(epoch FROM xact_start)::text, '') END AS transaction,
         CASE WHEN state LIKE 'idle in%' THEN (now - changed) * 1000 ELSE 0 END AS idle_ms,
-        ${at.watch.sparesIdle} AND NOT is_finisher AND bool_or(NOT is_idle) OVER () AS is_spared,
-        row_number() OVER (ORDER BY pid = ANY (${intArray(at.ended)}), NOT is_idle, NOT is_finisher, changed) AS turn,
+        ${at.watch.sparesIdle} AND bool_or(NOT is_idle) OVER () AS is_spared,
+        row_number() OVER (ORDER BY pid = ANY (${intArray(at.ended)}), NOT is_idle, changed) AS turn,
         began BETWEEN ${(since - YOUNG_S).toFixed(6)} AND ${since.toFixed(6)}
           AND now < ${since.toFixed(6)} + greatest(${since.toFixed(6)} - began, ${MIN_GRACE_S})
           AND now - coalesce(changed, now) < ${IDLE_S} AS has_grace
       FROM (SELECT *, extract(epoch FROM backend_start) AS began, extract(epoch FROM state_change) AS changed,
           extract(epoch FROM clock_timestamp()) AS now,
-          coalesce(state, 'idle') IN ('idle', 'starting') AND NOT (is_job OR is_worker) AS is_idle,
-          pid = ANY (${intArray(at.watch.finishers)}) AS is_finisher
+          coalesce(state, 'idle') IN ('idle', 'starting') AND NOT (is_job OR is_worker) AS is_idle
         FROM pg_stat_activity, LATERAL (SELECT ${IS_JOB_SQL} AS is_job, ${IS_BUSY_WORKER_SQL} AS is_worker) kind) activity
       WHERE pid <> pg_backend_pid() AND pid <> ALL (${intArray(pids)}) AND (backend_type = 'client backend' OR is_job
         OR is_worker AND extract(epoch FROM xact_start) < ${workersBefore})) inside

@@ -1,0 +1,32 @@
+/** Spec: SWITCH-12 */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { DrainWatch } from "../../../../agent/engine/drain-watch.ts";
+import { Deadline } from "../../../../agent/os/deadline.ts";
+
+const TASK = { drainMs: 5_000, deadlineMs: 15_000, successor: "db2", stallMs: 400 };
+const idle = (id: string, idleMs = 400) => [{ session: 7, id, idleMs }];
+
+test("idle sessions are spared until the transactions of the first scan have ended", () => {
+  const watch = new DrainWatch(TASK, null);
+  const spared = [idle("a", 0), idle("a", 0), idle("b", 0)].map((open) => watch.record(open) && watch.sparesIdle);
+  expect(spared).toEqual([true, true, false]);
+});
+
+test("the last round spares nothing, and sees no stall", () => {
+  const watch = new DrainWatch({ ...TASK, stallMs: undefined }, null);
+  expect(watch.record(idle("a", 60_000)).stalledMs).toBeNull();
+  expect(watch.sparesIdle).toBe(false);
+});
+
+test.each([
+  ["the same transaction stalls again", "a", TASK.drainMs, { repeaters: [], stalledMs: 400 }],
+  ["the session's next transaction is terminated", "b", TASK.drainMs, { repeaters: [7], stalledMs: null }],
+  ["with --no-kill it stalls instead", "b", 2 * TASK.deadlineMs, { repeaters: [], stalledMs: 400 }],
+])("after a stall, %s", (_, id, drainMs, expected) => {
+  const expiry = vi.spyOn(Deadline.prototype, "isExpired", "get").mockReturnValue(true);
+  onTestFinished(() => expiry.mockRestore());
+  const first = new DrainWatch({ ...TASK, drainMs }, null);
+  first.record(idle("a"));
+  first.reportStall({ ended: 0, stalledMs: 400 });
+  expect(new DrainWatch({ ...TASK, drainMs }, first).record(idle(id))).toEqual(expected);
+});
