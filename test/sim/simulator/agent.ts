@@ -88,6 +88,7 @@ export class Agent {
       reservesTimelines: scenario.reservesTimelines,
       answersUpstream: scenario.answersUpstream,
       hasLongTransactions: scenario.hasLongTransactions === true,
+      hasStalls: scenario.hasStalls === true,
       hasQuickSwitches: scenario.hasQuickSwitches === true,
       onReplace: (source) => {
         if (scenario.isUnattended && losesSilently(ports.coordinator.stored.durable, host.server, source))

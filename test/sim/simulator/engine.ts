@@ -50,6 +50,7 @@ export interface EnginePorts {
   /** Whether servers say truly whether they are writable. */
   answersUpstream: boolean;
   hasLongTransactions: boolean;
+  hasStalls: boolean;
   hasQuickSwitches: boolean;
   /** Called before the server becomes a copy of `source`. */
   onReplace: (source: Server) => void;
@@ -348,7 +349,7 @@ export class Engine {
     const failure: Outcome = { ok: false, code: "sessions-left", detail: "" };
     const isWatched = random.chance(0.7);
     const { stallMs: stalledMs = Infinity } = task;
-    if (this.#ports.hasLongTransactions && !fails && !isWatched && takesMs > stalledMs) {
+    if (this.#ports.hasStalls && !fails && !isWatched && takesMs > stalledMs) {
       this.#later(running, stalledMs, () => (server.isSessionBlocked = false));
       const value = encodeBlockResult({ ended: 1, hasSuccessorAll: false, stalledMs });
       return { takesMs: stalledMs + 1, outcome: () => ({ ok: true, value }) };

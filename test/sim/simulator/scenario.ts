@@ -203,6 +203,8 @@ export interface Scenario {
   answersUpstream: boolean;
   /** Whether switches meet long transactions, and operators sometimes forbid to terminate them. */
   hasLongTransactions?: true;
+  /** Some session blocks end because a transaction has stalled. */
+  hasStalls?: true;
   /** A switch prepares and drains at once, so that most faults meet its handover. */
   hasQuickSwitches?: true;
   /** Whether every host has a connector, and a tool that restores backups. */
