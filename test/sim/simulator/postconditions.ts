@@ -100,13 +100,10 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
         what: `the connector of ${router.name} sends no readers to ${host.name}`,
         holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),
         of: [router],
-        isReplaced: ({ members, policy }: DurableState) => {
-          const [{ kind }, isOnline] = [typed.request, members[host.name]?.state === "online"];
-          if (kind === "remove-member") return host.name in members;
-          // A later `set policy automatic` tells the coordinator to bring an OFFLINE replica back.
-          if (kind === "datasource-offline") return isOnline && policy === "automatic" && typed.after.policy !== policy;
-          return kind === "replace-member" && isOnline;
-        },
+        isReplaced: ({ members }: DurableState) =>
+          typed.request.kind === "remove-member"
+            ? host.name in members
+            : typed.request.kind === "replace-member" && members[host.name]?.state === "online",
       }));
     }),
   "policy-known": ({ hosts, after, after: { policy, policyVersion } }) =>
