@@ -11,7 +11,11 @@ const HEADER = /^(?:[^]{3}\0\x03(?:\0\x01)?|Q[^]{4}|P[^]{4}[^\0]*\0)/;
 const COMMENT = /\/\*[^]*?\*\/|--.*/g;
 const BEGIN = /^\s*(?:begin(?!\s+not\s+atomic)|start\s+transaction|xa\s+(?:start|begin))\b/i;
 
+export function readRequestHead(request: Buffer): string {
+  return request.toString("latin1", 0, HEAD_BYTES);
+}
+
 export function isBeginRequest(request: Buffer): boolean {
-  const [, text] = request.toString("latin1", 0, HEAD_BYTES).split(HEADER);
+  const [, text] = readRequestHead(request).split(HEADER);
   return text !== undefined && BEGIN.test(text.replace(COMMENT, " "));
 }

@@ -64,6 +64,6 @@ export class DrainWatch {
 }
 
 /** Whether the transaction `before` has certainly ended. `now` is undefined if its session has none. */
-function hasEnded(before: string, now: string | undefined): boolean {
+export function hasEnded(before: string, now: string | undefined): boolean {
   return now === undefined || (before !== "" && now !== "" && now !== before);
 }

@@ -3,16 +3,16 @@
  * moments, so a switch waits for them as for a transaction. This only decides when a session is saved: the save itself
  * asks the server. Spec: SWITCH-12
  */
+import { readRequestHead } from "../begin-request.ts";
 
 /** A lock that is older is probably held for good, as by the leader of a group of workers. */
 const RECENT_MS = 2_000;
-const HEAD_BYTES = 512;
 const TAKE = /\b(?:get_lock|pg_(?:try_)?advisory_lock(?:_shared)?)\s*\(/gi;
 const RELEASE = /\b(?:release_lock|pg_advisory_unlock(?:_shared)?)\s*\(/gi;
 const RELEASE_ALL = /\b(?:release_all_locks|pg_advisory_unlock_all)\s*\(/i;
 
 export function takesLock(request: Buffer): boolean {
-  return readHead(request).search(TAKE) >= 0;
+  return readRequestHead(request).search(TAKE) >= 0;
 }
 
 export class RecentLocks {
@@ -30,7 +30,7 @@ export class RecentLocks {
   }
 
   inspect(request: Buffer): void {
-    const text = readHead(request);
+    const text = readRequestHead(request);
     if (!/_(?:un)?lock/i.test(text)) return;
     // An attempt that has failed is never released, so the count starts over.
     if (this.remainingMs === 0) this.#count = 0;
@@ -38,8 +38,4 @@ export class RecentLocks {
     if (taken > 0) this.#takenMs = this.#now();
     this.#count = RELEASE_ALL.test(text) ? 0 : Math.max(0, this.#count + taken - released);
   }
-}
-
-function readHead(request: Buffer): string {
-  return request.toString("latin1", 0, HEAD_BYTES);
 }

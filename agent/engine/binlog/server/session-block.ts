@@ -6,7 +6,7 @@
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
-import { DrainWatch } from "../../drain-watch.ts";
+import { DrainWatch, hasEnded } from "../../drain-watch.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { getErrorCode, isServerError, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { listClientSessions, killSession, type ClientSession, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
@@ -213,7 +213,6 @@ export function selectLeavingSessions(
   before: readonly SessionTransaction[],
 ): Set<number> {
   const open = new Map(before.map(({ id, transaction }) => [id, transaction]));
-  const hasEnded = ({ id, transaction }: SessionTransaction): boolean =>
-    transaction === null || (transaction !== "" && !!open.get(id) && transaction !== open.get(id));
-  return new Set(sessions.filter(hasEnded).map(({ id }) => id));
+  const leaving = sessions.filter(({ id, transaction }) => hasEnded(open.get(id) ?? "", transaction ?? undefined));
+  return new Set(leaving.map(({ id }) => id));
 }
