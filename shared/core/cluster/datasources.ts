@@ -294,11 +294,19 @@ function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: M
  * operator has taken offline first stays OFFLINE for one poll interval, and until the connectors have confirmed that
  * state. Spec: STATE-3
  */
-function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
-  if (durable.policy !== "automatic") return false;
-  if (durable.confirmations?.some(({ operation }) => operation?.kind === "datasource-offline")) return false;
+function mayReturnByItself(ctx: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
+  const { durable, live } = ctx;
+  if (durable.policy !== "automatic" || isOfflineUnconfirmed(ctx)) return false;
   if (state === "offline") return live.wallMs - sinceWallMs >= durable.settings.pollMs || live.wallMs < sinceWallMs;
   return state === "failed";
+}
+
+/**
+ * Whether `datasource offline` is still waiting for the connectors. No member may return by itself meanwhile, or the
+ * command would report success for a member that serves readers again. Spec: COMMAND-1
+ */
+export function isOfflineUnconfirmed({ durable }: ClusterState): boolean {
+  return durable.confirmations?.some(({ operation }) => operation?.kind === "datasource-offline") === true;
 }
 
 /**

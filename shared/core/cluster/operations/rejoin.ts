@@ -6,7 +6,7 @@
 import type { RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isReporting, isOnline, isStoppedByHost } from "../datasources.ts";
+import { hasDiverged, isOfflineUnconfirmed, isReporting, isOnline, isStoppedByHost } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { isCancelPending, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
@@ -44,7 +44,7 @@ export function considerRejoin(ctx: StepContext): void {
   const { policy, phase, operation } = ctx.durable;
   const { autoRejoin, autoRebuild } = ctx.durable.settings;
   if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;
-  if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected) return;
+  if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || isOfflineUnconfirmed(ctx)) return;
   const due = membersDue(ctx);
   // A member that needs no rebuild goes first, because it is back sooner.
   const next = due.find((record) => rebuildNeeded(ctx, record.name) === null) ?? due[0];

@@ -4,7 +4,7 @@ import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";
-import { live, liveUntil, restartCoordinator, say } from "../living.ts";
+import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 
 const MAINTENANCE = { kind: "set-policy", policy: "maintenance" } as const;
 
@@ -57,6 +57,19 @@ test("a replica is shunned when the connectors know it, whether or not its own a
   expect(hasEnded()).toBe(false);
   live(cluster, 150, { silent: ["db3"] });
   expect([hasEnded(), named()]).toEqual([true, []]);
+});
+
+// Spec: COMMAND-1
+test("a replica is not recovered automatically before `offline` has ended", () => {
+  const { cluster } = watched();
+  send(cluster, { kind: "settings", change: { autoRejoin: true }, by: "operator" });
+  live(cluster, 2_000);
+  const hasEnded = begin(cluster, { kind: "datasource-offline", member: "db3" });
+  killServer(cluster, "db3");
+  const stateOf = () => cluster.state.durable.members["db3"]?.state;
+  liveUntil(cluster, () => hasEnded() || stateOf() === "online", { silent: [ROUTER] });
+  expect(hasEnded()).toBe(true);
+  liveUntil(cluster, () => stateOf() === "online");
 });
 
 test("a change of settings names the agents that have not heard it", () => {
