@@ -22,6 +22,14 @@ export interface CutForecast {
   keepsSessions: boolean;
   /** Entries with a count of 0 are left out. */
   wouldCut: WouldCut[];
+  /** Absent if the connector does not keep sessions in a failover. Protocol version 6. */
+  failover?: FailoverForecast | undefined;
+}
+
+/** What a failover that loses nothing would do to the writers' open sessions, if they were idle. */
+export interface FailoverForecast {
+  kept: number;
+  cut: CutCount[];
 }
 
 export interface ExplainedCut extends WouldCut {

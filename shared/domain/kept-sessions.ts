@@ -1,4 +1,4 @@
-/** What a connector with `keep_sessions` reports about moving its sessions in a switch. */
+/** What a connector with `keep_sessions` reports about moving its sessions in a switch or a failover. */
 import type { Epoch } from "./reign.ts";
 
 /** Why a session did not move. */
@@ -6,7 +6,7 @@ export const CUT_REASONS = {
   "client-tls": "their clients use TLS themselves",
   "no-password": "password_file has no line for them",
   "not-supported": "their login method, kind of connection or prepared statements cannot be kept",
-  busy: "they were not idle, or not saved, within drain_ms",
+  busy: "they were not idle, or not saved, in time",
   "temporary-objects": "they have, or may have, temporary objects",
   locks: "they hold, or may hold, session-level locks",
   cursors: "they have open cursors",
@@ -15,7 +15,9 @@ export const CUT_REASONS = {
   "hidden-state": "they have, or may have, state that their server does not show",
   "stale-statements": "a prepared statement might mean something else if it were prepared again",
   "too-large": "their state is beyond the connector's limits",
-  "no-handover": "the switch did not hand over to its target",
+  "not-saved": "their state had not been saved since it last changed",
+  "unsynced-commits": "they may have turned synchronous_commit off",
+  "no-handover": "the next primary is not known to have all commits",
   failed: "they could not be saved or restored; the log of the connector's agent says why",
 } as const;
 
@@ -51,9 +53,9 @@ export function findCutRemedy(reason: string): string {
   return Object.entries(CUT_REMEDIES).find(([known]) => known === reason)?.[1] ?? "";
 }
 
-/** What happened to a connector's sessions in the latest switch. */
+/** What happened to a connector's sessions in the latest switch or failover. */
 export interface SessionMoves {
-  /** The epoch in which the switch began. */
+  /** The epoch in which the switch began, or that the failover has ended. */
   epoch: Epoch;
   /**
    * The switch's operation number, set once the connector has prepared for that switch: it has read the database's

@@ -128,6 +128,8 @@ export const KNOWS_OWN_BAR = 5;
 //   (`Transactions`).
 // - A switch drains in rounds: routes name the round (`DrainRound`), polls confirm it (`RoundReport`), and `shut` can
 //   end in a stall (`stallMs`).
+// - Polls say which sessions a failover would keep (`FailoverForecast`), and count those that it has moved
+//   (`SessionMoves`).
 
 /** Connectors let waiting clients in for a round of a switch, and a primary reports a stalled transaction. */
 export const KNOWS_DRAIN_ROUNDS = 6;

@@ -152,7 +152,7 @@ export const zConnectorReport = z.strictObject({
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
   /** The host's addresses, and the most sessions that the connector has recently had with one server; protocol version 6. */
   origin: z.strictObject({ addresses: z.array(zGroupText).max(MAX_CLIENTS.addresses), peak: zCount }).optional(),
-  /** With `keep_sessions`: what happened to the sessions in the latest switch. Since protocol version 3. */
+  /** With `keep_sessions`: what happened to the sessions in the latest switch or failover. Since protocol version 3. */
   sessions: z
     .strictObject({
       epoch: zCount,
@@ -168,6 +168,8 @@ export const zConnectorReport = z.strictObject({
     .strictObject({
       keepsSessions: z.boolean(),
       wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST_ENTRIES),
+      /** The writers' sessions that a failover without loss would keep or cut; protocol version 6. */
+      failover: z.strictObject({ kept: zCount, cut: z.array(zCutCount).max(50) }).optional(),
     })
     .optional(),
   /** How far the connector has come in the switch that holds its clients; protocol version 6. */

@@ -432,7 +432,7 @@ function routerViews(state: ClusterState, polls: Record<HostName, LastPoll>): Ro
           targets,
           ...(forecast &&
             !isSilent && {
-              ...forecast,
+              keepsSessions: forecast.keepsSessions,
               wouldCut: forecast.wouldCut.map((cut) => explainCut(cut, forecast.keepsSessions)),
             }),
         },
