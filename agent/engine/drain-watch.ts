@@ -4,6 +4,7 @@
  * transaction stalls, and the coordinator must let it in. Spec: SWITCH-12
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
+import { buildTransactionsReport, type Transaction, type Transactions } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { BlockTask } from "./engine.ts";
 
@@ -26,6 +27,9 @@ export class DrainWatch {
   #open: ReadonlyMap<number, string> = new Map();
   /** The transactions that were open when this block began, and still are. Null before the first scan. */
   #awaited: readonly WatchedTransaction[] | null = null;
+  /** The transactions that the block was about to terminate, by session. */
+  readonly #due = new Map<number, Transaction>();
+  #hasListedAll = false;
 
   /** `previous` is the watch of the last block. It counts only if that block ended in a stall. */
   constructor({ stallMs, drainMs, deadlineMs }: BlockTask, previous: DrainWatch | null) {
@@ -54,6 +58,25 @@ export class DrainWatch {
       else stalledMs = Math.max(stalledMs ?? 0, Math.floor(idleMs));
     }
     return { repeaters, stalledMs };
+  }
+
+  /**
+   * Call this before terminating sessions, because the server cannot describe their transactions afterwards. It calls
+   * `list` if there are repeaters, and once when the drain time is over, which makes every transaction due.
+   */
+  async noteDue(
+    { repeaters, isDrained }: { repeaters: readonly number[]; isDrained: boolean },
+    list: () => Promise<Transaction[]>,
+  ): Promise<void> {
+    if (this.#hasListedAll || (!isDrained && repeaters.length === 0)) return;
+    for (const each of await list())
+      if (isDrained || repeaters.includes(each.session)) this.#due.set(each.session, each);
+    this.#hasListedAll = isDrained;
+  }
+
+  /** Names the due transactions whose sessions are in `ended`. Each round reports its own. */
+  reportTerminated(ended: ReadonlySet<number>): { transactions?: Transactions } {
+    return buildTransactionsReport([...this.#due.values()].filter(({ session }) => ended.has(session)));
   }
 
   /** Returns the result of a block that ends because of a stall. The next block continues this watch. */

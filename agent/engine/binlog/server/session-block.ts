@@ -4,7 +4,6 @@
  * in the agent, and leaves no state in the server.
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
-import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { DrainWatch, hasEnded } from "../../drain-watch.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
@@ -26,8 +25,6 @@ interface BlockState {
   deadline: Deadline;
   isCancelled: () => boolean;
   ended: Set<number>;
-  /** The transactions that were still open when the drain period ended. */
-  overdue?: Transaction[];
   /** The sessions that the first poll found. Any other session is new, and is terminated at once. */
   known: Set<number> | null;
   /** Open transactions are not queried again before this deadline. */
@@ -97,10 +94,7 @@ export class SessionBlock {
     if (outcome.ok && !block.watch.hasStalled)
       [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
     else this.#sessions.connection.discard();
-    return {
-      ...outcome,
-      ...buildTransactionsReport((block.overdue ?? []).filter(({ session }) => block.ended.has(session))),
-    };
+    return { ...outcome, ...block.watch.reportTerminated(block.ended) };
   }
 
   get isInForce(): boolean {
@@ -160,7 +154,6 @@ export class SessionBlock {
     if (includesTransactions) block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
     const ms = block.deadline.remainingMs;
     const isDrained = block.drain.isExpired;
-    if (isDrained) block.overdue ??= await listTransactions(this.#sessions, ms);
     const found = await listClientSessions(this.#sessions, { ms, includesTransactions });
     const known = block.known ?? new Set(found.map(({ id }) => id));
     block.known = known;
@@ -172,10 +165,15 @@ export class SessionBlock {
       block.leaving = selectLeavingSessions(found, block.sparesAll ? [] : block.listed);
       block.listed = found;
     } else if (block.sparesAll) block.leaving.clear();
-    const repeaters = new Set(watchTransactions(block, found, includesTransactions));
+    const repeaters = watchTransactions(block, found, includesTransactions);
+    await block.watch.noteDue({ repeaters, isDrained }, () => {
+      // This listing also reads InnoDB's cache, and so delays its next refresh.
+      block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
+      return listTransactions(this.#sessions, block.deadline.remainingMs);
+    });
     const { sparesIdle } = block.watch;
     const isDue = ({ id, isExecuting }: ClientSession) =>
-      !known.has(id) || (block.leaving.has(id) && !sparesIdle && !isExecuting) || repeaters.has(id) || isDrained;
+      !known.has(id) || (block.leaving.has(id) && !sparesIdle && !isExecuting) || repeaters.includes(id) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
       await killSession(this.#sessions, id, block.deadline.remainingMs);

@@ -7,7 +7,6 @@
  * standby is cancelled reports success. An open transaction may finish until the drain time is over.
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
-import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
 import { DrainWatch } from "../../drain-watch.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { getErrorCode, isServerError, type ServerConnection } from "../connection/connection.ts";
@@ -65,8 +64,6 @@ interface Block {
   due: number[];
   /** Set during a drain that may terminate no transaction. It then also waits for jobs that have started meanwhile. */
   awaitsNewJobs: boolean;
-  /** The transactions that were still open when the drain time ended. */
-  overdue?: Transaction[];
 }
 
 type SessionScan =
@@ -135,10 +132,7 @@ export class SessionBlock {
     const onLoopError = () => (isCancelled() ? undefined : this.abandon());
     if (outcome.ok && !watch.hasStalled) this.#loop = this.#keepEmpty(block).catch(onLoopError);
     else this.#options.connection.discard();
-    return {
-      ...outcome,
-      ...buildTransactionsReport((block.overdue ?? []).filter(({ session }) => block.ended.has(session))),
-    };
+    return { ...outcome, ...watch.reportTerminated(block.ended) };
   }
 
   /** Once this settles, no more sessions are terminated. */
@@ -238,7 +232,7 @@ export class SessionBlock {
     try {
       block.sinceSeconds ||= Number((await connection.queryWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
       const isDrained = drain.isExpired;
-      if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
+      await watch.noteDue({ repeaters: block.due, isDrained }, () => openTransactions(this.#options, deadline).list());
       const sql = sessionsSql(own(), block, isDrained);
       const sessions = await connection.queryWithin(sql, deadline.remainingMs);
       // The backend of a connection that the agent has just closed may still exist, and must not be counted as a client

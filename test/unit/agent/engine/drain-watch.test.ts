@@ -30,3 +30,24 @@ test.each([
   first.reportStall({ ended: 0, stalledMs: 400 });
   expect(new DrainWatch({ ...TASK, drainMs }, first).record(idle(id))).toEqual(expected);
 });
+
+test("a repeater and the transactions after the drain time are each named once, if they were terminated", async () => {
+  const watch = new DrainWatch(TASK, null);
+  const describe = (session: number) => ({
+    session,
+    user: "app",
+    database: "shop",
+    client: "web",
+    ageMs: 400,
+    isIdle: true,
+  });
+  const list = vi.fn(async () => [7, 8, 9].map(describe));
+  const named = () => watch.reportTerminated(new Set([7, 8])).transactions?.oldest.map(({ session }) => session);
+  await watch.noteDue({ repeaters: [], isDrained: false }, list);
+  await watch.noteDue({ repeaters: [7], isDrained: false }, list);
+  expect(named()).toEqual([7]);
+  await watch.noteDue({ repeaters: [], isDrained: true }, list);
+  await watch.noteDue({ repeaters: [], isDrained: true }, list);
+  expect(named()).toEqual([7, 8]);
+  expect(list).toHaveBeenCalledTimes(2);
+});

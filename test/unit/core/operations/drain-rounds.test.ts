@@ -3,10 +3,13 @@ import { expect, test } from "vitest";
 import type { Command, ConnectorReport } from "#shared/domain/messages.ts";
 import { KNOWS_DRAIN_ROUNDS } from "#shared/domain/protocol-history.ts";
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
+import { buildTransactionsReport } from "#shared/domain/transactions.ts";
 import { ask, type Cluster, epochOf, ROUTER, runningCluster } from "../builders.ts";
 import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
 import { live, liveUntil, say } from "../living.ts";
 import { switchRows } from "../tables/plan-events.ts";
+
+const TRANSACTION = { user: "app", database: "shop", client: "web", ageMs: 400, isIdle: true };
 
 const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
 
@@ -22,13 +25,18 @@ function stallLimits(stalledMs: number, protocol = KNOWS_DRAIN_ROUNDS) {
     if (command.kind !== "shut") return undefined;
     limits.push(command.stallMs);
     const value = encodeBlockResult({ ended: 1, hasSuccessorAll: false, ...(command.stallMs && { stalledMs }) });
-    return { results: [{ id: command.id, op: command.op, outcome: "done" as const, code: "", value, detail: "" }] };
+    const result = { id: command.id, op: command.op, outcome: "done" as const, code: "", value, detail: "" };
+    return { results: [{ ...result, ...buildTransactionsReport([{ ...TRANSACTION, session: limits.length }]) }] };
   };
   ask(cluster, { kind: "switch", to: "db2" });
   liveUntil(cluster, () => cluster.state.durable.plan === null, { obey });
   expect(endOf(told, "switch")).toBe("succeeded");
   expect(reasonsOf(told, "sessions-purging")).toHaveLength(1);
   expect(reasonsOf(told, "sessions-purged")).toMatchObject([{ count: limits.length }]);
+  // Each round has terminated one transaction, which must be named although more rounds follow.
+  expect(reasonsOf(told, "open-transactions")).toMatchObject(
+    limits.map((_, index) => ({ fate: "terminated", oldest: [{ session: index + 1 }] })),
+  );
   return limits;
 }
 
