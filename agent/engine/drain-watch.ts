@@ -32,11 +32,12 @@ export class DrainWatch {
   #hasListedAll = false;
 
   /** `previous` is the watch of the last block. It counts only if that block ended in a stall. */
-  constructor({ stallMs, drainMs, deadlineMs }: BlockTask, previous: DrainWatch | null) {
+  constructor(task: BlockTask, previous: DrainWatch | null) {
+    const { stallMs, drainMs, deadlineMs } = task;
     this.#stallMs = stallMs ?? Infinity;
     this.#stall = new Deadline(stallMs ?? 0);
     this.#sparing = new Deadline(stallMs === undefined ? 0 : Math.min(drainMs, deadlineMs) / 2);
-    this.#earlier = previous?.hasStalled && drainMs <= deadlineMs ? previous.#open : new Map();
+    this.#earlier = previous?.hasStalled && !isNoKill(task) ? previous.#open : new Map();
   }
 
   get sparesIdle(): boolean {
@@ -84,6 +85,14 @@ export class DrainWatch {
     this.hasStalled = true;
     return encodeBlockResult({ ...result, hasSuccessorAll: false });
   }
+}
+
+/**
+ * Whether the block may terminate no transaction. The coordinator expresses `--no-kill` as a drain time that outlasts
+ * the block, because agents of every version obey that.
+ */
+export function isNoKill({ drainMs, deadlineMs }: BlockTask): boolean {
+  return drainMs > deadlineMs;
 }
 
 /** Whether the transaction `before` has certainly ended. `now` is undefined if its session has none. */

@@ -162,6 +162,12 @@ export function setPlan(ctx: StepContext, plan: Plan): void {
   ctx.live = { ...ctx.live, planAt: ctx.live.at, stepAt: ctx.live.at, progressMark: 0 };
 }
 
+/** Forgets a member's last command, so that its result is not mistaken for that of the next one of the same kind. */
+export function forgetCommand(ctx: StepContext, name: MemberName): void {
+  const { [name]: _, ...commands } = ctx.durable.commands;
+  ctx.durable = { ...ctx.durable, commands };
+}
+
 /** Moves the plan to its next step, and restarts the step's timeout. */
 export function setStep(ctx: StepContext, plan: Plan): void {
   ctx.durable = { ...ctx.durable, plan };

@@ -5,7 +5,7 @@
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
-import { DrainWatch, hasEnded } from "../../drain-watch.ts";
+import { DrainWatch, hasEnded, isNoKill } from "../../drain-watch.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
 import { getErrorCode, isServerError, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
 import { listClientSessions, killSession, type ClientSession, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
@@ -33,7 +33,7 @@ interface BlockState {
   listed: readonly ClientSession[];
   /** The sessions that are terminated as soon as they are between statements. */
   leaving: Set<number>;
-  /** Whether the drain period is longer than the block, so that no transaction may be terminated. */
+  /** Whether no transaction may be terminated. */
   sparesAll: boolean;
   watch: DrainWatch;
   /** When each session was last seen executing, by `performance.now()`. The server counts only whole seconds. */
@@ -81,7 +81,7 @@ export class SessionBlock {
       transactions: new Deadline(0),
       listed: [],
       leaving: new Set(),
-      sparesAll: drainMs > deadlineMs,
+      sparesAll: isNoKill(task),
       watch: new DrainWatch(task, this.#latest?.watch ?? null),
       activeAt: new Map(),
       stalledMs: null,

@@ -7,7 +7,7 @@
  * standby is cancelled reports success. An open transaction may finish until the drain time is over.
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
-import { DrainWatch } from "../../drain-watch.ts";
+import { DrainWatch, isNoKill } from "../../drain-watch.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
 import { getErrorCode, isServerError, type ServerConnection } from "../connection/connection.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
@@ -121,7 +121,7 @@ export class SessionBlock {
       ended: new Set(),
       watch,
       due: [],
-      awaitsNewJobs: drainMs > deadlineMs,
+      awaitsNewJobs: isNoKill(task),
     };
     const draining = this.#drainSessions(block, successor);
     this.#loop = draining;

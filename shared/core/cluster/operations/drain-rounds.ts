@@ -14,7 +14,7 @@
 import type { Command, DrainRound, Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { KNOWS_DRAIN_ROUNDS } from "../../../domain/protocol-history.ts";
-import { emit, setStep, type StepContext } from "../context.ts";
+import { emit, forgetCommand, setStep, type StepContext } from "../context.ts";
 import { isReporting } from "../datasources.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 
@@ -92,9 +92,7 @@ export function beginNextRound(
   // A transaction that has stayed idle through all rounds of `drainMs` is not waiting for a connection.
   const isLast = stalledMs >= drainMs || leftMs < 2 * (drainMs + flushMs);
   if (number === 1) emit(ctx, { kind: "clients-let-in", op, member: primary }, op);
-  // The result of this round's `shut` must not be mistaken for that of the next.
-  const { [primary]: _, ...commands } = ctx.durable.commands;
-  ctx.durable = { ...ctx.durable, commands };
+  forgetCommand(ctx, primary);
   const next = { number, ended: (rounds?.ended ?? 0) + ended, isLast };
   setStep(ctx, { ...plan, rounds: next, step: { kind: "holding" } });
 }

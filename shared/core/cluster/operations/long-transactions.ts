@@ -10,7 +10,7 @@
 import type { CommandResult } from "../../../domain/messages.ts";
 import type { Settings } from "../../../domain/settings.ts";
 import { LONG_TRANSACTION_MS, type TransactionFate, type TransactionOrder } from "../../../domain/transactions.ts";
-import { emit, setStep, type StepContext } from "../context.ts";
+import { emit, forgetCommand, setStep, type StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
 import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
 
@@ -86,13 +86,9 @@ export function emitOpenTransactions(
   if (transactions) emit(ctx, { kind: "open-transactions", op, member, ...fate, ...transactions }, op);
 }
 
-/**
- * Begins a stage, and restarts the switch's timeout. The last command is forgotten, so that its result is not mistaken
- * for the result of the next `prepare`.
- */
+/** Begins a stage, and restarts the switch's timeout. */
 export function beginStage(ctx: StepContext, plan: SwitchPlan, stage?: PreparingStage): "staged" {
-  const { [plan.primary]: _, ...commands } = ctx.durable.commands;
-  ctx.durable = { ...ctx.durable, commands };
+  forgetCommand(ctx, plan.primary);
   ctx.live = { ...ctx.live, planAt: ctx.live.at };
   setStep(ctx, { ...plan, step: { kind: "preparing", ...(stage && { stage }) } });
   return "staged";
