@@ -1,5 +1,5 @@
 /** Renders the problems and their remedies, which appear below the status screen. */
-import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
+import { describeCutForecast, describeFailoverForecast } from "#shared/domain/cut-forecast.ts";
 import { describeDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
@@ -131,7 +131,11 @@ export function renderUnderWay({ operation, coordinator }: Status, width: number
 }
 
 function renderForecast(status: Status, width: number): string {
-  const sentences = [...describeDirectSessions(status), ...describeCutForecast(status.routers)];
+  const sentences = [
+    ...describeDirectSessions(status),
+    ...describeCutForecast(status.routers),
+    ...describeFailoverForecast(status),
+  ];
   return sentences.length === 0 ? "" : ["", "SESSIONS:", ...bulleted(sentences, width), ""].join("\n");
 }
 

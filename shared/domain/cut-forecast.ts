@@ -1,8 +1,15 @@
 /**
- * Predicts which open sessions a switch would cut, from what connectors know without querying those sessions.
+ * Predicts which open sessions a switch or a failover would cut, from what connectors know without querying those sessions.
  * Spec: KEEP-6
  */
-import { CUT_REASONS, type CutCount, findCutRemedy, describeCutReason } from "./kept-sessions.ts";
+import {
+  CUT_REASONS,
+  type CutCount,
+  findCutRemedy,
+  describeCutReason,
+  formatCutCount,
+  sumCuts,
+} from "./kept-sessions.ts";
 import type { HostName, MemberName } from "./names.ts";
 
 /** The reason given for every session of a connector that does not have `keep_sessions`. */
@@ -75,6 +82,7 @@ interface RouterForecast {
   host: HostName;
   keepsSessions?: boolean | undefined;
   wouldCut?: ExplainedCut[] | undefined;
+  failover?: FailoverForecast | undefined;
 }
 
 /**
@@ -107,4 +115,25 @@ export function describeCutForecast(
       remedy: ordered.findIndex((each) => each.reason === reason && each.detail === detail) === index ? remedy : "",
     };
   });
+}
+
+/** Describes what a failover would do to the writers' sessions. Returns nothing if no connector has counted any. */
+export function describeFailoverForecast(status: {
+  routers: readonly RouterForecast[];
+  durability: { mode: string };
+}): { detail: string; remedy: string }[] {
+  const counted = status.routers.flatMap(({ host, failover }) =>
+    failover && failover.kept + failover.cut.length > 0 ? { host, ...failover } : [],
+  );
+  if (counted.length === 0) return [];
+  const cuts = sumCuts(counted.flatMap(({ cut }) => cut));
+  const kept = counted.reduce((sum, each) => sum + each.kept, 0);
+  const all = cuts.reduce((sum, { count }) => sum + count, kept);
+  const where = counted.map(({ host }) => host).join(", ");
+  const sessions = all === 1 ? `session through ${where}, if it is` : `sessions through ${where}, if they are`;
+  const sentences = [`A failover that loses nothing would keep ${kept} of ${all} ${sessions} idle.`];
+  if (cuts.length > 0) sentences.push(`It would cut ${cuts.map(formatCutCount).join(", ")}.`);
+  if (kept > 0 && status.durability.mode === "async")
+    sentences.push("With asynchronous durability, losing the primary's host cuts them all.");
+  return [{ detail: sentences.join(" "), remedy: "" }];
 }

@@ -76,6 +76,13 @@ export interface CutCount {
   count: number;
 }
 
+/** Adds up the counts of each reason. */
+export function sumCuts(cuts: readonly CutCount[]): CutCount[] {
+  const counts = new Map<string, number>();
+  for (const { reason, count } of cuts) counts.set(reason, (counts.get(reason) ?? 0) + count);
+  return [...counts].map(([reason, count]) => ({ reason, count }));
+}
+
 export function formatCutCount({ reason, count }: CutCount): string {
   const why = describeCutReason(reason);
   return `${count} (${why === undefined ? reason : `${reason}: ${why}`})`;

@@ -387,6 +387,13 @@ export const zStatus = z.strictObject({
           }),
         )
         .optional(),
+      /**
+       * How many of the writers' open sessions would survive a failover that loses nothing, if they were idle, and why
+       * the others would not. Absent if the connector keeps no sessions in a failover, and while its host is silent.
+       */
+      failover: z
+        .strictObject({ kept: z.int(), cut: z.array(z.strictObject({ reason: z.string(), count: z.int() })) })
+        .optional(),
     }),
   ),
   /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */

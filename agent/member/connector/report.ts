@@ -105,6 +105,11 @@ function servingPart(
     reports.flatMap(({ forecast }) => forecast?.wouldCut ?? []),
     ["count"],
   );
+  const failovers = reports.flatMap(({ forecast }) => forecast?.failover ?? []);
+  const cuts = failovers.flatMap(({ cut }) => cut);
+  const failover = failovers.length > 0 && {
+    failover: { kept: sum(failovers, "kept"), cut: sumGrouped(cuts, ["count"]) },
+  };
   const rounds = reports.flatMap(({ round }) => round ?? []);
   const round = {
     number: Math.min(...rounds.map(({ number }) => number)),
@@ -114,7 +119,9 @@ function servingPart(
     state: own.state !== "online" && processes.some(mayAdmitWriters) ? "online" : own.state,
     ...(sessions && { sessions }),
     ...(rounds.length > 0 && { round }),
-    ...(own.forecast && { forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST_ENTRIES) } }),
+    ...(own.forecast && {
+      forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST_ENTRIES), ...failover },
+    }),
   };
 }
 

@@ -10,7 +10,7 @@ import {
   type State,
   type StatusWord,
 } from "../../domain/datasource.ts";
-import { explainCut, type ExplainedCut } from "../../domain/cut-forecast.ts";
+import { explainCut, type ExplainedCut, type FailoverForecast } from "../../domain/cut-forecast.ts";
 import type { DirectSessions } from "../../domain/direct-sessions.ts";
 import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
@@ -88,6 +88,8 @@ export interface RouterView {
   /** Both fields are absent for a silent host, and for an agent that does not report them. Spec: KEEP-6 */
   keepsSessions?: boolean;
   wouldCut?: ExplainedCut[];
+  /** Also absent if the connector keeps no sessions in a failover. */
+  failover?: FailoverForecast | undefined;
 }
 
 export interface DataserviceView {
@@ -432,7 +434,7 @@ function routerViews(state: ClusterState, polls: Record<HostName, LastPoll>): Ro
           targets,
           ...(forecast &&
             !isSilent && {
-              keepsSessions: forecast.keepsSessions,
+              ...forecast,
               wouldCut: forecast.wouldCut.map((cut) => explainCut(cut, forecast.keepsSessions)),
             }),
         },

@@ -5,6 +5,7 @@ import {
   type CutForecast,
   buildForecastSamples,
   describeCutForecast,
+  describeFailoverForecast,
   type WouldCut,
 } from "#shared/domain/cut-forecast.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
@@ -94,4 +95,18 @@ test("the gauge has one sample for each reason and target", () => {
     { labels: { reason: "locks", target: "db2" }, value: 2 },
     { labels: { reason: "locks" }, value: 0 },
   ]);
+});
+
+test("one line says what a failover would keep, if there are sessions", () => {
+  const cluster = runningCluster();
+  const said = (mode: string) =>
+    describeFailoverForecast({ ...statusIn(cluster), durability: { mode } }).map(({ detail }) => detail);
+  report(cluster, "db1", keeping());
+  report(cluster, "db2", { ...keeping(), failover: { kept: 0, cut: [] } });
+  expect(said("async")).toEqual([]);
+  report(cluster, ROUTER, { ...keeping(), failover: { kept: 18, cut: [{ reason: "cursors", count: 2 }] } });
+  const line =
+    "A failover that loses nothing would keep 18 of 20 sessions through app1, if they are idle. It would cut 2 (cursors: they have open cursors).";
+  expect(said("sync")).toEqual([line]);
+  expect(said("async")).toEqual([`${line} With asynchronous durability, losing the primary's host cuts them all.`]);
 });

@@ -54,3 +54,13 @@ test("sessions are prepared when those of every process are", () => {
   expect(reportWith(old)?.preparedFor).toBeUndefined();
   expect(reportWith(processWith({ sessions }, true))).toMatchObject({ preparedFor: 7, parked: 2 });
 });
+
+test("the processes' forecasts of a failover are added up", () => {
+  const forecast = { keepsSessions: true, wouldCut: [], failover: { kept: 2, cut: [{ reason: "locks", count: 1 }] } };
+  const processes = [old, processWith({ forecast }, true), processWith({ forecast })];
+  expect(hostReport(processes, NO_TOTALS).forecast?.failover).toEqual({
+    kept: 4,
+    cut: [{ reason: "locks", count: 2 }],
+  });
+  expect(hostReport([old, holding], NO_TOTALS).forecast).not.toHaveProperty("failover");
+});
