@@ -133,6 +133,8 @@ export const KNOWS_OWN_BAR = 5;
 
 /** Connectors let waiting clients in for a round of a switch, and a primary reports a stalled transaction. */
 export const KNOWS_DRAIN_ROUNDS = 6;
+/** Connectors with `keep_sessions` count the sessions that they move in a failover. */
+export const KNOWS_FAILOVER_MOVES = 6;
 /** An agent that has lost its state stops its server when a refusal orders it to (`fenceOrder`). */
 export const KNOWS_FENCE_ORDER = 6;
 /** Agents find out whether a server that was made writable by hand has written. */

@@ -1,5 +1,6 @@
 /** The stored form of an incident. `report.ts` turns it into text. */
 import type { FailoverCause } from "#shared/core/cluster/events.ts";
+import type { CutCount } from "#shared/domain/kept-sessions.ts";
 import type { EngineName, LogAmount } from "#shared/domain/position.ts";
 import type { ServerExit } from "#shared/domain/server-exit.ts";
 
@@ -95,7 +96,7 @@ export interface IncidentRecord {
   isFencedByOrder?: boolean;
   /** Why the primary's lease was not extended by the replicas' promises. */
   missingPromise?: string;
-  /** `open` counts the sessions that were open on the primary through connectors. */
-  sessions: { open: number; terminated?: number; moved?: number };
+  /** `open` counts the sessions that were open on the primary through connectors. Only a failover sets `cut`. */
+  sessions: { open: number; terminated?: number; moved?: number; cut?: CutCount[] };
   timeline: { atMs: number; text: string }[];
 }

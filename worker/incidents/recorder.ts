@@ -122,11 +122,17 @@ export class IncidentRecorder {
       if (this.#mayHaveWritten(record, before, state)) record.isAtMost = true;
     });
     const moved = events.find((event) => event.kind === "sessions-moved");
-    if (moved)
-      this.#update(
-        records.find(({ cause }) => cause === "switch"),
-        ({ sessions }) => (sessions.moved = moved.moved + moved.parked),
+    if (moved) {
+      // A failover's sessions are counted after it has ended, when the next incident may have begun.
+      const failover = before.live.awaitedMoves?.op === moved.op ? before.live.awaitedMoves : null;
+      const incident = records.find(({ cause, epoch, fencedWallMs }) =>
+        failover ? epoch < failover.to && fencedWallMs !== null : cause === "switch",
       );
+      this.#update(incident, ({ sessions }) => {
+        sessions.moved = moved.moved + moved.parked;
+        if (failover) sessions.cut = moved.cut;
+      });
+    }
     for (const member of Object.keys(before.durable.members)) {
       const memberIncident = records.find(
         (each) =>

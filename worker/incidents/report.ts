@@ -1,4 +1,5 @@
 /** Turns the stored incidents into reports, for the API and for webhooks. */
+import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
 import { withFullStop } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
@@ -162,7 +163,12 @@ function listEvidence(record: IncidentRecord): string[] {
   return found.filter((text) => typeof text === "string");
 }
 
-function describeSessions({ member, fencedWallMs, sessions: { open, terminated, moved } }: IncidentRecord): string {
+function describeSessions({ member, fencedWallMs, sessions }: IncidentRecord): string {
+  const { open, terminated, moved, cut } = sessions;
+  if (cut !== undefined) {
+    const cuts = cut.length === 0 ? "" : ` Cut by them: ${cut.map(formatCutCount).join(", ")}.`;
+    return `Moved by connectors: ${moved}.${cuts} Any others on ${member} were cut.`;
+  }
   if (terminated !== undefined)
     return `Terminated on ${member}: ${terminated}.${moved === undefined ? "" : ` Moved by connectors: ${moved}.`}`;
   if (fencedWallMs === null) return "Interrex has terminated none on the server.";

@@ -803,10 +803,15 @@ export interface LiveState {
   /** The agent process whose restart was announced. Its silence is expected until `until`. */
   agentRestart: { host: HostName; startCount: number; until: number } | null;
   /**
-   * In the last switch, the primary of epoch `to` received the complete log of epoch `from`. Null if this instance has
-   * seen no switch.
+   * The primary of epoch `to` has every commit of epoch `from`, after a switch or a failover that lost nothing. Null if
+   * this instance has seen neither.
    */
   handedOver: { from: Epoch; to: Epoch } | null;
+  /**
+   * The completed failover whose sessions are not counted yet. `to` was seen open at `openedAt`, and `from` is the last
+   * epoch that was open before it. `routedAt` is when each host first polled since then, and so got the new route.
+   */
+  awaitedMoves: { op: number; from: Epoch; to: Epoch; openedAt: number; routedAt: Record<HostName, number> } | null;
   /** Where the old primary's log ended in the latest switch; null if this instance has not seen that. */
   switchEnd: { op: number; epoch: Epoch; position: Position } | null;
   standby: StandbyWatch;
@@ -1128,6 +1133,7 @@ export function newLiveState(generation: number, wallMs: number, random = 0): Li
     checks: {},
     profiles: initialProfiles(wallMs),
     handedOver: null,
+    awaitedMoves: null,
     switchEnd: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
     archive: { seen: null, failures: {} },

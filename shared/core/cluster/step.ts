@@ -48,6 +48,7 @@ import { newContext, type StepContext } from "./context.ts";
 import { advanceJobs, requestJob } from "./jobs/jobs.ts";
 import { advanceConfirmations, startWaitingForRequest } from "./confirmations.ts";
 import { abandonConfig, advanceConfig } from "./config/rollout.ts";
+import { advanceFailoverMoves } from "./operations/moving-sessions.ts";
 import { advanceWatch } from "./watch/adoption.ts";
 import { refuseWhileWatched } from "./watch/gate.ts";
 import { recordPoll } from "./record-poll.ts";
@@ -117,6 +118,7 @@ function reconcile(ctx: StepContext): void {
   const before = ctx.durable;
   advanceSuccession(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
+  advanceFailoverMoves(ctx);
   advanceConfig(ctx);
   advanceJobs(ctx);
 }

@@ -32,6 +32,7 @@ export interface Violation {
     | "site"
     | "policy"
     | "switch"
+    | "inherits"
     | "elected"
     | "older"
     | "healthy"
@@ -99,6 +100,8 @@ export class Checkers {
   #lastAcknowledged: { epoch: number; by: Server | null } = { epoch: 0, by: null };
   /** The writes that every later primary must have, except one that an operator takes as it is. */
   #kept: Write[] = [];
+  /** The writes that were acknowledged in each epoch, until a route has claimed them for a later one. */
+  readonly #acknowledgedIn = new Map<number, Write[]>();
 
   readonly #reignStays: Scenario["reignStays"];
   /** The last acknowledged write before all hosts lost their power; null once a server accepts writes again. */
@@ -123,6 +126,7 @@ export class Checkers {
    * was promised at that moment counts. Spec: SYNC-1, SYNC-8
    */
   acknowledged(host: Host, write: Write): void {
+    this.#recordForInherits(host, write);
     if (!write.isGuarded || this.#promised === "async" || !host.isManaged || host.server.isByHand) return;
     this.#kept.push(write);
     this.#sites.acknowledged(host.server, write);
@@ -131,6 +135,31 @@ export class Checkers {
     if (attempted >= epoch) this.#lastAcknowledged = { epoch: attempted, by: host.server };
     else if (!this.#asserted.has(host.name) && by && !by.holds(write)) {
       this.fail("G1", `${host.name} acknowledges in epoch ${attempted}, after epoch ${epoch} did`);
+    }
+  }
+
+  #recordForInherits({ disk, server, isManaged }: Host, write: Write): void {
+    // The coordinator may never hear of what a person has done to a server, such as emptying its sync setting.
+    if (!isManaged || server.isByHand || server.syncResets.current) return;
+    const writes = this.#acknowledgedIn.get(disk.synced.attempted);
+    if (writes) writes.push(write);
+    else this.#acknowledgedIn.set(disk.synced.attempted, [write]);
+  }
+
+  /** A route that inherits an epoch leads to a server with every write acknowledged in that epoch. Spec: KEEP-4 */
+  #judgeInherits({ routes }: ReplyBody): void {
+    for (const route of routes) {
+      if (route.service !== "read-write" || route.inherits === undefined || !route.target) continue;
+      const servers = this.#imagesOf(route.target.member);
+      const lost = this.#acknowledgedIn
+        .get(route.inherits)
+        ?.find((write) => !servers.some((each) => each.holds(write)));
+      this.#acknowledgedIn.delete(route.inherits);
+      if (lost)
+        this.fail(
+          "inherits",
+          `${route.target.member} inherits epoch ${route.inherits} without its write at ${lost.lsn}`,
+        );
     }
   }
 
@@ -208,6 +237,7 @@ export class Checkers {
   restored({ epoch }: DurableState): void {
     this.#undone.restored();
     this.commands.restored();
+    for (const later of this.#acknowledgedIn.keys()) if (later > epoch) this.#acknowledgedIn.delete(later);
     for (const opened of this.#openers.keys()) if (opened > epoch) this.#openers.delete(opened);
   }
 
@@ -470,6 +500,7 @@ export class Checkers {
       reply.commands.some((command) => command.epoch > durable.epoch || command.op > durable.op) ||
       (reply.lease !== null && (reply.lease.epoch > durable.epoch || lease?.epoch !== reply.lease.epoch));
     if (isAhead) this.fail("G3", `an answer tells of what is not stored: ${JSON.stringify(reply)}`);
+    this.#judgeInherits(reply);
     const wrong = wrongAboutJobs(reply, durable);
     if (wrong !== null) this.fail("command", wrong);
   }

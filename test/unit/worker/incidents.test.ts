@@ -2,6 +2,8 @@
 import { evictDurableObject } from "cloudflare:test";
 import { expect } from "vitest";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
+import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn } from "#shared/domain/position.ts";
 import { formatAvailability } from "#shared/protocol/incident-text.ts";
@@ -70,6 +72,27 @@ it("a silent primary counts from its last poll, and its last writes are in doubt
   expect((await list()).availability?.unplannedMs).toBe(found.durationMs);
   const [letter] = (await received(webhook, 1)).letters;
   expect(JSON.parse(letter!.body).incident).toMatchObject({ id: 1, durationMs: found.durationMs, loss: found.loss });
+});
+
+it("the sessions that connectors move after a failover are added to its incident", async ({ service }) => {
+  const { db3 } = service.members;
+  const reportMoves = (moves: Pick<SessionMoves, "parked" | "moved" | "cut">) => {
+    const forecast = { keepsSessions: true, wouldCut: [], failover: { kept: 2, cut: [] } };
+    const sessions = { epoch: 1, leaving: 0, ...moves };
+    const connector = { pid: 7, state: "online" as const, created: 3, active: 3, targets: [], forecast, sessions };
+    db3.poll = { ...db3.poll, protocol: PROTOCOL_VERSION, connector };
+  };
+  await rest(service, 2);
+  reportMoves({ parked: 3, moved: 0, cut: [] });
+  killPrimary(service);
+  await roundsUntil(service, () => isWhole(2, ["db1"]));
+  expect((await report(1)).sessions).toMatch(/^All on db1 were cut/);
+  reportMoves({ parked: 0, moved: 2, cut: [{ reason: "cursors", count: 1 }] });
+  await rest(service, 2);
+  expect((await report(1)).sessions).toBe(
+    "Moved by connectors: 2. Cut by them: 1 (cursors: they have open cursors). Any others on db1 were cut.",
+  );
+  expect((await status()).routers).toMatchObject([{ failover: { kept: 2 } }]);
 });
 
 it("the end of `writes-lost` brings the corrected report", async ({ service }) => {

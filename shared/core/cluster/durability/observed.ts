@@ -138,6 +138,8 @@ function recordLateGap(ctx: StepContext, deposed: MemberName): void {
     ...ctx.durable,
     reigns: reigns.map((reign) => (laterReigns.includes(reign) ? withoutLosslessMark(reign) : reign)),
   };
+  // Sessions that have not moved yet must not move any more. Spec: KEEP-4
+  if (laterReigns.some(({ epoch }) => epoch === ctx.live.handedOver?.to)) ctx.live = { ...ctx.live, handedOver: null };
   emit(ctx, { kind: "commits-unprotected", member: successor.member, deposed });
 }
 

@@ -48,13 +48,19 @@ export function recordSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, e
 }
 
 /**
- * Records that the new epoch's primary has all the log of the switch's old primary. Only then may connectors move their
- * saved sessions to it. Spec: KEEP-4
+ * Records that the new epoch's primary has every commit of an earlier epoch. Only then may connectors move their saved
+ * sessions to it. That is the epoch that has just ended if `hasAllCommits` is set, or the one that an undone switch has
+ * left. Spec: KEEP-4
  */
-export function recordHandover(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting">, winner: MemberName): void {
+export function recordHandover(
+  ctx: StepContext,
+  { epoch }: PhaseOf<"collecting">,
+  winner: MemberName,
+  hasAllCommits: boolean,
+): void {
   const [{ switchEnd }, position] = [ctx.live, ctx.live.hosts[winner]?.poll.server?.position];
   const end = switchEnd?.op === ctx.durable.plan?.op ? switchEnd : null;
-  const from = cause === "switch" ? epoch : end && position && coversPosition(position, end.position) && end.epoch;
+  const from = hasAllCommits ? epoch : end && position && coversPosition(position, end.position) && end.epoch;
   if (from && ctx.durable.epoch > epoch) ctx.live = { ...ctx.live, handedOver: { from, to: ctx.durable.epoch } };
 }
 

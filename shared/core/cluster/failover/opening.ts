@@ -10,6 +10,7 @@ import { fencePrimary } from "./end-of-reign.ts";
 import { retireOldPrimary } from "./retire.ts";
 import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";
+import { awaitFailoverMoves } from "../operations/moving-sessions.ts";
 import { findCommandResult } from "../operations/switchover.ts";
 import { type StepContext, emit, endOperation, member, setMember, setPhase, setState, setStep } from "../context.ts";
 
@@ -84,6 +85,7 @@ function completeOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   if (previous && previous !== primary)
     emit(ctx, { kind: "failover-completed", op, member: primary, deposed: previous, epoch }, op);
   emitCommandDone(ctx, primary, op);
+  if (ctx.durable.plan?.kind !== "switch") awaitFailoverMoves(ctx, op);
   // If a plan is left, it is a switch that is being undone. That switch ends the operation itself.
   if (!ctx.durable.plan) endOperation(ctx, "");
 }

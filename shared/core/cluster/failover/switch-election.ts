@@ -21,7 +21,7 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   if (mustWaitForTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
-    return beginReign(ctx, phase, plan.target);
+    return beginReign(ctx, phase, plan.target, true);
   }
   // If the target's stream has ended before the end of the log, it fetches the rest from the old primary's disk.
   const mayFetch = verdict === "waiting" && isFinal;

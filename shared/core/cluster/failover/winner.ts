@@ -1,7 +1,7 @@
 /** The end of an election: the winner is chosen and checked, a possible loss is recorded, and the winner's epoch starts. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { toLogAmount, coversPosition, includesTimeline } from "../../../domain/position.ts";
+import { toLogAmount, comparePositions, coversPosition, includesTimeline } from "../../../domain/position.ts";
 import { lastOpenedEpoch, listUnopenedEpochs } from "../../../domain/reign.ts";
 import { abortElection } from "./abort.ts";
 import { CONSEQUENCES } from "./causes.ts";
@@ -27,7 +27,8 @@ import { recordHandover } from "./handover.ts";
 import { recordPossibleLoss } from "../operations/lost-writes.ts";
 import { emitFailoverSteps, type StepContext, emit, member } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
-import { isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
+import { listDefects } from "../defects.ts";
+import { isIntactSince, isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isInActiveSite } from "../sites.ts";
 import { isBeyondLimit, measureLostLog, possibleLoss } from "./loss.ts";
 import { exceedsAcceptedLoss } from "./consent.ts";
@@ -125,11 +126,37 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
   emit(ctx, { kind: "candidate-chosen", op, member: winner.member, lsn, timeline }, op);
   if (phase.byOperator && ctx.durable.operation?.kind === "failover")
     emitFailoverSteps(ctx, phase, { winner: winner.member, candidates: names });
-  beginReign(ctx, phase, winner.member);
+  beginReign(ctx, phase, winner.member, isKnownToLoseNothing(ctx, phase, winner, candidates));
+}
+
+/**
+ * Whether it is certain that the winner has every commit that was acknowledged in the epoch that has ended. This is
+ * stricter than `recordLoss`: a session that moves hides a loss from its client, while a cut only costs a reconnect.
+ * Spec: KEEP-4
+ */
+function isKnownToLoseNothing(ctx: StepContext, phase: Collecting, best: Candidate, candidates: Candidate[]): boolean {
+  const { epoch, deposed } = phase;
+  const reign = ctx.durable.reigns.find((each) => each.epoch === epoch);
+  // Sessions belong to an earlier epoch if this one never opened, and this election says nothing about that one.
+  if (!reign?.opened) return false;
+  // A restored coordinator may have forgotten what was reported about the reign, such as an incomplete log.
+  if (ctx.durable.restoration !== null || reign.proof === "restated") return false;
+  if (mayLoseCommits(phase) || phase.proof === "asserted") return false;
+  if (ctx.events.some(({ kind }) => kind === "durability-unobserved")) return false;
+  if (whyLogIsIncomplete(ctx, phase) !== undefined) return false;
+  // Commits may be on another machine with the same identity, or in a data directory that was replaced.
+  if (!isIntactSince(ctx.durable, { primary: deposed, epoch })) return false;
+  // Positions do not show what a replication filter has left out.
+  if (best.member !== deposed && listDefects(ctx, best.member).some(({ harm }) => harm === "may-lack-rows"))
+    return false;
+  // `possibleLoss` counts nothing as missing from a log that it cannot compare with the winner's.
+  const end = ctx.live.hosts[deposed]?.poll.server?.position;
+  if (end ? comparePositions(end, best.position) === "diverged" : !isProtected(ctx)) return false;
+  return possibleLoss(ctx, phase, { best, candidates }) === null;
 }
 
 /** Marks the old primary as failed, and starts the winner's epoch. The reply to the winner's next poll promotes it. */
-export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberName): void {
+export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberName, hasAllCommits: boolean): void {
   const { deposed } = phase;
   if (mayStillWriteUnmanaged(ctx, phase)) return abortElection(ctx, phase, "upstream-writable", [deposed]);
   if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
@@ -143,7 +170,7 @@ export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberNa
     proof: phase.proof,
     isLossless: phase.cause === "switch" || keepsAcknowledgedCommits(ctx, phase),
   });
-  recordHandover(ctx, phase, winner);
+  recordHandover(ctx, phase, winner, hasAllCommits);
 }
 
 /** Records on the old primary that it may hold commits that the winner lacks, until an operator acknowledges it. Spec: LOSS-1 */

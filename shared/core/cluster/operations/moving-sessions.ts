@@ -1,11 +1,11 @@
 /**
  * The part of a switch that concerns connectors with `keep_sessions`. The switch waits while they save and restore
- * their sessions, and reports how many were moved or cut.
+ * their sessions, and reports how many were moved or cut. A failover does not wait for them, and reports later.
  */
-import type { CutCount, SessionMoves } from "../../../domain/kept-sessions.ts";
+import { type SessionMoves, sumCuts } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { KNOWS_PREPARATION } from "../../../domain/protocol-history.ts";
+import { KNOWS_FAILOVER_MOVES, KNOWS_PREPARATION } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isReporting, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
@@ -106,13 +106,49 @@ export function remainingMoveMs(state: ClusterState): number {
 /** Emits how many sessions all connectors together have moved or cut, if any connector uses `keep_sessions`. */
 export function emitSessionsMoved(ctx: StepContext, op: number): void {
   const reports = listSessionMoves(ctx, ctx.live.handedOver?.from);
-  if (reports.length === 0) return;
-  const counts = new Map<string, number>();
-  for (const { reason, count } of reports.flatMap(({ cut }) => cut))
-    counts.set(reason, (counts.get(reason) ?? 0) + count);
-  const cut: CutCount[] = [...counts].map(([reason, count]) => ({ reason, count }));
+  if (reports.length > 0) emit(ctx, { kind: "sessions-moved", op, ...sumMoves(reports) }, op);
+}
+
+function sumMoves(reports: SessionMoves[]): Pick<SessionMoves, "moved" | "parked" | "cut"> {
+  const cut = sumCuts(reports.flatMap((each) => each.cut));
   const sum = (key: "moved" | "parked"): number => reports.reduce((total, each) => total + each[key], 0);
-  emit(ctx, { kind: "sessions-moved", op, moved: sum("moved"), parked: sum("parked"), cut }, op);
+  return { moved: sum("moved"), parked: sum("parked"), cut };
+}
+
+/** How long after a failover its sessions are counted at the latest. Polls come often enough to need no timer. */
+const FAILOVER_MOVES_MS = 10_000;
+
+/** Begins to wait for the connectors' counts. Call this when a failover has opened the primary of the newest epoch. */
+export function awaitFailoverMoves(ctx: StepContext, op: number): void {
+  const { reigns, epoch: to } = ctx.durable;
+  const from = reigns.findLast(({ epoch, opened }) => opened && epoch < to)?.epoch;
+  if (from) ctx.live = { ...ctx.live, awaitedMoves: { op, from, to, openedAt: ctx.live.at, routedAt: {} } };
+}
+
+/** Emits how many sessions the last failover has moved or cut, once the connectors have finished with them. */
+export function advanceFailoverMoves(ctx: StepContext): void {
+  const { awaitedMoves, hosts, at } = ctx.live;
+  if (!awaitedMoves) return;
+  const { op, from, to, openedAt } = awaitedMoves;
+  const routedAt = { ...awaitedMoves.routedAt };
+  const reports: SessionMoves[] = [];
+  let isWaiting = false;
+  for (const [name, { poll, handledAt }] of Object.entries(hosts)) {
+    const { forecast, sessions } = poll.connector ?? {};
+    if (poll.protocol < KNOWS_FAILOVER_MOVES || !forecast?.keepsSessions || !isReporting(ctx, name)) continue;
+    if (handledAt >= openedAt) routedAt[name] ??= handledAt;
+    const moves = sessions && sessions.epoch >= from && sessions.epoch < to ? sessions : null;
+    if (moves) reports.push(moves);
+    // A report from before the new route may be incomplete, or be about a switch that was undone in the same epoch.
+    if (moves?.parked !== 0 || handledAt <= (routedAt[name] ?? Infinity)) isWaiting = true;
+  }
+  // The next switch or failover will replace the connectors' reports.
+  const isOvertaken = ctx.durable.plan?.kind === "switch" || ctx.durable.phase.kind !== "reigning";
+  const isOver = !isWaiting || isOvertaken || at - openedAt >= FAILOVER_MOVES_MS;
+  ctx.live = { ...ctx.live, awaitedMoves: isOver ? null : { ...awaitedMoves, routedAt } };
+  const total = sumMoves(reports);
+  // The failover's operation has ended, so the event goes into no transcript.
+  if (isOver && total.moved + total.parked + total.cut.length > 0) emit(ctx, { kind: "sessions-moved", op, ...total });
 }
 
 /**

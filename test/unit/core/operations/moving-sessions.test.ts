@@ -89,12 +89,13 @@ test("the report on an earlier switch is neither waited for nor counted", () => 
 });
 
 // Spec: KEEP-4
-test("only the epoch to which a switch has handed over inherits sessions", () => {
+test("the epoch to which a switch has handed over inherits sessions, and the next one does not get that from it", () => {
   const cluster = switchRows["switch-holding"]();
   const left = epochOf(cluster);
   liveUntil(cluster, () => stepOf(cluster) === undefined);
   expect(writersRoute(cluster)).toMatchObject({ epoch: left + 1, inherits: left });
   killServer(cluster, "db3");
+  say(cluster, "db3", { server: { isWhole: false } });
   liveUntil(cluster, () => epochOf(cluster) > left + 1 && writersRoute(cluster).target !== null);
   expect(writersRoute(cluster).inherits).toBeUndefined();
 });

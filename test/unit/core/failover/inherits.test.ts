@@ -1,0 +1,231 @@
+/** Which failovers let connectors move sessions, and how the moved sessions are counted. Spec: KEEP-4 */
+import { describe, expect, test } from "vitest";
+import type { DurableState, PhaseOf } from "#shared/core/cluster/state.ts";
+import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import {
+  ask,
+  type Cluster,
+  epochOf,
+  IN_RECOVERY,
+  pass,
+  passWithout,
+  phaseOf,
+  poll,
+  type PollPatch,
+  position,
+  releasedPatch,
+  REPLICAS,
+  ROUTER,
+  runningCluster,
+  secondReign,
+  setDurable,
+} from "../builders.ts";
+import { listen, reasonsOf, routeOf } from "../listening.ts";
+import { failing, type Fault, killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
+import { endStreams, round, synchronous, talk } from "../synchronous.ts";
+
+const STAYS_DOWN: Fault = { obey: (host) => (host === "db1" ? {} : undefined) };
+
+function settled(): Cluster {
+  const cluster = synchronous();
+  round(cluster);
+  return cluster;
+}
+
+function untilOpened(cluster: Cluster, fault = STAYS_DOWN): void {
+  const isOpened = (phase = phaseOf(cluster)) => phase.kind === "reigning" && phase.epoch > 1 && phase.opened;
+  liveUntil(cluster, isOpened, fault);
+}
+
+function inherited(cluster: Cluster) {
+  say(cluster, ROUTER, { protocol: PROTOCOL_VERSION });
+  const route = routeOf(cluster, "read-write");
+  expect(route.target).not.toBeNull();
+  return route.inherits;
+}
+
+/** db1's agent reports its server's death. `meanwhile` runs before the replicas report, and so before the election. */
+function failOver(cluster: Cluster, server: PollPatch["server"] = {}, meanwhile?: (cluster: Cluster) => void): Cluster {
+  const released = releasedPatch(1);
+  poll(cluster, "db1", { ...released, server: { ...released.server, ...server } });
+  expect(phaseOf(cluster).kind).toBe("collecting");
+  meanwhile?.(cluster);
+  endStreams(cluster);
+  untilOpened(cluster);
+  return cluster;
+}
+
+const withPhase = (patch: Partial<PhaseOf<"collecting">>) => (cluster: Cluster) =>
+  setDurable(cluster, { phase: { ...(phaseOf(cluster) as PhaseOf<"collecting">), ...patch } });
+const withDurable = (change: (durable: DurableState) => Partial<DurableState>) => (cluster: Cluster) =>
+  setDurable(cluster, change(cluster.state.durable));
+const withReplicas = (server: PollPatch["server"]) => (cluster: Cluster) =>
+  REPLICAS.forEach((host) => say(cluster, host, { server: { ...server } }));
+
+describe("the next epoch inherits sessions", () => {
+  test("with synchronous durability, although the end of the old log is unknown", () => {
+    expect(inherited(failOver(settled(), { isWhole: false }))).toBe(1);
+  });
+
+  test("with asynchronous durability, if the winner has the whole log", () => {
+    expect(inherited(failOver(runningCluster()))).toBe(1);
+  });
+
+  test("if the same member is opened again", () => {
+    const cluster = runningCluster();
+    setDurable(cluster, { policy: "manual" });
+    killServer(cluster, "db1");
+    say(cluster, "db1", { releaseCause: "lease-lost", server: { report: IN_RECOVERY } });
+    untilOpened(cluster, {});
+    expect(phaseOf(cluster)).toMatchObject({ primary: "db1" });
+    expect(inherited(cluster)).toBe(1);
+  });
+
+  test("until the old primary reports that commits did not wait", () => {
+    const cluster = failOver(settled(), { isWhole: false });
+    const repairs = [{ seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2" as const], gapMs: 800 }];
+    poll(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, repairs } } });
+    expect(inherited(cluster)).toBeUndefined();
+  });
+});
+
+describe("the next epoch inherits no sessions", () => {
+  test("with asynchronous durability, if the host is lost", () => {
+    expect(inherited(secondReign())).toBeUndefined();
+  });
+
+  test.each<[string, PollPatch["server"]]>([
+    ["is longer than the winner's", { position: position("0/3000100") }],
+    ["was not read to its end", { isWhole: false }],
+    ["has no position", { position: null }],
+    ["has diverged from the winner's", { position: position("0/3000100", 7, [[1, "0/2000000"]]) }],
+  ])("with asynchronous durability, if the old log %s", (_, server) => {
+    expect(inherited(failOver(runningCluster(), server))).toBeUndefined();
+  });
+
+  const filtered = { ...UNKNOWN_HEALTH, troubles: [{ code: "replication-filters", detail: "" }] };
+  test.each<[string, (cluster: Cluster) => void]>([
+    ["the election is forced", withPhase({ isForced: true })],
+    ["an operator has accepted a loss", withPhase({ mayLose: true })],
+    ["the old primary's death is only asserted", withPhase({ proof: "asserted" })],
+    ["the old log may be incomplete", withDurable(() => ({ incompleteLog: { epoch: 1, cause: "fsync was off" } }))],
+    [
+      "commits did not wait under `degrade`",
+      withDurable(({ syncSets }) => ({ syncSets: [...syncSets, { ...syncSets[0]!, k: 0, members: [], from: null }] })),
+    ],
+    ["the coordinator's restore is unconfirmed", withDurable(() => ({ restoration: { kind: "unconfirmed" } }))],
+    [
+      "the reign was reconstructed",
+      withDurable(({ reigns }) => ({ reigns: reigns.map((each) => ({ ...each, proof: "restated" })) })),
+    ],
+    [
+      "the old primary had a duplicate agent",
+      withDurable(({ identities }) => ({
+        identities: { ...identities, db1: { ...identities["db1"]!, forkedEpoch: 1 } },
+      })),
+    ],
+    ["the winner has replication filters", withReplicas({ health: filtered })],
+  ])("with synchronous durability, if %s", (_, meanwhile) => {
+    expect(inherited(failOver(settled(), { isWhole: false }, meanwhile))).toBeUndefined();
+  });
+
+  test("if nobody saw whether the last commits waited", () => {
+    const cluster = settled();
+    for (let second = 0; second < 3; second += 1) {
+      pass(cluster, 1_000);
+      poll(cluster, "db1", { server: { report: { state: "unresponsive" } } });
+      for (const host of REPLICAS) talk(cluster, host);
+    }
+    expect(inherited(failOver(cluster, { isWhole: false }))).toBeUndefined();
+  });
+
+  test("from an epoch that never opened", () => {
+    const cluster = settled();
+    killServer(cluster, "db1");
+    untilOpened(cluster, {
+      obey: (host, command) =>
+        command.kind === "promote" && command.epoch === 2
+          ? { ...failing(command), released: 2, releaseCause: "promotion-failed" }
+          : STAYS_DOWN.obey?.(host, command),
+    });
+    expect([epochOf(cluster), inherited(cluster)]).toEqual([3, undefined]);
+  });
+});
+
+test.each([
+  ["confirmed", 1],
+  ["forced", undefined],
+] as const)(
+  "after a %s takeover and the loss of a synchronous primary's host, inherits is %s",
+  (standing, expected) => {
+    const cluster = settled();
+    restartCoordinator(cluster);
+    setDurable(cluster, { installation: { ...cluster.state.durable.installation, standing } });
+    untilOpened(cluster, { silent: ["db1"] });
+    expect(inherited(cluster)).toBe(expected);
+  },
+);
+
+describe("the sessions of a failover", () => {
+  function report(cluster: Cluster, moves: Partial<SessionMoves>, protocol = PROTOCOL_VERSION): void {
+    const sessions = { epoch: 1, leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
+    const forecast = { keepsSessions: true, wouldCut: [] };
+    const connector = { pid: 7, state: "online" as const, created: 0, active: 0, targets: [], forecast, sessions };
+    say(cluster, ROUTER, { protocol, connector });
+  }
+
+  function failedOver(moves: Partial<SessionMoves>, protocol?: number) {
+    const cluster = runningCluster();
+    const told = listen(cluster);
+    report(cluster, moves, protocol);
+    failOver(cluster);
+    const [{ op } = { op: 0 }] = reasonsOf(told, "failover-completed");
+    return { cluster, op, counted: () => reasonsOf(told, "sessions-moved") };
+  }
+
+  test("are counted once, after the failover has ended and none waits any more", () => {
+    const { cluster, op, counted } = failedOver({ parked: 3 });
+    expect(cluster.state.durable.operation).toBeNull();
+    live(cluster, 200, STAYS_DOWN);
+    expect(counted()).toEqual([]);
+    const cut = [{ reason: "busy", count: 1 }];
+    report(cluster, { moved: 2, cut });
+    live(cluster, 100, STAYS_DOWN);
+    expect(counted()).toEqual([{ kind: "sessions-moved", op, moved: 2, parked: 0, cut }]);
+    passWithout(cluster, 11_000, []);
+    expect(counted()).toHaveLength(1);
+  });
+
+  test("are not taken from a report that is older than the new route", () => {
+    const { cluster, counted } = failedOver({ moved: 9 });
+    report(cluster, { moved: 2 });
+    live(cluster, 200, STAYS_DOWN);
+    expect(counted()).toMatchObject([{ moved: 2 }]);
+  });
+
+  test("are counted after a timeout if some still wait", () => {
+    const { cluster, counted } = failedOver({ parked: 3 });
+    passWithout(cluster, 11_000, []);
+    expect(counted()).toMatchObject([{ moved: 0, parked: 3 }]);
+  });
+
+  test("are counted before a switch replaces the reports", () => {
+    const { cluster, op, counted } = failedOver({ parked: 3 });
+    live(cluster, 500, STAYS_DOWN);
+    ask(cluster, { kind: "switch", to: "db3" });
+    live(cluster, 100, STAYS_DOWN);
+    expect(counted()).toMatchObject([{ op, parked: 3 }]);
+  });
+
+  test.each<[string, Partial<SessionMoves>, number]>([
+    ["there were none", {}, PROTOCOL_VERSION],
+    ["the report is about another epoch", { epoch: 0, moved: 2 }, PROTOCOL_VERSION],
+    ["the connector is too old to move any", { moved: 2 }, 5],
+  ])("are not mentioned if %s", (_, moves, protocol) => {
+    const { cluster, counted } = failedOver(moves, protocol);
+    passWithout(cluster, 11_000, []);
+    expect([counted(), cluster.state.live.awaitedMoves]).toEqual([[], null]);
+  });
+});
