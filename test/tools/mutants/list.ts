@@ -4,6 +4,7 @@ import { COORDINATOR_FAULTS } from "./coordinators.ts";
 import { DURABILITY_FAULTS } from "./durability.ts";
 import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
+import { INHERITS_FAULTS } from "./inherits.ts";
 import { LIVING_FAULTS } from "./living.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
 import { REACH_FAULTS } from "./reach.ts";
@@ -2143,6 +2144,7 @@ export const FAULTS: readonly Fault[] = [
     replace: "if (!hasDuplicateAgent(ctx, member)) return forgetAgent",
     tests: ["test/unit/core/failover/bootstrap.test.ts"],
   },
+  ...INHERITS_FAULTS,
   ...LIVING_FAULTS,
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,

@@ -1,0 +1,112 @@
+/** One fault for each condition under which a failover lets sessions move. */
+import type { Fault } from "./fault.ts";
+
+const WINNER = "shared/core/cluster/failover/winner.ts";
+const KEEP_4 = { rule: "KEEP-4", tests: ["test/unit/core/failover/inherits.test.ts"] };
+
+export const INHERITS_FAULTS: readonly Fault[] = [
+  {
+    id: "inherits-unopened",
+    what: "an epoch that never opened is inherited",
+    file: WINNER,
+    search: "if (!reign?.opened) return false;",
+    replace: "if (!reign) return false;",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-unconfirmed",
+    what: "sessions move although the coordinator's restore is unconfirmed",
+    file: WINNER,
+    search: "ctx.durable.restoration !== null || reign.proof",
+    replace: "reign.proof",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-restated",
+    what: "sessions of a reconstructed reign move",
+    file: WINNER,
+    search: ' || reign.proof === "restated") return false;',
+    replace: ") return false;",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-forced",
+    what: "sessions move after an operator has forced the election or accepted a loss",
+    file: WINNER,
+    search: "if (mayLoseCommits(phase) || phase.proof",
+    replace: "if (phase.proof",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-asserted",
+    what: "sessions move although the old primary's death is only asserted",
+    file: WINNER,
+    search: ' || phase.proof === "asserted") return false;',
+    replace: ") return false;",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-unobserved",
+    what: "sessions move although nobody saw whether the last commits waited",
+    file: WINNER,
+    search: 'if (ctx.events.some(({ kind }) => kind === "durability-unobserved")) return false;',
+    replace: "",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-incomplete-log",
+    what: "sessions move although the old log may lack commits",
+    file: WINNER,
+    search: "if (whyLogIsIncomplete(ctx, phase) !== undefined) return false;",
+    replace: "",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-from-duplicate",
+    what: "sessions move although the old primary had a duplicate agent",
+    file: WINNER,
+    search: "if (!isIntactSince(ctx.durable, { primary: deposed, epoch })) return false;",
+    replace: "",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-filtered",
+    what: "sessions move to a member that may lack rows",
+    file: WINNER,
+    search: 'harm === "may-lack-rows"',
+    replace: "harm === undefined",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-diverged",
+    what: "sessions move to a member whose log has diverged from the old primary's",
+    file: WINNER,
+    search: 'comparePositions(end, best.position) === "diverged"',
+    replace: "false",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-unknown-end",
+    what: "sessions move although an asynchronous primary's position is unknown",
+    file: WINNER,
+    search: ": !isProtected(ctx)) return false;",
+    replace: ": false) return false;",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-possible-loss",
+    what: "sessions move although commits may be lost",
+    file: WINNER,
+    search: "return possibleLoss(ctx, phase, { best, candidates }) === null;",
+    replace: "return true;",
+    ...KEEP_4,
+  },
+  {
+    id: "inherits-after-late-gap",
+    what: "sessions still move after the old primary has reported a gap",
+    file: "shared/core/cluster/durability/observed.ts",
+    search: "ctx.live = { ...ctx.live, handedOver: null };",
+    replace: "void 0;",
+    ...KEEP_4,
+  },
+];
