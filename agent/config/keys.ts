@@ -241,6 +241,11 @@ export const zConnector = z
     keep_sessions: zBoolean
       .default(false)
       .describe("whether idle sessions move to the new primary in a switch, instead of being terminated"),
+    keep_in_failover: zBoolean
+      .default(true)
+      .describe(
+        "for `keep_sessions`: whether idle sessions also [survive a failover](../operate/keeping-sessions.md#in-a-failover) that has lost nothing",
+      ),
     password_file: zText
       .optional()
       .describe("for `keep_sessions`: the applications' passwords, in libpq's format, with mode 600"),

@@ -12,7 +12,7 @@
  * With `keep_sessions` there is also `talking`, in which the keeper (the protocol-specific code that moves a session)
  * exchanges its own messages with the server to log in, save or restore the session. A saved client is `held` again,
  * and then restored on the next server. If the connector terminates TLS, a client may start in `received`, for the
- * handshake.
+ * handshake. An idle session whose server is lost is `held` too, if it has a snapshot of its state.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
@@ -22,12 +22,15 @@ import { NOTHING } from "./bytes.ts";
 import { Attempt, type AttemptOptions } from "./attempt.ts";
 import { isBeginRequest } from "./begin-request.ts";
 import type { Carrier } from "./carrier/carrier.ts";
-import type { Allowance, DrainGate } from "./drain-gate.ts";
+import type { DrainGate } from "./drain-gate.ts";
+import { DrainPass } from "./drain-pass.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
 import { readFirstPacket } from "./first-packet.ts";
 import { completeCancelLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
+import { REPORT_MARGIN_MS } from "./keep/ended-sessions.ts";
+import type { CatalogOutcome, CatalogPurpose } from "./keep/keeper.ts";
 import type { IsPasswordMissing } from "./keep/missing-passwords.ts";
 import { KeptSession, type ExchangePurpose, KeeperExchange } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
@@ -38,7 +41,7 @@ import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
 import { closeWith, closeNowWith, type ClientError } from "./refusal.ts";
 import type { Destination, RouteChange } from "#shared/core/connector/route-rules.ts";
-import { resetLink, Session } from "./session.ts";
+import { resetLink, SERVER_LEFT, Session } from "./session.ts";
 import { RestartLogin, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
 import { reportFault } from "../process/faults.ts";
 
@@ -101,6 +104,8 @@ export interface ConnectionContext {
   /** Returns for how many more milliseconds `covers` stays true, unless a new route arrives. */
   coveredForMs: (destination: Destination) => number;
   isSuperseded: (destination: Destination) => boolean;
+  /** Whether the server of the current route is known to have been running after `ms`. */
+  wasServerSeenAfter: (ms: number) => boolean;
   refusal: () => ClientError;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
@@ -155,20 +160,20 @@ type PhaseOf<K extends ConnectionPhase["kind"]> = Extract<ConnectionPhase, { kin
 const RETRY_MS = 100;
 /** The time that a login is assumed to take at most, from the server's first response. */
 const LOGIN_MS = 1_000;
-/** A client that has only just connected probably closes its session by itself, so a switch lets it go on. */
-const NEW_SESSION_MS = 500;
+const SUPERSEDED = "its server is no longer the one for this port";
 const STOPPING = "the connector is stopping, or was set offline";
 /** Larger than any startup packet. If a client sends more than this before the server responds, reading pauses. */
 const MAX_EARLY_BYTES = 65_536;
 
 export class Connection {
+  readonly acceptedMs: number;
+  readonly pass: DrainPass;
   /** Replaced when the connector terminates the client's TLS. */
   #link: Link;
   readonly #context: ConnectionContext;
   /** Null unless the servers expect the PROXY protocol. */
   readonly #proxyHeader: Buffer | null;
   readonly #kept: KeptSession | null;
-  readonly #acceptedMs: number;
   readonly #locks: RecentLocks;
   /** Saves the session when its locks are no longer waited for. */
   #lockTimer: NodeJS.Timeout | undefined;
@@ -177,9 +182,6 @@ export class Connection {
   #early: Buffer = NOTHING;
   #hasHoldTimedOut = false;
   #isOverdue = false;
-  #allowance: Allowance = "statements";
-  /** For how many rounds of a switch a BEGIN has been delayed. Null if none is. */
-  #beginWaitedRounds: number | null = null;
   /** Members that have failed in this round of attempts, and that the next attempt skips. */
   readonly #tried = new Set<MemberName>();
 
@@ -190,13 +192,14 @@ export class Connection {
   constructor(client: Socket, context: ConnectionContext, received: Buffer | null = null) {
     this.#link = { raw: client, stream: client };
     this.#context = context;
-    this.#acceptedMs = context.now();
+    this.acceptedMs = context.now();
+    this.pass = new DrainPass(context.gate, context.now);
     this.#locks = new RecentLocks(context.now);
     this.#proxyHeader = context.sendProxy === false ? null : (received ?? proxyHeader(client));
     this.#holdTimer = setTimeout(this.#onHoldTimeout, context.holdTimeoutMs);
     client.on("error", ignoreError);
     client.once("close", this.#onClientClosed);
-    this.#kept = context.moves && new KeptSession(context.moves, this.#createSessionEnds());
+    this.#kept = context.moves && new KeptSession(context.moves, this.#createSessionEnds(), context.now());
     if (this.#receive()) return;
     client.on("data", this.#onEarlyData).once("end", this.#onEarlyEnd);
     this.#dial();
@@ -294,12 +297,12 @@ export class Connection {
   }
 
   /**
-   * Reads the catalog ahead of a switch, on a separate connection so that the client is not blocked. If this fails, the
+   * Reads the catalog on a separate connection, so that the client is not blocked. If this fails ahead of a switch, the
    * first save reads the catalog. Spec: KEEP-7
    */
-  async readCatalog(signal: AbortSignal): Promise<void> {
+  async readCatalog(signal: AbortSignal, purpose: CatalogPurpose = "switch"): Promise<CatalogOutcome> {
     const [{ destination, catalogKey }, kept] = [this, this.#kept];
-    if (!destination || !kept || catalogKey === null) return;
+    if (!destination || !kept || catalogKey === null) return "interrupted";
     const dialled = await new Promise<ReturnType<Attempt["handOver"]> | null>((resolve) => {
       const onConnected = (): void => resolve(attempt.handOver());
       const attempt = this.#startAttempt(destination, {
@@ -308,12 +311,12 @@ export class Connection {
         onFailed: () => resolve(null),
       });
     });
-    if (!dialled) return;
+    if (!dialled) return "interrupted";
     const raw = dialled.server.on("error", ignoreError);
     const mayPass = (): boolean => this.#context.covers(destination);
-    await kept.readCatalog(
+    return kept.readCatalog(
       { destination, server: { link: { raw, stream: raw }, first: dialled.response }, mayPass },
-      signal,
+      { signal, purpose },
     );
   }
 
@@ -323,6 +326,28 @@ export class Connection {
    */
   async saveIfIdle(isPasswordMissing: IsPasswordMissing): Promise<void> {
     if (this.findBlocker(isPasswordMissing) === null) await this.#save().catch(this.#fail);
+  }
+
+  get isSnapshotDue(): boolean {
+    const [kept, { lastTrafficMs }] = [this.#kept, this];
+    const blocker = kept?.keeper.snapshotBlocker ?? null;
+    if (!kept || blocker === null || blocker === "unsynced-commits") return false;
+    return kept.snapshots.isDue(this.#context.now(), { lastTrafficMs, mayRepeat: blocker === "not-saved" });
+  }
+
+  get isReadyForSnapshot(): boolean {
+    const [phase, kept, { covers, gate, isPreparing }] = [this.#phase, this.#kept, this.#context];
+    if (phase.kind !== "session" || !kept || !covers(phase.destination) || gate.isDraining || isPreparing())
+      return false;
+    return kept.keeper.isIdle && phase.session.isQuiet && kept.keeper.mayTakeSnapshot;
+  }
+
+  /** Reads the session's state, so that it can survive a failover. Spec: KEEP-8 */
+  async takeSnapshot(): Promise<void> {
+    const [phase, kept] = [this.#phase, this.#kept];
+    if (phase.kind !== "session" || !kept || !this.isReadyForSnapshot) return;
+    kept.snapshots.recordTaken(this.#context.now());
+    await this.#interrupt(phase, { purpose: "snapshot", kept, request: NOTHING });
   }
 
   /** Whether a switch wants the session off its server, and the session may still be able to move. */
@@ -342,17 +367,19 @@ export class Connection {
 
   /** Whether a round of a switch has let this client in, and it still waits for its server's first response. */
   get isEntering(): boolean {
-    if (this.#allowance !== "transaction") return false;
+    if (this.pass.allowance !== "transaction") return false;
     return this.#phase.kind === "held" || this.#phase.kind === "opening" || this.isParked || this.isWaitingForResponse;
   }
 
-  /** Called when a round of a switch begins. A waiting client may then run one transaction. Spec: SWITCH-12 */
-  allowTransaction(): void {
-    const phase = this.#phase;
-    if (this.#beginWaitedRounds !== null) this.#beginWaitedRounds += 1;
-    // A delayed BEGIN is more often a client's next transaction than its second session, so it misses the first round.
-    if (phase.kind === "held" ? !this.isDormant : (this.#beginWaitedRounds ?? 0) >= 2) this.#allowance = "transaction";
-    if (phase.kind === "session") this.onRoute("renewed");
+  /** Whether the client is held although it wants to log in or has sent a request. */
+  get isWaiting(): boolean {
+    return this.#phase.kind === "held" && !this.isDormant;
+  }
+
+  /** Called when a round of a switch begins. Spec: SWITCH-12 */
+  onRound(): void {
+    this.pass.countRound();
+    if (this.#phase.kind === "session") this.onRoute("renewed");
   }
 
   /** Holds a client again that has sent its server nothing yet, and saves an idle session. */
@@ -360,7 +387,7 @@ export class Connection {
     const phase = this.#phase;
     // A session that cannot move keeps its allowance, because its login may not be complete yet.
     const isPassingThrough = phase.kind === "session" && !this.isLeaving;
-    if (this.#allowance === "transaction" && !isPassingThrough) this.#allowance = "statements";
+    if (this.pass.allowance === "transaction" && !isPassingThrough) this.pass.allowance = "statements";
     if (phase.kind === "opening" && phase.sent === 0) this.#runGuarded(() => this.#dial());
     else this.#leaveIfIdle();
   }
@@ -369,7 +396,7 @@ export class Connection {
   #isLetIn(request: Buffer): boolean {
     const beginsTransaction = (): boolean =>
       this.#kept?.keeper.beginsImplicitly === true || isBeginRequest(request) || takesLock(request);
-    return this.#context.gate.admits(this.#allowance, beginsTransaction);
+    return this.#context.gate.admits(this.pass.allowance, beginsTransaction);
   }
 
   /** Whether a switch is about to terminate this session, because the connector cannot move it. */
@@ -378,25 +405,9 @@ export class Connection {
     return gate.isDraining && !isForReaders && !(moves?.keepsSessions && this.#kept?.passthroughReason === null);
   }
 
-  /**
-   * Delays the next BEGIN of a session that awaits its termination, so that it ends between two transactions.
-   * Spec: SWITCH-12
-   */
-  #mayPassThrough(request: Buffer): boolean {
-    const isBegin = this.#awaitsTermination && isBeginRequest(request);
-    if (isBegin && this.#allowance !== "transaction") {
-      const isNew = this.#allowance === "statements" && this.#context.now() - this.#acceptedMs < NEW_SESSION_MS;
-      if (!isNew) this.#beginWaitedRounds ??= 0;
-      return this.#beginWaitedRounds === null;
-    }
-    if (isBegin) this.#allowance = "nothing";
-    this.#beginWaitedRounds = null;
-    return true;
-  }
-
   #nextDestination(): Destination | null {
     const isLetIn = !this.isDormant && this.#isLetIn(this.#early);
-    if (isLetIn && this.#context.gate.isOpenToAll) this.#allowance = "transaction";
+    if (isLetIn && this.#context.gate.isOpenToAll) this.pass.allowTransaction();
     return this.#context.nextDestination(this.#tried, { isMoving: this.isParked, isLetIn });
   }
 
@@ -413,6 +424,14 @@ export class Connection {
     if (blocker !== null && blocker !== "busy") return blocker;
     const account = kept.keeper.passwordFileAccount;
     return account && isPasswordMissing(account, phase.destination.target) ? "no-password" : null;
+  }
+
+  /** Like `findBlocker`, for a failover that finds the session idle. Returns "kept" if no reason is known. Spec: KEEP-8 */
+  predictFailover(isPasswordMissing: IsPasswordMissing): CutReason | "kept" | null {
+    if (this.#phase.kind !== "session" || !this.#phase.session.isClientOpen) return null;
+    const blocker = this.findBlocker(isPasswordMissing) ?? this.#kept?.keeper.snapshotBlocker ?? "busy";
+    if (blocker === NOT_KEPT) return null;
+    return blocker === "busy" ? "kept" : blocker;
   }
 
   /** The server that is being dialled or used, or null if there is none. */
@@ -441,8 +460,8 @@ export class Connection {
         else phase.talk.wake();
         return;
       case "session":
-        if (this.#context.isSuperseded(phase.destination)) this.destroy();
-        else phase.session.advance();
+        if (!this.#context.isSuperseded(phase.destination)) phase.session.advance();
+        else if (!this.#outliveServer(SUPERSEDED)) this.destroy();
         return;
       case "cancelling":
         for (const [destination, end] of phase.waits) if (this.#context.isSuperseded(destination)) end();
@@ -479,7 +498,6 @@ export class Connection {
    */
   vacate(): void {
     if (this.#kept) this.#kept.stayReason = null;
-    this.#allowance = "statements";
     if (this.isDormant) this.#holdParked();
     this.#watchForTermination();
     this.#leaveIfIdle();
@@ -528,14 +546,14 @@ export class Connection {
       phase.session.resetServer();
       return phase.session.closeClient(this.#describeEnd(phase.destination));
     }
-    const isMoving = this.isParked || (phase.kind === "talking" && phase.talk.purpose === "save");
+    const isMoving = this.isParked || (phase.kind === "talking" && phase.talk.isInSession);
     const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.buildMidstreamError(STOPPING);
     if (last && this.#client.writable) this.#closeWith(last, closeNowWith);
     else this.#client.destroy();
   }
 
   #describeEnd(destination: Destination): string {
-    if (this.#context.isSuperseded(destination)) return "its server is no longer the one for this port";
+    if (this.#context.isSuperseded(destination)) return SUPERSEDED;
     return this.#context.covers(destination) ? STOPPING : "its server is not known to be in service any more";
   }
 
@@ -543,13 +561,19 @@ export class Connection {
     if (this.#relayCancel()) return;
     this.#leavePhase();
     this.#tried.clear();
-    const staysSaved = this.isDormant && this.#context.isPreparing();
+    const orphan = this.#kept?.orphan;
+    const awaitsFailover = !!orphan && !this.#context.isSuperseded(orphan.server);
+    // A server that has outlived the session has ended it on purpose, as with KILL.
+    if (awaitsFailover && this.#context.wasServerSeenAfter(orphan.sinceMs + REPORT_MARGIN_MS))
+      return this.#closeOrphan(orphan.why);
+    const staysSaved = awaitsFailover || (this.isDormant && this.#context.isPreparing());
     const destination = staysSaved ? null : this.#nextDestination();
     if (destination) {
       this.#open(destination);
       return;
     }
     this.#phase = { kind: "held", retry: null };
+    if (this.#context.gate.isDraining && this.isWaiting && !this.pass.arrival) this.pass.recordWaiting();
     if (this.#hasHoldTimedOut) this.#refuse();
   }
 
@@ -737,10 +761,13 @@ export class Connection {
         edit: toServer ? (chunk) => (this.#leaveBefore(chunk) ? NOTHING : toServer(chunk)) : undefined,
         isHolding,
       },
-      toClient: { first: greeting, edit: toClient },
+      toClient: {
+        first: greeting,
+        edit: toClient && ((chunk) => (this.#outlivesCrash(chunk) ? NOTHING : toClient(chunk))),
+      },
       hasLoggedIn: this.#kept?.passthroughReason === null,
       mayForward: () => covers(destination),
-      mayForwardRequest: (request) => this.#mayPassThrough(request),
+      mayForwardRequest: (request) => this.pass.mayPassThrough(request, this.#awaitsTermination),
       // During a switch the carrier thread gets no time to forward, so it hands the traffic back. The connector must
       // see how the session ends.
       lending: carrier && {
@@ -751,6 +778,7 @@ export class Connection {
       buildFinalError: (why) =>
         this.#kept?.passthroughReason === null ? this.#kept.keeper.buildMidstreamError(why) : null,
       onServerLeft: (how) => this.#onServerLeft(destination, { how, ageMs: now() - sinceMs }),
+      outlivesServer: () => this.#outliveServer(SERVER_LEFT),
       onFault: this.#fail,
       onServerClosed: () => {
         if (session.isTerminatedByServer) this.#countCut(destination);
@@ -778,7 +806,57 @@ export class Connection {
   }
 
   #countCut(destination: Destination): void {
-    if (this.#context.isVacated(destination)) this.#kept?.countCut();
+    const [kept, { isVacated, isSuperseded, isForReaders, now }] = [this.#kept, this.#context];
+    if (isVacated(destination)) return kept?.countCut();
+    if (isForReaders || !kept?.moves.keepsInFailover) return;
+    const reason = kept.passthroughReason ?? ((kept.keeper.isIdle && kept.failoverBlocker) || "busy");
+    kept.countCut(reason, isSuperseded(destination) ? null : now());
+  }
+
+  #outlivesCrash(chunk: Buffer): boolean {
+    const keeper = this.#kept?.keeper;
+    return keeper?.isIdle === true && keeper.announcesCrash?.(chunk) === true && this.#outliveServer(SERVER_LEFT);
+  }
+
+  /**
+   * Keeps the client of an idle session whose server is gone, if its snapshot is still true. The client is held until a
+   * route shows whether a failover has lost nothing. Returns false if the session must end instead. Spec: KEEP-8
+   */
+  #outliveServer(why: string): boolean {
+    const [phase, kept, context] = [this.#phase, this.#kept, this.#context];
+    if (phase.kind !== "session" || !kept?.moves.keepsInFailover || context.isForReaders) return false;
+    // A switch counts on the sessions that it ends being gone.
+    if (context.isVacated(phase.destination)) return false;
+    const { keeper } = kept;
+    // A server that has announced the end of just this session is not gone, and a client may have logged out.
+    const isUnaware = keeper.isIdle && phase.session.isClientQuiet && keeper.buildMidstreamError(why) !== null;
+    if (!isUnaware || kept.failoverBlocker !== null) return false;
+    const { destination, session } = phase;
+    session.detach();
+    session.resetServer();
+    keeper.leaveLostServer();
+    kept.orphan = { server: destination, sinceMs: context.now(), why };
+    if (why === SERVER_LEFT) context.failed(destination.target.member, "closed by the server");
+    this.#readEarly();
+    this.#park(kept, destination);
+    return true;
+  }
+
+  /** Sends the error that the client would have got when its server was lost. */
+  #closeOrphan(why: string): void {
+    const kept = this.#kept;
+    if (!kept) return;
+    this.#closeWith(
+      (this.isDormant ? kept.keeper.buildMidstreamError(why) : kept.keeper.buildCutError(why)) ?? NOTHING,
+    );
+    kept.from = kept.orphan = null;
+  }
+
+  #park(kept: KeptSession, from: Destination): void {
+    kept.from = from;
+    this.#phase = { kind: "held", retry: null };
+    this.#context.sessionEnded(from.target.member);
+    this.#holdParked();
   }
 
   /** Has the keeper relay the client's login, or restore its saved session. */
@@ -804,9 +882,8 @@ export class Connection {
   readonly #leaveIfIdle = (): void => {
     const phase = this.#phase;
     if (phase.kind !== "session" || !this.#kept?.mayLeave || !this.#context.isVacated(phase.destination)) return;
-    // A session that has had its transaction gets no more, however its client begins them.
-    if (this.#kept.keeper.transaction !== null) this.#allowance = "nothing";
-    if (!this.#context.gate.admits(this.#allowance, () => false)) this.#save().catch(this.#fail);
+    this.pass.recordTraffic(this.#kept.keeper.transaction !== null);
+    if (!this.#context.gate.admits(this.pass.allowance, () => false)) this.#save().catch(this.#fail);
   };
 
   /**
@@ -817,6 +894,7 @@ export class Connection {
     if (!this.#context.gate.isOpen || !this.isLeaving || request.length === 0 || this.#isLetIn(request)) return false;
     const phase = this.#phase;
     this.#save(request).catch(this.#fail);
+    if (this.#phase !== phase) this.pass.recordWaiting();
     return this.#phase !== phase;
   }
 
@@ -824,16 +902,22 @@ export class Connection {
   async #save(request = NOTHING): Promise<void> {
     const [phase, kept] = [this.#phase, this.#kept];
     if (phase.kind !== "session" || kept?.passthroughReason !== null) return;
-    const { destination, session } = phase;
-    if (!kept.keeper.isIdle || !session.isQuiet) return;
+    if (!kept.keeper.isIdle || !phase.session.isQuiet) return;
     clearTimeout(this.#lockTimer);
     const { remainingMs } = this.#locks;
     if (remainingMs > 0) return void (this.#lockTimer = setTimeout(this.#leaveIfIdle, remainingMs).unref());
-    if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
+    if (kept.moves.saves.take(this.#leaveIfIdle)) await this.#interrupt(phase, { purpose: "save", kept, request });
+  }
+
+  /** Stops forwarding, and lets the keeper query the idle session. The client's requests wait meanwhile. */
+  async #interrupt(
+    { destination, session }: PhaseOf<"session">,
+    { purpose, kept, request }: { purpose: "save" | "snapshot"; kept: KeptSession; request: Buffer },
+  ): Promise<void> {
     session.detach();
     this.#readEarly(Buffer.from(request));
     const server = { link: session.server, first: NOTHING };
-    await this.#runExchange({ purpose: "save", destination, kept, server, dialledMs: null });
+    await this.#runExchange({ purpose, destination, kept, server, dialledMs: null });
   }
 
   async #runExchange(
@@ -880,17 +964,17 @@ export class Connection {
     kept.moves.changed();
     if (outcome === "saved") {
       server.stream.destroySoon();
-      kept.from = destination;
       kept.moves.latestSaveMs = this.#context.now();
-      this.#phase = { kind: "held", retry: null };
-      this.#context.sessionEnded(destination.target.member);
-      this.#holdParked();
+      this.#park(kept, destination);
       return this.#dial();
     }
-    if (talk.purpose !== "save") this.#opened(destination, dialledMs);
+    if (!talk.isInSession) this.#opened(destination, dialledMs);
+    const { lastTrafficMs } = kept;
     const edits = kept.passthroughReason === null ? kept.keeper : (kept.keeper.filter ?? null);
     const hasMoved = !this.#context.isPreparing() && !this.#context.isVacated(destination);
     this.#startForwarding(destination, { server, fromServer, own: kept.resume(hasMoved), edits });
+    // A snapshot is no activity of the client.
+    if (talk.purpose === "snapshot") kept.lastTrafficMs = lastTrafficMs;
     // The route may have changed, or the socket closed, while the keeper was finishing.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }
@@ -919,6 +1003,7 @@ export class Connection {
       this.#readEarly(fromClient ?? NOTHING);
       return this.#dial();
     }
+    if (talk.purpose === "snapshot") return this.#onSnapshotFailed({ destination, kept, why });
     if (talk.purpose !== "save" && (error instanceof ServerUnavailable || (isClosed && talk.purpose === "restore"))) {
       const { fromClient } = talk.end();
       resetLink(talk.server.link);
@@ -931,6 +1016,14 @@ export class Connection {
     this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
   }
 
+  /** A snapshot fails only if the session is broken, which normally means that its server has ended it. */
+  #onSnapshotFailed({ destination, kept, why }: { destination: Destination; kept: KeptSession; why: string }): void {
+    kept.moves.logFailure({ step: "snapshot", member: destination.target.member, why });
+    this.#countCut(destination);
+    this.#context.failed(destination.target.member, why);
+    this.#closeWith(kept.keeper.buildCutError(SERVER_LEFT));
+  }
+
   /**
    * Closes the client with an error, because its session cannot move to the next server. If `loginFailure` is given,
    * the error reports that failed login instead. Spec: KEEP-3
@@ -938,6 +1031,10 @@ export class Connection {
   #cut(reason: CutReason, loginFailure: string | null = null): void {
     const kept = this.#kept;
     if (!kept) return;
+    if (kept.orphan) {
+      this.#closeOrphan(`${kept.orphan.why}, and some sessions cannot continue on another: ${CUT_REASONS[reason]}`);
+      return kept.countCut(reason);
+    }
     if (loginFailure === null) kept.countCut(reason);
     const text =
       loginFailure === null
@@ -982,6 +1079,7 @@ export class Connection {
     const wasDormant = this.isDormant;
     this.#early = Buffer.concat([this.#early, chunk]);
     if (wasDormant && this.#phase.kind === "held") this.#holdParked();
+    if (wasDormant && this.#context.gate.isDraining) this.pass.recordWaiting();
     if (this.#early.length >= MAX_EARLY_BYTES) this.#client.pause();
     if (this.isParked) this.#context.prioritize(this);
     this.#feed();
@@ -1051,7 +1149,7 @@ export class Connection {
   #abandonExchange({ talk, destination, dialledMs }: PhaseOf<"talking">): void {
     talk.end();
     resetLink(talk.server.link);
-    if (talk.purpose === "save") this.#context.sessionEnded(destination.target.member);
+    if (talk.isInSession) this.#context.sessionEnded(destination.target.member);
     else this.#context.openingEnded(destination.target.member);
     if (dialledMs !== null) this.#context.turnEnded(null);
   }

@@ -7,6 +7,7 @@
  * without an error until a timeout.
  */
 import type { LookupFunction, Socket } from "node:net";
+import type { FailoverForecast } from "#shared/domain/cut-forecast.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
@@ -15,8 +16,10 @@ import type { SendProxy } from "./connection.ts";
 import { DrainGate } from "./drain-gate.ts";
 import { type PredictedCut, Forecast } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
-import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
+import type { MoveCounts } from "./keep/move-counts.ts";
+import { type Keeping, Moves } from "./keep/moves.ts";
 import { prepareSessions } from "./keep/preparation.ts";
+import { Snapshots } from "./keep/snapshots.ts";
 import { Listener, type SessionCounts } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "#shared/core/connector/read-only.ts";
@@ -81,6 +84,8 @@ export class Connector {
    * then told so.
    */
   isWatched = false;
+  /** Null unless sessions are kept in a failover. */
+  readonly snapshots: Snapshots | null;
   readonly #options: ConnectorOptions;
   readonly #troubleSignal: ThrottledSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
@@ -91,7 +96,10 @@ export class Connector {
   readonly #moves: Moves | null;
   readonly #gate: DrainGate;
   readonly #forecast = new Forecast(() => this.#predictCuts());
-  /** The latest switch that moved sessions. `isHolding` is true until writers are admitted again. */
+  readonly #failoverForecast = new Forecast(() => this.#readWrite.predictFailover());
+  /** The latest epoch that has had a primary, until a later one begins. */
+  #servedEpoch: number | null = null;
+  /** The latest switch or failover that moved sessions. `isHolding` is true until writers are admitted again. */
   #switch: { epoch: number; isHolding: boolean; preparedFor?: number } | null = null;
   /** Set from the first route with `prepareFor` until writers are held or the switch is cancelled. */
   #preparation: { op: number; ended: AbortController } | null = null;
@@ -116,6 +124,7 @@ export class Connector {
     this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
     const [ports, keepsSessions] = [() => this.#listeners(), this.#moves !== null];
     this.#gate = new DrainGate({ ports, keepsSessions, now, onProgress: options.onHeld });
+    this.snapshots = this.#moves?.keepsInFailover ? new Snapshots(() => this.#readWrite.listMovable(), now) : null;
     const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins, gate: this.#gate };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onProblem, log };
     this.#readWrite = new Listener({
@@ -186,8 +195,12 @@ export class Connector {
       if (route.round) this.#gate.isDraining = true;
       else if (!route.hold) this.#gate.reset();
     }
+    const isFailover = this.#beginFailover(route);
     const change = this.#readWrite.setRoute(route, sentMs);
     if (change === "ignored") return;
+    if (isFailover) this.#pendingMoves = this.#countMoving();
+    if (route.target) this.#servedEpoch = route.epoch;
+    this.#moves?.ended.forgetIfOutlived(this.#readWrite.wasServerSeenAfter);
     this.#followSwitch(route);
     if (sentMs >= this.#newestRouteMs) {
       this.#followPreparation(route);
@@ -195,6 +208,17 @@ export class Connector {
     }
     this.#newestRouteMs = Math.max(this.#newestRouteMs, sentMs);
     if (change === "changed" && route.hold) this.#readWrite.onceHeld(this.#options.onHeld);
+  }
+
+  /** Starts counting sessions if the route ends an epoch without a switch. Returns whether it does. Spec: KEEP-8 */
+  #beginFailover(route: ReadWriteRoute): boolean {
+    const epoch = this.#servedEpoch;
+    if (epoch === null || route.epoch <= epoch) return false;
+    this.#servedEpoch = null;
+    if (!this.#moves?.keepsInFailover || this.#switch?.isHolding) return false;
+    this.#switch = { epoch, isHolding: false };
+    this.#moves.beginFailover();
+    return true;
   }
 
   /**
@@ -293,7 +317,8 @@ export class Connector {
       return { member, created: served.created, active: served.active };
     });
     const sessions = this.#sessionMoves();
-    const forecast = { keepsSessions: this.#moves !== null, wouldCut: this.#forecast.read() };
+    const failover = this.snapshots && { failover: this.#predictFailover() };
+    const forecast = { keepsSessions: this.#moves !== null, wouldCut: this.#forecast.read(), ...failover };
     const [{ state }, { report: round }] = [this.#readWrite, this.#gate];
     return {
       pid: process.pid,
@@ -309,6 +334,12 @@ export class Connector {
 
   *#predictCuts(): Generator<PredictedCut> {
     for (const listener of this.#listeners()) yield* listener.predictCuts();
+  }
+
+  #predictFailover(): FailoverForecast {
+    const counts = this.#failoverForecast.read();
+    const kept = counts.find(({ reason }) => reason === "kept")?.count ?? 0;
+    return { kept, cut: counts.filter(({ reason }) => reason !== "kept") };
   }
 
   #sessionMoves(): SessionMoves | null {
@@ -341,6 +372,8 @@ export class Connector {
   async close(): Promise<void> {
     this.#troubleSignal.close();
     this.#forecast.close();
+    this.#failoverForecast.close();
+    this.snapshots?.close();
     this.#gate.reset();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
     this.#preparation?.ended.abort();

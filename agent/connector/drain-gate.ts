@@ -2,13 +2,15 @@
  * Lets clients through to the old primary while a switch holds new connections, because an open transaction may be
  * waiting for one of them. The gate opens for two reasons:
  *
- * - The coordinator begins another round. Every client that is waiting then may run one transaction.
+ * - The coordinator begins another round. The waiting clients may then run one transaction each. If the connector sees
+ *   the idle transactions, it lets in only the likeliest client for each of them.
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
  * Spec: SWITCH-12
  */
 import type { DrainRound, RoundReport } from "#shared/domain/messages.ts";
+import { type DrainPass, guessSecondSessions } from "./drain-pass.ts";
 
 const TICK_MS = 20;
 /** A kept session's transaction opens the gate after it has been idle for this long. */
@@ -17,18 +19,29 @@ const IDLE_MS = 100;
 const ENTRY_TIMEOUT_MS = 1_000;
 /** The clients of a round get this long to begin their transactions, before their sessions are saved again. */
 const BEGIN_MS = 100;
+/** A client that comes this soon after the end of a transaction is probably the same thread of the application. */
+const NEXT_TRANSACTION_MS = 100;
+/** Guesses can fail, and a second session can use another connector. So every this many rounds all clients are let in. */
+const ROUNDS_PER_FULL_ROUND = 4;
 
 /** What a client may still do on the server that a switch is leaving, while the gate is open. */
 export type Allowance = "nothing" | "statements" | "transaction";
 
+/** A connection, as the gate sees it. */
+export interface GatedClient {
+  readonly pass: DrainPass;
+  /** How long the transaction has been idle, if the session is to be saved. It is 0 while a statement runs. */
+  readonly transactionIdleMs: number | null;
+  readonly isWaiting: boolean;
+  /** Whether a round has let it in, and it is still waiting for its server's first response. */
+  readonly isEntering: boolean;
+  onRound: () => void;
+}
+
 /** A listener, as the gate sees it. */
 export interface GatedPort {
-  /** How long each transaction has been idle whose session is to be saved. It is 0 while a statement runs. */
-  listTransactionsIdleMs: () => number[];
-  /** Whether a client that the round has let in is still waiting for its server's first response. */
-  readonly hasEnteringClients: boolean;
-  /** With `isRound`, the waiting clients are allowed a transaction. */
-  onGateOpened: (isRound: boolean) => void;
+  readonly clients: Iterable<GatedClient>;
+  onGateOpened: () => void;
   onGateClosed: () => void;
 }
 
@@ -49,6 +62,8 @@ export class DrainGate {
   readonly #options: DrainGateOptions;
   #round: (DrainRound & { sinceMs: number }) | null = null;
   #timer: NodeJS.Timeout | null = null;
+  /** When transactions have ended whose threads have not come back yet, oldest first. */
+  #commitsMs: number[] = [];
 
   constructor(options: DrainGateOptions) {
     this.#options = options;
@@ -58,10 +73,43 @@ export class DrainGate {
   follow(round: DrainRound | undefined): void {
     if (!round) return this.#stop();
     if (round.op === this.#round?.op && round.number === this.#round.number) return;
-    this.#round = { ...round, sinceMs: this.#options.now() };
+    const nowMs = this.#options.now();
     this.#timer ??= setInterval(() => this.#tick(), TICK_MS);
-    if (round.number > 0) this.#open(true);
-    else this.report = { number: 0, stalledMs: 0 };
+    if (round.number === 0) {
+      this.#round = { ...round, sinceMs: nowMs };
+      this.report = { number: 0, stalledMs: 0 };
+      return;
+    }
+    const clients = this.#listClients();
+    const idleSinceMs = this.#listTransactionsIdleMs().flatMap((idleMs) => (idleMs >= IDLE_MS ? nowMs - idleMs : []));
+    const isGuessing = idleSinceMs.length > 0 && round.number % ROUNDS_PER_FULL_ROUND !== 0;
+    this.#round = { ...round, sinceMs: nowMs, ...(isGuessing && { openMs: 0 }) };
+    const waiting = clients.filter(({ isWaiting }) => isWaiting).map(({ pass }) => pass);
+    for (const pass of isGuessing ? guessSecondSessions(idleSinceMs, waiting) : waiting) pass.allowTransaction();
+    for (const client of clients) client.onRound();
+    this.#open();
+  }
+
+  recordCommit(): void {
+    this.#commitsMs.push(this.#options.now());
+  }
+
+  /** Whether a transaction has just ended. Each one explains only one arrival. */
+  takeRecentCommit(): boolean {
+    this.#commitsMs = this.#commitsMs.filter((ms) => this.#options.now() - ms < NEXT_TRANSACTION_MS);
+    return this.#commitsMs.shift() !== undefined;
+  }
+
+  #listClients(): GatedClient[] {
+    return this.#options.ports().flatMap(({ clients }) => Array.from(clients));
+  }
+
+  #listTransactionsIdleMs(): number[] {
+    if (!this.#options.keepsSessions) return [];
+    return this.#listClients().flatMap(({ pass, transactionIdleMs: idleMs }) => {
+      pass.hasStalled ||= (idleMs ?? 0) >= IDLE_MS;
+      return idleMs ?? [];
+    });
   }
 
   /** Whether a client may run its next request. `beginsTransaction` is called only if that matters. */
@@ -78,7 +126,9 @@ export class DrainGate {
   /** Called when no switch holds new connections any more. */
   reset(): void {
     this.report = null;
+    if (this.isDraining) for (const { pass } of this.#listClients()) pass.reset();
     this.isDraining = false;
+    this.#commitsMs = [];
     this.#stop();
   }
 
@@ -90,25 +140,26 @@ export class DrainGate {
   }
 
   #tick(): void {
-    const { ports, keepsSessions, now, onProgress } = this.#options;
+    const { keepsSessions, now, onProgress } = this.#options;
     if (!this.#round) return;
     const { number, sinceMs, openMs, forMs } = this.#round;
     const [ageMs, wasEntering] = [now() - sinceMs, this.report?.number !== number];
     if (number === 0 && ageMs < IDLE_MS) return;
-    const isPending = () => ageMs < openMs + ENTRY_TIMEOUT_MS && ports().some((port) => port.hasEnteringClients);
+    const isPending = () =>
+      ageMs < openMs + ENTRY_TIMEOUT_MS && this.#listClients().some(({ isEntering }) => isEntering);
     if (wasEntering && (ageMs < openMs || isPending())) return;
-    const transactions = keepsSessions ? ports().flatMap((port) => port.listTransactionsIdleMs()) : [];
+    const transactions = this.#listTransactionsIdleMs();
     const stalledMs = transactions.reduce((most, idleMs) => Math.max(most, Math.floor(idleMs)), 0);
     this.report = { number, stalledMs };
     const isBeginning = keepsSessions && number > 0 && ageMs < openMs + BEGIN_MS;
     if (ageMs >= forMs || (transactions.length === 0 && !isBeginning)) this.#close();
-    else if (!this.isOpen && stalledMs >= IDLE_MS) this.#open(false);
+    else if (!this.isOpen && stalledMs >= IDLE_MS) this.#open();
     if (wasEntering) onProgress();
   }
 
-  #open(isRound: boolean): void {
+  #open(): void {
     this.isOpen = true;
-    for (const port of this.#options.ports()) port.onGateOpened(isRound);
+    for (const port of this.#options.ports()) port.onGateOpened();
   }
 
   #close(): void {

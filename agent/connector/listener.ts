@@ -241,6 +241,8 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
       if (change === "changed") connection.followHandover();
       if (!this.#waiting.has(connection)) connection.onRoute(change);
     }
+    // Sessions that this route has taken their server from wait for their turn too.
+    if (change === "changed" && this.#options.moves?.keepsInFailover) this.#queueOrphans();
     if (change === "changed") this.#admit(INITIAL_ADMISSIONS);
     return change;
   }
@@ -295,16 +297,14 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     return this.#idlestFirst().filter(({ destination }) => destination?.target.member === member);
   }
 
-  listTransactionsIdleMs(): number[] {
-    return [...this.#connections].flatMap(({ transactionIdleMs }) => transactionIdleMs ?? []);
+  get clients(): ReadonlySet<Connection> {
+    return this.#connections;
   }
 
-  get hasEnteringClients(): boolean {
-    return [...this.#connections].some(({ isEntering }) => isEntering);
-  }
+  /** Whether the server of the current route is known to have been running after `ms`. */
+  readonly wasServerSeenAfter = (ms: number): boolean => this.#options.rules.wasSeenAfter?.(this.#route, ms) ?? false;
 
-  onGateOpened(isRound: boolean): void {
-    if (isRound) for (const connection of this.#connections) connection.allowTransaction();
+  onGateOpened(): void {
     this.#queueHeld();
     this.#admit(INITIAL_ADMISSIONS);
   }
@@ -347,6 +347,23 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     }
   }
 
+  /** The sessions for which nothing is known that would keep them from moving. */
+  listMovable(): Connection[] {
+    const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor);
+    return [...this.#connections].filter(
+      (connection) => connection.phase === "session" && connection.findBlocker(isPasswordMissing) === null,
+    );
+  }
+
+  /** Yields what a failover would do to each connection. Spec: KEEP-8 */
+  *predictFailover(): Generator<PredictedCut> {
+    const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor, MAX_FORECAST_ACCOUNTS);
+    for (const connection of Array.from(this.#connections)) {
+      const reason = connection.predictFailover(isPasswordMissing);
+      yield reason === null ? null : { reason };
+    }
+  }
+
   endSessions(): void {
     for (const connection of this.#connections)
       if (connection.phase === "session" || connection.phase === "talking" || connection.isParked) connection.destroy();
@@ -358,6 +375,14 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     this.#waiting = new Set(held);
     this.#urgent = new Set(held.filter(({ isDormant }) => !isDormant));
     this.#pace = new AdmissionPacer(this.#options.now());
+  }
+
+  #queueOrphans(): void {
+    for (const connection of this.#connections) {
+      if (connection.phase !== "held" || !connection.isDormant) continue;
+      connection.followHandover();
+      this.#waiting.add(connection);
+    }
   }
 
   /**
@@ -495,6 +520,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
       covers: (destination) => rules.covers(this.#route, destination, now()),
       coveredForMs: (destination) => coveredForMs(rules, this.#route, destination, now()),
       isSuperseded: (destination) => rules.isSuperseded(this.#route, destination),
+      wasServerSeenAfter: this.wasServerSeenAfter,
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
       failed: (member, why) => this.#onServerFailed(member, why),
       foundDown: (destination) => {

@@ -22,6 +22,8 @@ export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForward
   /** The server ended the session before the client did, after it had sent data. The server may have failed. */
   onServerLeft: (how: "closed" | "reset") => void;
   onServerClosed: () => void;
+  /** Called first when the server ends the session. Returns true if it has detached the session, to keep its client. */
+  outlivesServer: () => boolean;
   onFault: (error: unknown) => void;
   /**
    * Builds the error that tells the client why its session ends. Returns null if no error can follow the bytes already
@@ -30,7 +32,7 @@ export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForward
   buildFinalError?: ((why: string) => Buffer | null) | undefined;
 }
 
-const SERVER_LEFT = "the server has closed the connection";
+export const SERVER_LEFT = "the server has closed the connection";
 /** A client's logout: PostgreSQL's Terminate, and MySQL's COM_QUIT. */
 const LOGOUTS = ["5800000004", "0100000001"].map((hex) => Buffer.from(hex, "hex"));
 
@@ -77,7 +79,12 @@ export class Session {
 
   /** Whether both sides are open, and no bytes are in flight. */
   get isQuiet(): boolean {
-    return this.isClientOpen && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
+    return this.isClientQuiet && this.server.stream.readable;
+  }
+
+  /** Like `isQuiet`, but the server may be gone. */
+  get isClientQuiet(): boolean {
+    return this.isClientOpen && this.#up.isEmpty && this.#down.isEmpty;
   }
 
   /** Whether the server has ended the session, or has announced that since `watch` was called. */
@@ -126,7 +133,7 @@ export class Session {
   }
 
   /**
-   * Stops forwarding, and leaves both sockets open and paused. `isQuiet` must be true, and the carrier thread must
+   * Stops forwarding, and leaves both sockets open and paused. `isClientQuiet` must be true, and the carrier thread must
    * never have forwarded this session.
    */
   detach(): void {
@@ -144,6 +151,7 @@ export class Session {
   readonly #onClientEnd = (): void => keepAliveSoon(this.server.raw);
 
   readonly #onServerEnd = (): void => {
+    if (this.#options.outlivesServer()) return;
     const last = this.#buildFinalError(SERVER_LEFT);
     if (last) this.#options.client.write(last);
     this.#reportServerLeft("closed");
@@ -151,6 +159,7 @@ export class Session {
 
   readonly #onServerClose = (hadError: boolean): void => {
     const { readableEnded } = this.server.stream;
+    if (!readableEnded && this.#options.outlivesServer()) return;
     // A server that has closed responds to further client bytes with a reset, so a reset after EOF is no new failure.
     if (hadError && !readableEnded) this.#reportServerLeft("reset");
     if (hadError || !readableEnded) this.closeClient(SERVER_LEFT);

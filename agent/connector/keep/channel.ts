@@ -168,6 +168,14 @@ export class Channel {
     return this.#unread.take(bytes);
   }
 
+  /** Consumes bytes without keeping them. They do not count towards `maxBytes`. */
+  async skip(bytes: number): Promise<void> {
+    for (let left = bytes; left > 0;) {
+      await this.peek(1);
+      left -= this.#unread.take(Math.min(left, this.#unread.length)).length;
+    }
+  }
+
   /** Puts bytes back, so that the next read returns them first. */
   unread(bytes: Buffer): void {
     this.#unread.push(Buffer.concat([bytes, this.#unread.take()]));

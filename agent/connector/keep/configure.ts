@@ -17,6 +17,7 @@ export interface KeepingConfig {
   port: number;
   protocol?: "postgres" | "mysql" | undefined;
   keep_sessions: boolean;
+  keep_in_failover?: boolean;
   keep_settings?: string | undefined;
   server_tls: TlsMode;
   server_ca_file?: string | undefined;
@@ -44,6 +45,7 @@ export function configureKeeping(
   return {
     protocol: config.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
     keepsSessions: config.keep_sessions,
+    keepsInFailover: config.keep_in_failover !== false,
     passwordFor: options.passwordFor,
     tls: { mode: config.server_tls, context },
     ...(clientMode !== "passthrough" && {

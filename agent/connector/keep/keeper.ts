@@ -44,6 +44,12 @@ export interface KeptEnds extends SessionEnds {
   onCutLater?: (reason: CutReason, why: string) => void;
 }
 
+/** A failover needs more of a catalog than a switch does, because it cannot ask the sessions. */
+export type CatalogPurpose = "switch" | "failover";
+
+/** `refused` means that the server has rejected the login or a query, and would do so again. */
+export type CatalogOutcome = "read" | "interrupted" | "refused";
+
 export interface SessionAccount {
   user: string;
   database: string;
@@ -107,9 +113,25 @@ export interface Keeper {
    * Logs in on an extra connection, reads the catalog for all sessions with this key, and logs out. It may run
    * concurrently with any other method.
    */
-  readCatalog: (server: Channel) => Promise<void>;
+  readCatalog: (server: Channel, purpose: CatalogPurpose) => Promise<void>;
   /** Queries the idle session for its state. If the session can move, this also logs out of the server. */
   save: (server: Channel) => Promise<SaveResult>;
+  /**
+   * Reads the state of the idle session, which then continues unchanged. The catalog must have been read for a failover.
+   * Resolves with the bytes that must be sent to the client. Spec: KEEP-8
+   */
+  takeSnapshot: (server: Channel) => Promise<Buffer>;
+  /** Whether the client would not notice a snapshot now, provided that the session is idle. */
+  readonly mayTakeSnapshot: boolean;
+  /**
+   * Why the session could not continue from its snapshot, or null if no reason is known. A restore also counts as a
+   * snapshot. It is read often, so it must be cheap.
+   */
+  readonly snapshotBlocker: CutReason | null;
+  /** Whether these bytes, which the server has sent to an idle session, say only that the whole server is going down. */
+  announcesCrash?: (chunk: Buffer) => boolean;
+  /** Called instead of `save` if the server is gone. `restore` then uses the snapshot, or finds that it cannot. */
+  leaveLostServer: () => void;
   /**
    * Logs in at another server and restores the saved state. It may be retried. Resolves with the bytes that must be
    * sent to the client.

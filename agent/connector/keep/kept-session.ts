@@ -2,10 +2,12 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
-import { Channel, type Link } from "./channel.ts";
-import type { Keeper } from "./keeper.ts";
+import { Channel, ChannelClosed, type Link } from "./channel.ts";
+import { ServerUnavailable } from "./errors.ts";
+import type { CatalogOutcome, CatalogPurpose, Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./login-limits.ts";
+import { SnapshotSchedule } from "./snapshots.ts";
 import { setAwakeTimeout } from "../../os/awake-clock.ts";
 
 /**
@@ -13,14 +15,18 @@ import { setAwakeTimeout } from "../../os/awake-clock.ts";
  * instead.
  */
 const EXCHANGE_TIMEOUT_MS = 10_000;
-/** Reading a catalog may take longer, because no client waits for it. */
-const CATALOG_TIMEOUT_MS = 120_000;
+/**
+ * Reading a catalog may take longer, because no client waits for it. So may a snapshot, because its timeout ends a
+ * session whose server may only have paused.
+ */
+const BACKGROUND_TIMEOUT_MS = 120_000;
 
-export type ExchangePurpose = "login" | "save" | "restore" | "catalog";
+export type ExchangePurpose = "login" | "save" | "snapshot" | "restore" | "catalog";
 
 const MAX_BYTES: Record<ExchangePurpose, number> = {
   login: 262_144,
   save: 67_108_864,
+  snapshot: 67_108_864,
   restore: 67_108_864,
   catalog: 67_108_864,
 };
@@ -40,6 +46,9 @@ export class KeptSession {
    * server.
    */
   from: Destination | null = null;
+  /** Set while the session waits for a failover, because it has lost its server without being saved. */
+  orphan: { server: Destination; sinceMs: number; why: string } | null = null;
+  readonly snapshots: SnapshotSchedule;
   /** Whether the connection to any of the session's servers was encrypted. */
   wasEncrypted = false;
   /** When the session last had traffic. */
@@ -48,8 +57,9 @@ export class KeptSession {
   #pendingForClient: Buffer[] = [];
   #isCut = false;
 
-  constructor(moves: Moves, ends: SessionEnds) {
+  constructor(moves: Moves, ends: SessionEnds, nowMs: number) {
     this.moves = moves;
+    this.snapshots = new SnapshotSchedule(nowMs);
     this.keeper = moves.protocol.keeper({ ...ends, onCutLater: (reason, why) => moves.cutLater(reason, why) });
   }
 
@@ -63,13 +73,19 @@ export class KeptSession {
     return this.passthroughReason ?? this.keeper.blocker;
   }
 
+  /** Why the session would not survive a failover even if it were idle, or null if no reason is known. Spec: KEEP-8 */
+  get failoverBlocker(): CutReason | null {
+    return this.blocker ?? this.keeper.snapshotBlocker;
+  }
+
   /**
-   * Runs the keeper's login, save or restore. For a save, the caller must hold a slot of `moves.saves`, which is
+   * Runs the keeper's login, save, snapshot or restore. For a save, the caller must hold a slot of `moves.saves`, which is
    * released here. Rejects if the keeper does.
    */
   async run({ purpose, client, server }: KeeperExchange): Promise<"saved" | "continues"> {
     if (client) this.passthroughReason = await this.keeper.login(client, server);
     else if (purpose === "restore") this.#pendingForClient.push(await this.keeper.restore(server));
+    else if (purpose === "snapshot") this.#pendingForClient.push(await this.keeper.takeSnapshot(server));
     else {
       const { stayReason, toClient } = await this.keeper.save(server).finally(() => this.moves.saves.release());
       this.#pendingForClient.push(toClient);
@@ -85,8 +101,8 @@ export class KeptSession {
    */
   async readCatalog(
     connection: Pick<KeeperExchangeOptions, "destination" | "server" | "mayPass">,
-    signal: AbortSignal,
-  ): Promise<void> {
+    { signal, purpose }: { signal: AbortSignal; purpose: CatalogPurpose },
+  ): Promise<CatalogOutcome> {
     const { moves, wasEncrypted } = this;
     const exchange = new KeeperExchange({
       ...connection,
@@ -98,10 +114,12 @@ export class KeptSession {
     });
     const interrupt = (): void => exchange.interrupt("the preparation is over");
     signal.addEventListener("abort", interrupt);
-    if (!signal.aborted) await this.keeper.readCatalog(exchange.server).catch(() => {});
+    const reading = signal.aborted ? null : this.keeper.readCatalog(exchange.server, purpose);
+    const outcome = (await reading?.then(() => "read" as const, classifyFailure)) ?? "interrupted";
     signal.removeEventListener("abort", interrupt);
     exchange.end();
     exchange.server.link.stream.destroySoon();
+    return outcome;
   }
 
   /**
@@ -111,14 +129,16 @@ export class KeptSession {
    */
   resume(isCounted: boolean): Buffer {
     if (this.from !== null && isCounted) this.moves.count("moved");
-    this.from = null;
+    this.from = this.orphan = null;
     return Buffer.concat(this.#pendingForClient.splice(0));
   }
 
-  countCut(reason: CutReason = this.stayReason ?? this.blocker ?? "busy"): void {
-    if (!this.#isCut) this.moves.count(reason);
+  /** With `endedMs`, the session has ended with its server, and counts only if a failover follows. */
+  countCut(reason: CutReason = this.stayReason ?? this.blocker ?? "busy", endedMs: number | null = null): void {
+    if (!this.#isCut && endedMs === null) this.moves.count(reason);
+    if (!this.#isCut && endedMs !== null) this.moves.ended.add(reason, endedMs);
     this.#isCut = true;
-    this.from = null;
+    this.from = this.orphan = null;
     this.stayReason = reason;
   }
 
@@ -126,6 +146,10 @@ export class KeptSession {
     this.keeper.close();
     this.moves.changed();
   }
+}
+
+function classifyFailure(error: unknown): CatalogOutcome {
+  return error instanceof ChannelClosed || error instanceof ServerUnavailable ? "interrupted" : "refused";
 }
 
 export interface KeeperExchangeOptions {
@@ -141,7 +165,7 @@ export interface KeeperExchangeOptions {
   onServerData: () => void;
 }
 
-/** The channels that a keeper uses for one login, save, restore or catalog read. */
+/** The channels that a keeper uses for one login, save, snapshot, restore or catalog read. */
 export class KeeperExchange {
   readonly purpose: ExchangePurpose;
   readonly server: Channel;
@@ -179,8 +203,13 @@ export class KeeperExchange {
         onEnd: () => this.client?.link.stream.destroy(),
       });
     if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
-    const timeoutMs = purpose === "catalog" ? CATALOG_TIMEOUT_MS : EXCHANGE_TIMEOUT_MS;
+    const timeoutMs = purpose === "catalog" || purpose === "snapshot" ? BACKGROUND_TIMEOUT_MS : EXCHANGE_TIMEOUT_MS;
     if (!client) this.#cancelTimeout = setAwakeTimeout(timeoutMs, () => this.interrupt(`no answer in ${timeoutMs} ms`));
+  }
+
+  /** Whether the exchange runs in the client's established session. */
+  get isInSession(): boolean {
+    return this.purpose === "save" || this.purpose === "snapshot";
   }
 
   wake(): void {

@@ -1,12 +1,14 @@
 /**
  * The state that all sessions of one connector share under `keep_sessions`, and the counts of moved and cut sessions.
  */
-import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
+import { EndedSessions } from "./ended-sessions.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
+import { MoveCounts } from "./move-counts.ts";
 
 /** Failures are logged at most this often, because all sessions of a pool fail at once for the same reason. */
 const FAILURE_LOG_INTERVAL_MS = 1_000;
@@ -22,6 +24,8 @@ export interface Keeping {
   passwordFor?: KeepingOptions["passwordFor"];
   /** False if the connector takes part in logins only to encrypt the connection to the server. */
   keepsSessions?: boolean;
+  /** Whether idle sessions also survive a failover that has lost nothing. */
+  keepsInFailover?: boolean;
 }
 
 /**
@@ -60,31 +64,19 @@ export class SaveSlots {
   }
 }
 
-export class MoveCounts {
-  moved = 0;
-  readonly #cut = new Map<CutReason, number>();
-
-  get cut(): CutCount[] {
-    return [...this.#cut].map(([reason, count]) => ({ reason, count }));
-  }
-
-  add(outcome: CutReason | "moved"): void {
-    if (outcome === "moved") this.moved += 1;
-    else this.#cut.set(outcome, (this.#cut.get(outcome) ?? 0) + 1);
-  }
-}
-
 export class Moves {
   readonly protocol: KeepingProtocol;
   readonly tls: ServerTls;
   readonly clientTls: ClientTls | undefined;
   readonly keepsSessions: boolean;
+  readonly keepsInFailover: boolean;
   readonly passwordFor: Keeping["passwordFor"];
   readonly saves = new SaveSlots(MAX_CONCURRENT_SAVES);
   /** The counts since the connector started. */
   readonly totals = new MoveCounts();
-  /** The counts since the latest switch began. */
+  /** The counts since the latest switch or failover began. */
   latest = new MoveCounts();
+  readonly ended = new EndedSessions();
   /** When a session last left its server. */
   latestSaveMs = -Infinity;
   readonly #changes: ThrottledSignal;
@@ -99,6 +91,7 @@ export class Moves {
     this.clientTls = clientTls;
     this.passwordFor = passwordFor;
     this.keepsSessions = keepsSessions;
+    this.keepsInFailover = keepsSessions && keeping.keepsInFailover === true;
     this.#changes = new ThrottledSignal(CHANGE_SIGNAL_INTERVAL_MS, onChange);
     this.#failures = new ThrottledSignal(FAILURE_LOG_INTERVAL_MS, () =>
       log.warn(this.#failure, "a session was not kept"),
@@ -110,9 +103,15 @@ export class Moves {
     this.protocol.beginSwitch?.();
   }
 
-  count(outcome: CutReason | "moved"): void {
-    this.totals.add(outcome);
-    this.latest.add(outcome);
+  /** Called when an epoch has ended without a switch. The sessions that ended with its server count as cut. */
+  beginFailover(): void {
+    this.beginSwitch();
+    for (const { reason, count } of this.ended.take().cut) this.count(reason, count);
+  }
+
+  count(outcome: CutReason | "moved", sessions = 1): void {
+    this.totals.add(outcome, sessions);
+    this.latest.add(outcome, sessions);
     this.changed();
   }
 

@@ -22,7 +22,7 @@ export interface MovableSession {
   /** Sessions with the same key need the same catalog. */
   readonly catalogKey: string | null;
   readonly idleMs: number;
-  readCatalog: (signal: AbortSignal) => Promise<void>;
+  readCatalog: (signal: AbortSignal) => Promise<unknown>;
   saveIfIdle: (lacksPassword: IsPasswordMissing) => Promise<void>;
   /**
    * Whether a reader's current transaction has already been given its time to finish, so that the switch does not wait
@@ -51,7 +51,7 @@ export async function prepareSessions(
 async function forEachConcurrently(
   sessions: readonly MovableSession[],
   signal: AbortSignal,
-  work: (session: MovableSession) => Promise<void>,
+  work: (session: MovableSession) => Promise<unknown>,
 ): Promise<void> {
   const queue = sessions.values();
   const worker = async (): Promise<void> => {

@@ -126,6 +126,7 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   // A writer's session may move only to a primary that has all of its commits. Otherwise the client would not notice
   // that a commit was lost. Spec: KEEP-4
   mayMove: (from, to) => to.epoch === from.epoch || to.inherits === from.epoch,
+  wasSeenAfter: ({ heardMs = -Infinity }, ms) => heardMs > ms,
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),
 };
 

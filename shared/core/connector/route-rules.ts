@@ -16,7 +16,7 @@ export interface Destination {
    * route.
    */
   isFallback?: boolean;
-  /** Set if this primary took over in a switch: the earlier epoch from which it has every commit. */
+  /** Set if this primary took over without a loss: the earlier epoch from which it has every commit. */
   inherits?: Epoch | undefined;
 }
 
@@ -49,6 +49,8 @@ export interface RouteRules<State, AnyRoute extends Route> {
    * allowed.
    */
   mayMove?: (from: Destination, to: Destination) => boolean;
+  /** Whether the server of the current route is known to have been running after `ms`. Absent if that is never known. */
+  wasSeenAfter?: (state: State, ms: number) => boolean;
   /** When each of the current routes expires; empty while they name no server. */
   proofEndsMs: (state: State) => number[];
 }

@@ -13,6 +13,7 @@ import { COM, type ProtocolDialect } from "./packets.ts";
 import { type PrepareRequest, PreparedStatements } from "./statements.ts";
 import { findEffects } from "./sql-effects.ts";
 import { SessionHistory } from "./session-history.ts";
+import type { MysqlSnapshot } from "./snapshot.ts";
 import type { SqlRequest } from "./losses.ts";
 
 /** Only this much of a longer request is inspected. Spec: KEEP-5 */
@@ -38,6 +39,8 @@ export class MysqlActivity {
   /** The latest statement ended with an ERR packet. That has no status flags, so a transaction may be open. */
   hasFailed = false;
   isAutocommit = true;
+  /** The latest snapshot of the session's state, which is told of everything that may change that state. */
+  snapshot: MysqlSnapshot | null = null;
   readonly #options: MysqlActivityOptions;
   readonly #requests = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
   readonly #responses = new PacketRelay(RESPONSE_HEAD_BYTES, (head) => this.#fromServer(head));
@@ -169,6 +172,7 @@ export class MysqlActivity {
 
   #command(head: PacketHead): PacketAction {
     const { payload } = head;
+    if (this.snapshot) this.snapshot.hasRun = true;
     switch (payload[0] ?? -1) {
       case COM.query:
         return this.#query(head);
@@ -183,6 +187,7 @@ export class MysqlActivity {
       case COM.fetch:
         return this.#statementCommand(payload);
       case COM.initDb:
+        this.#outdateSnapshot();
         this.history.change("database", payload.toString("latin1"));
         return this.#expectResponse(payload, ({ error }) => error !== null && this.history.change("database", null));
       case COM.setOption: {
@@ -240,6 +245,8 @@ export class MysqlActivity {
     const text = payload.toString("latin1", 1);
     const { tally, context } = this.history;
     const preparation = { request, effects: findEffects(text, true), counted: tally.countedAs(text), context };
+    // Merely preparing an assignment can change a user variable.
+    if (preparation.effects.plainCommand === null) this.#outdateSnapshot();
     this.statements.beginPrepare();
     this.#openRequest = { response: new ResponseTracker(payload, this.#options.dialect), onEnd: () => {}, preparation };
     return "pass";
@@ -249,7 +256,7 @@ export class MysqlActivity {
     const statement = this.statements.translateId(head.payload);
     if (!statement) return this.#expectResponse(head.payload);
     const { effects, counted, request: prepared } = statement;
-    const text = this.history.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
+    const text = this.history.needsText ? (prepared?.toString("latin1", 1) ?? "") : "";
     const request = { effects, counted, text, isComplete: prepared !== null, isPrepared: true };
     // Detects a statement that was executed before a move, and runs for the first time since under another database or
     // other settings. MySQL may prepare it again at this execution, and would then use other settings than the previous
@@ -285,10 +292,13 @@ export class MysqlActivity {
     const lost = knownLoss ?? this.history.losses.findReadBy(request, this.history.variables);
     if (lost !== null) {
       this.#isCut = true;
-      this.#options.cut(`the statement may depend on ${lost}, which the connector could not keep in a switch`);
+      this.#options.cut(
+        `the statement may depend on ${lost}, which the connector could not keep when it moved the session`,
+      );
       return false;
     }
     this.history.begin(request);
+    this.snapshot?.recordStatement(request.isComplete ? request.effects.plainCommand : null);
     this.#awaitsFoundRows = request.effects.countsRows;
     return true;
   }
@@ -301,7 +311,12 @@ export class MysqlActivity {
     if (setsNextTransaction && !this.#isInTransaction) this.#awaitsTransaction = true;
   }
 
+  #outdateSnapshot(): void {
+    if (this.snapshot) this.snapshot.isStale = true;
+  }
+
   #reset(): void {
+    this.#outdateSnapshot();
     this.statements.clear();
     this.history.reset();
     [this.#awaitsTransaction, this.#awaitsFoundRows] = [false, false];

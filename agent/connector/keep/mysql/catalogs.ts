@@ -71,15 +71,32 @@ async function queryStoredCode(
   const schemaFilter = hasManyDatabases ? "= DATABASE()" : NOT_SYSTEM_SCHEMA;
   const [triggers, views, sequences] = await queries.query("the list of stored programs", [
     `SELECT event_object_table, 'TRIGGER', action_statement ${from("triggers", "event_object")} ${schemaFilter}`,
-    `SELECT table_name, 'VIEW', view_definition ${from("views", "table")} ${schemaFilter} AND view_definition <> ''`,
+    `SELECT table_name, 'VIEW', view_definition ${from("views", "table")} ${schemaFilter}`,
     ...(queries.dialect.isMariadb
       ? [`SELECT table_schema, table_name ${from("tables", "table")} ${schemaFilter} AND table_type = 'SEQUENCE'`]
       : []),
   ]);
+  const readableViews = parsePrograms(views?.rows).filter(({ code }) => code !== null);
+  const isComplete =
+    !hasManyDatabases && readableViews.length === views?.rows.length && (await seesAllTriggers(queries));
   return new StoredCode(
-    [...routines, ...parsePrograms(triggers?.rows), ...parsePrograms(views?.rows)],
+    [...routines, ...parsePrograms(triggers?.rows), ...readableViews],
     sequences?.rows.map((row) => row.map((name) => quoteIdentifier(name ?? "")).join(".")) ?? [],
+    isComplete,
   );
+}
+
+/** A table's triggers are listed only with the privilege TRIGGER, so every grant that allows writes must include it. */
+async function seesAllTriggers(queries: MysqlQueries): Promise<boolean> {
+  const [grants] = await queries.tryQuery(["SHOW GRANTS"]);
+  if (!grants || grants.error) return false;
+  const granted = grants.rows.map(([text]) => /^GRANT (.*?) ON (\S+)/.exec(text ?? "") ?? []);
+  const allowing = (privileges: RegExp): string[] =>
+    granted.filter(([, list = ""]) => privileges.test(list)).map(([, , object = ""]) => object);
+  const shown = allowing(/\b(?:TRIGGER|ALL PRIVILEGES)\b/);
+  const isShown = (object: string): boolean =>
+    [object, object.replace(/\.`[^`]*`$/, ".*"), "*.*"].some((scope) => shown.includes(scope));
+  return allowing(/\b(?:INSERT|UPDATE|DELETE)\b/).every(isShown);
 }
 
 function parsePrograms(rows: TextRow[] = []): StoredProgram[] {

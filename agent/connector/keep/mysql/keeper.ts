@@ -22,7 +22,9 @@ import { Kills } from "./kills.ts";
 import type { SessionCredentials } from "./credentials.ts";
 import { logIn, readInitialPacket } from "./login.ts";
 import { COM, type ProtocolDialect, PacketStream } from "./packets.ts";
-import { type MysqlSessionState, MysqlStateTransfer } from "./state.ts";
+import { MysqlSnapshot } from "./snapshot.ts";
+import { findSnapshotObstacle, type MysqlSessionState, MysqlStateTransfer } from "./state.ts";
+import type { StoredCode } from "./stored-code.ts";
 import { CannotMove } from "../errors.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
@@ -32,6 +34,8 @@ interface SharedMysqlState extends Pick<KeepingOptions, "passwordFor"> {
   admission: MysqlAdmission;
   ids: SessionIds;
   states: MysqlStateTransfer;
+  /** By catalog key, the stored programs as they were when they were last read. */
+  latestCode: Map<string | null, StoredCode>;
 }
 
 /** A session that has logged in and can be moved to another server. */
@@ -56,6 +60,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
     admission: new MysqlAdmission(),
     ids: new SessionIds(),
     states: new MysqlStateTransfer(),
+    latestCode: new Map(),
   };
   return {
     ids: shared.ids,
@@ -74,7 +79,10 @@ class MysqlKeeper implements Keeper {
   /** Set only during the login, when an error needs the client's current sequence id. */
   #client: PacketStream | null = null;
   #session: TrackedMysqlSession | null = null;
-  #state: MysqlSessionState | null = null;
+  /** Set between leaving a server and the restore. It is a snapshot if the server was lost. */
+  #state: MysqlSessionState | MysqlSnapshot | null = null;
+  /** Why the latest snapshot could not be taken. */
+  #snapshotFailure: CutReason | null = null;
   /** The session's connection ids. Unlike `#session`, this is also set for a session that can never move. */
   #idEntry: SessionIdEntry | null = null;
   #isClosed = false;
@@ -169,10 +177,24 @@ class MysqlKeeper implements Keeper {
     return this.#session && JSON.stringify(toAccount(this.#session.hello));
   }
 
+  get mayTakeSnapshot(): boolean {
+    const [session, code] = [this.#session, this.#shared.latestCode.get(this.catalogKey)];
+    if (!session || !code || findSnapshotObstacle(session, code) !== null) return false;
+    return !session.activity.history.hasFragileDiagnostics;
+  }
+
+  get snapshotBlocker(): CutReason | null {
+    const [session, code] = [this.#session, this.#shared.latestCode.get(this.catalogKey)];
+    if (!session || !code) return "not-saved";
+    const { activity } = session;
+    const blocker = findSnapshotObstacle(session, code) ?? this.#snapshotFailure;
+    return blocker ?? (activity.snapshot ? activity.snapshot.findBlocker(activity, code) : "not-saved");
+  }
+
   async readCatalog(channel: Channel): Promise<void> {
     if (!this.#session) return;
     const { server } = await this.#logInAgain(channel, this.#session);
-    await this.#shared.states.readCatalog(server, this.#session.dialect);
+    this.#shared.latestCode.set(this.catalogKey, await this.#shared.states.readCatalog(server, this.#session.dialect));
     await channel.write(buildPacket(0, Buffer.of(COM.quit)));
   }
 
@@ -180,10 +202,30 @@ class MysqlKeeper implements Keeper {
     if (!this.#session) throw new Error("no session has logged in");
     const state = this.blocker ?? (await this.#shared.states.save(new PacketStream(server), this.#session));
     if (typeof state === "string") return { stayReason: state, toClient: NOTHING };
-    this.#state = state;
     await server.write(buildPacket(0, Buffer.of(COM.quit)));
-    this.#shared.ids.move(this.#session.idEntry, null);
+    this.#leave(state);
     return { stayReason: null, toClient: NOTHING };
+  }
+
+  async takeSnapshot(server: Channel): Promise<Buffer> {
+    const [session, code] = [this.#session, this.#shared.latestCode.get(this.catalogKey)];
+    if (!session || !code) return NOTHING;
+    this.#setSnapshot(session, await this.#shared.states.takeSnapshot(new PacketStream(server), session, code));
+    return NOTHING;
+  }
+
+  #setSnapshot({ activity }: TrackedMysqlSession, state: MysqlSessionState | CutReason): void {
+    this.#snapshotFailure = typeof state === "string" ? state : null;
+    activity.snapshot = typeof state === "string" ? null : new MysqlSnapshot(state);
+  }
+
+  leaveLostServer(): void {
+    this.#leave(this.#session?.activity.snapshot ?? null);
+  }
+
+  #leave(state: MysqlSessionState | MysqlSnapshot | null): void {
+    this.#state = state;
+    if (this.#session) this.#shared.ids.move(this.#session.idEntry, null);
   }
 
   async restore(channel: Channel): Promise<Buffer> {
@@ -191,8 +233,13 @@ class MysqlKeeper implements Keeper {
     if (!session || !state) throw new Error("no session was saved");
     const { idEntry, activity } = session;
     const { server, connectionId } = await this.#logInAgain(channel, session);
-    await this.#shared.states.restore(server, session, state);
+    const { states } = this.#shared;
+    const restored = await (state instanceof MysqlSnapshot
+      ? states.restoreSnapshot(server, session, state)
+      : states.restore(server, session, state).then(() => state));
     this.#state = null;
+    // The session has just the state that was restored, so it needs no snapshot for the next failover.
+    this.#setSnapshot(session, restored);
     activity.moved();
     this.#shared.ids.move(idEntry, { member: channel.target.member, id: connectionId });
     return NOTHING;

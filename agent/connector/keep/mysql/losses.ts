@@ -16,6 +16,7 @@ const READERS = {
   "FOUND_ROWS()": /(?<![a-z_])found_rows\b/i,
   "ROW_COUNT()": /row_count|%\s{0,64}rowcount/i,
   "the warnings": /show\b[^;]{0,256}?\b(?:warnings|errors)\b|diagnostics|\b(?:warning|error)_count|sqlcode|sqlerrm/i,
+  "LAST_INSERT_ID()": /last_insert_id|@@[\w.`]{0,16}identity|sql_auto_is_null/i,
   "LASTVAL()": /lastval|currval|previous\b/i,
   "@@last_gtid": /last_gtid/i,
   "the profiles": /show\b[^;]{0,256}?\bprofiles?\b|information_schema\W{1,64}(?:profiling|optimizer_trace)/i,
@@ -35,7 +36,8 @@ const BEFORE_EXECUTION = new Set([1_210, 1_243]);
 const DYNAMIC = String.raw`(?<![a-z_])execute\b`;
 const SELECT = /^\s{0,64}select\b/i;
 /** MariaDB keeps the warnings until a statement uses a table. */
-const USES_TABLE = /^\s{0,64}(?:insert|update|delete|replace|select\b[^'"#(;]{0,1024}\bfrom\s{1,64}(?!dual)[\w`])/i;
+export const USES_TABLE =
+  /^\s{0,64}(?:insert|update|delete|replace|select\b[^'"#(;]{0,1024}\bfrom\s{1,64}(?!dual)[\w`])/i;
 
 export class Losses {
   readonly #isMariadb: boolean;
@@ -79,14 +81,15 @@ export class Losses {
   }
 
   reset(): void {
-    for (const loss of ["ROW_COUNT()", "LASTVAL()", "a user variable"] as const) this.#readers.delete(loss);
+    for (const loss of ["ROW_COUNT()", "LAST_INSERT_ID()", "LASTVAL()", "a user variable"] as const)
+      this.#readers.delete(loss);
   }
 }
 
 export interface SqlRequest {
   effects: SqlEffects;
   counted: CounterKind;
-  /** The SQL text. For a prepared statement it is empty, unless the session has values that a move lost. */
+  /** The SQL text. For a prepared statement it is empty, unless `SessionHistory.needsText` is true. */
   text: string;
   /** False if `text` is truncated, or is preceded by query attributes. */
   isComplete: boolean;

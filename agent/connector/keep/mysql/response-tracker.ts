@@ -37,6 +37,11 @@ export class ResponseTracker {
   /** The error code, if the response ended with an ERR packet. */
   error: number | null = null;
   results = 0;
+  /** The sums over all results. */
+  warnings = 0;
+  affectedRows = 0;
+  /** The number of rows in all result sets, or null if there was none. */
+  rows: number | null = null;
   readonly #hasEof: boolean;
   readonly #wantsCursor: boolean;
   #phase: ResponsePhase;
@@ -77,6 +82,7 @@ export class ResponseTracker {
       case "columns":
         return this.#column(payload);
       case "rows":
+        this.rows = (this.rows ?? 0) + Number(!isEnd);
         if (!isEnd) return "row";
         this.#endResult(payload);
         return "other";
@@ -111,9 +117,11 @@ export class ResponseTracker {
   #endResult(payload: Buffer): void {
     // In an OK packet, affected_rows and last_insert_id come before the status flags. In an EOF packet, the warning
     // count does.
-    const offset =
-      payload[0] === EOF && this.#hasEof ? 3 : readLengthEncoded(payload, readLengthEncoded(payload, 1).end).end;
+    const [isEof, affected] = [payload[0] === EOF && this.#hasEof, readLengthEncoded(payload, 1)];
+    const offset = isEof ? 3 : readLengthEncoded(payload, affected.end).end;
     this.status = readInt(payload, offset, 2);
+    this.warnings += readInt(payload, isEof ? 1 : offset + 2, 2);
+    if (!isEof) this.affectedRows += affected.value;
     this.results += 1;
     this.#phase = (this.status & STATUS.moreResults) === 0 ? "over" : "result";
   }

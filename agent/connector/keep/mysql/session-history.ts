@@ -3,11 +3,14 @@
  * responses show. Spec: KEEP-3
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { Losses, type SqlRequest } from "./losses.ts";
+import { Losses, type SqlRequest, USES_TABLE } from "./losses.ts";
+import type { ResponseTracker } from "./response-tracker.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
-import { type StatementOutcome, Tally } from "./tally.ts";
+import { Tally } from "./tally.ts";
 
 const MAX_REMEMBERED_TEXT = 1_024;
+/** Putting back a larger FOUND_ROWS() would make the client wait. */
+const MAX_FOUND_ROWS_FOR_SNAPSHOT = 1_000;
 
 export class SessionHistory {
   readonly losses: Losses;
@@ -21,6 +24,12 @@ export class SessionHistory {
   hasRunDynamic = false;
   hasTraced = false;
   wasReset = false;
+  /** A named lock shows only when it is released, which a snapshot must not do. Spec: KEEP-8 */
+  mayHoldLock = false;
+  hasSeeded = false;
+  readsInsertId = false;
+  /** What the latest statements have left, and the connector's queries would overwrite for good. */
+  readonly #fragile = { warnings: false, rowCount: false, foundRows: false };
   readonly #isMariadb: boolean;
   /**
    * The text of the request that last changed each setting. Pools repeat such requests, and a repetition is not a
@@ -34,6 +43,20 @@ export class SessionHistory {
     this.losses = new Losses(isMariadb);
   }
 
+  /** Whether the connector's queries would lose something that the client may be about to read. Spec: KEEP-8 */
+  get hasFragileDiagnostics(): boolean {
+    return Object.values(this.#fragile).includes(true);
+  }
+
+  get mayHaveWarnings(): boolean {
+    return this.#fragile.warnings;
+  }
+
+  /** Whether `end` needs the text of a prepared statement. */
+  get needsText(): boolean {
+    return !this.losses.isEmpty || this.#fragile.warnings;
+  }
+
   begin({ effects, text, isComplete, isPrepared }: SqlRequest): void {
     for (const setting of [...effects.settings, ...(effects.changesDatabase ? ["database"] : [])])
       this.change(setting, isPrepared || !isComplete ? null : text);
@@ -41,12 +64,16 @@ export class SessionHistory {
     if (effects.seeds && !this.#isMariadb) this.blocker ??= "hidden-state";
     this.hasRunDynamic ||= effects.isDynamic;
     this.hasTraced ||= effects.traces;
+    this.mayHoldLock ||= effects.takesLock || !isComplete;
+    this.hasSeeded ||= effects.seeds;
+    this.readsInsertId ||= effects.usesInsertId;
     for (const { name } of effects.variables) this.variables?.add(name);
     if (!isComplete || (this.variables?.size ?? 0) > MAX_USER_VARIABLES) this.variables = null;
   }
 
-  end(request: SqlRequest, outcome: StatementOutcome): void {
+  end(request: SqlRequest, outcome: ResponseTracker): void {
     const { effects, counted, text } = request;
+    this.#recordDiagnostics(request, outcome);
     this.tally.add(counted, outcome);
     if (outcome.results > 1 && !effects.isDynamic) this.tally.addFurther(text, outcome.results);
     this.losses.overwrite(text, outcome);
@@ -56,6 +83,16 @@ export class SessionHistory {
     if (outcome.results === 0) return;
     this.blocker ??= effects.blocker;
     if (effects.createsTable) this.tally.tables += 1;
+  }
+
+  #recordDiagnostics({ effects, text }: SqlRequest, { error, warnings, affectedRows, rows }: ResponseTracker): void {
+    const fragile = this.#fragile;
+    // SHOW keeps the warnings, and so does any statement without a table on MariaDB.
+    const keepsWarnings =
+      fragile.warnings && (this.#isMariadb ? !USES_TABLE.test(text) : /\b(?:show|get)\b/i.test(text));
+    fragile.warnings = error !== null || warnings > 0 || keepsWarnings;
+    fragile.rowCount = affectedRows > 1;
+    if (rows !== null) fragile.foundRows = rows > MAX_FOUND_ROWS_FOR_SNAPSHOT || effects.countsRows;
   }
 
   /**
@@ -72,7 +109,7 @@ export class SessionHistory {
   /** Called when the server's counters start again from zero. */
   restart(): void {
     this.tally = new Tally(this.#isMariadb);
-    this.hasRunDynamic = false;
+    this.hasRunDynamic = this.mayHoldLock = false;
   }
 
   /** Called after COM_RESET_CONNECTION or COM_CHANGE_USER. */

@@ -31,6 +31,15 @@ export interface SqlEffects {
   createsTable: boolean;
   /** The text is certainly a COMMIT or ROLLBACK of the whole transaction. */
   endsTransaction: boolean;
+  /**
+   * The text's first word, if it is one statement that certainly changes nothing that a snapshot has, unless it runs
+   * stored programs that do. Otherwise null.
+   */
+  plainCommand: string | null;
+  /** The text may take a named lock. */
+  takesLock: boolean;
+  /** The text may read or set LAST_INSERT_ID(). */
+  usesInsertId: boolean;
   /** The user variables that the text names. */
   variables: VariableMention[];
 }
@@ -43,6 +52,11 @@ const KEYWORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b
 const BEFORE_STATEMENT = /(?:^|;|\*\/|\/\*M?!\d{0,6})$/;
 const ANYWHERE = new Set(["sql_calc_found_rows", "execute", "end"]);
 const LOOK_BEHIND = 64;
+/** Whether autocommit is on is known from every response. */
+const KEEPS_STATE =
+  /^[\s(]{0,64}(select|insert|update|delete|replace|with|begin|start|commit|rollback|savepoint|release|show|set(?= autocommit ?= ?[01] ?;?$))\b/i;
+/** The functions of the `sys` schema set user variables, and no catalog lists them. */
+const RARE_FUNCTIONS = /get_lock|last_insert_id|@@[\w.`]{0,16}identity|\bsys`?\s{0,64}\./gi;
 
 /** The pattern expects a text in which whitespace and comments are collapsed to single spaces. */
 export const NEXT_TRANSACTION = /set transaction\b|@@`?(?:tx|transaction)_(?:isolation|read_only)`? ?:?=/i;
@@ -63,6 +77,7 @@ export function findEffects(text: string, isAligned: boolean): SqlEffects {
   const found = findKeywords(text);
   const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));
   const sets = has("set") ? (isAligned ? stripCommentsAndStrings(text) : text) : "";
+  const [variables, rare] = [findUserVariables(text), text.match(RARE_FUNCTIONS)?.join() ?? ""];
   return {
     changesDatabase: has("use"),
     settings: sets === "" ? [] : findSettings(sets),
@@ -75,8 +90,20 @@ export function findEffects(text: string, isAligned: boolean): SqlEffects {
     blocker: findBlocker(text),
     createsTable: /^\s{0,64}create\s{1,64}table\s/i.test(text),
     endsTransaction: /^\s{0,64}(?:commit|rollback)[\s;]{0,64}$/i.test(text),
-    variables: findUserVariables(text),
+    plainCommand: isAligned && variables.length === 0 && rare === "" ? findPlainCommand(text) : null,
+    takesLock: rare !== "" && /get_lock/i.test(rare),
+    usesInsertId: rare !== "" && /insert_id|identity/i.test(rare),
+    variables,
   };
+}
+
+/** Spec: KEEP-8 */
+function findPlainCommand(text: string): string | null {
+  const command = text.includes(";") ? undefined : KEEPS_STATE.exec(text)?.[1];
+  if (command !== undefined) return command.toLowerCase();
+  const code = stripCommentsAndStrings(text, "'\"");
+  // The server may skip a versioned comment, so the statement could begin after it.
+  return /; ?\S/.test(code) || /\/\*M?!/.test(text) ? null : (KEEPS_STATE.exec(code)?.[1]?.toLowerCase() ?? null);
 }
 
 function findKeywords(text: string): Set<string> {

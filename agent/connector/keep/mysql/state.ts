@@ -4,6 +4,7 @@
  */
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { MysqlSnapshot } from "./snapshot.ts";
 import type { MysqlActivity } from "./activity.ts";
 import { STATUS } from "./response-tracker.ts";
 import { MysqlCatalogs } from "./catalogs.ts";
@@ -72,17 +73,26 @@ interface OriginalValues {
   undoAssignments: string[];
 }
 
+/** What is known of a session before the rest of its state is read. */
+interface Findings extends Pick<MysqlSessionState, "identity" | "code"> {
+  original: OriginalValues;
+  counters: CounterFindings;
+  /** False for a snapshot, which must neither release a lock nor wait for one. */
+  isLeaving: boolean;
+}
+
 /** Each connector has one instance. */
 export class MysqlStateTransfer {
   readonly #variables = new VariableReader();
   readonly catalogs = new MysqlCatalogs();
 
   /** Uses a session without a client to fill the caches that all saves of its account share. */
-  async readCatalog(server: PacketStream, dialect: ProtocolDialect): Promise<void> {
+  async readCatalog(server: PacketStream, dialect: ProtocolDialect): Promise<StoredCode> {
     const queries = new MysqlQueries(server, dialect);
     const [, identityResult] = await queries.query("SET", [SET_NEUTRAL_SQL, `SELECT ${IDENTITY}`]);
-    await this.catalogs.get(queries, identityResult?.rows[0] ?? []);
+    const code = await this.catalogs.get(queries, identityResult?.rows[0] ?? []);
     await this.#variables.read(queries);
+    return code;
   }
 
   /**
@@ -97,34 +107,46 @@ export class MysqlStateTransfer {
     const [shown] = await queries.query("SHOW WARNINGS", activity.hasFailed ? ["SHOW WARNINGS LIMIT 0"] : []);
     if (shown && (shown.status & STATUS.inTransaction) !== 0) return "busy";
     const original = await queryOriginalValues(queries);
-    const [, identityResult] = await queries.query("SET", [
-      SET_NEUTRAL_SQL,
-      `SELECT @@global.init_connect, ${IDENTITY}`,
-    ]);
-    const [initConnect, ...identity] = identityResult?.rows[0] ?? [];
-    const setsAtLogin = history.wasReset
-      ? 0
-      : (stripCommentsAndStrings(initConnect ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
-    const counters = await queryCounters(queries, setsAtLogin);
+    const { identity, counters } = await queryIdentityAndCounters(queries, activity);
     const code = await this.catalogs.get(queries, identity);
     // A SET TRANSACTION that the connector has not seen may have been pending. The connector's own queries would have
     // used it up, so the session can neither move nor continue on this server.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
       throw new CannotMove(counters.blocker ?? "hidden-state");
     const stayReason = counters.blocker;
-    if (stayReason === null) return this.#read(queries, activity, { original, identity, counters, code });
-    await finishQueries(queries, [...original.undoAssignments, `@${OWN_VARIABLE} = NULL`]);
-    const losses = await restoreDiagnostics(queries, original.diagnostics);
+    if (stayReason === null) {
+      const state = await this.#read(queries, activity, { original, identity, counters, code, isLeaving: true });
+      if (counters.hasPreparedAgain) activity.statements.markTypesLost();
+      return state;
+    }
+    const losses = await undoQueries(queries, original);
     if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
     for (const loss of losses) history.losses.add(loss, code);
     return stayReason;
   }
 
-  async #read(
-    queries: MysqlQueries,
-    { history, statements }: MysqlActivity,
-    known: { original: OriginalValues; counters: CounterFindings } & Pick<MysqlSessionState, "identity" | "code">,
-  ): Promise<MysqlSessionState> {
+  /**
+   * Like `save`, but the session continues unchanged. `findSnapshotObstacle` must have found nothing, and the session
+   * must have no fragile diagnostics. Spec: KEEP-8
+   */
+  async takeSnapshot(
+    server: PacketStream,
+    { dialect, activity }: SessionContext,
+    code: StoredCode,
+  ): Promise<MysqlSessionState | CutReason> {
+    const queries = new MysqlQueries(server, dialect, activity.history);
+    const original = await queryOriginalValues(queries);
+    const state = await queryIdentityAndCounters(queries, activity)
+      .then<MysqlSessionState | CutReason>(
+        ({ identity, counters }) =>
+          counters.blocker ?? this.#read(queries, activity, { original, identity, counters, code, isLeaving: false }),
+      )
+      .catch((error: unknown) => (error instanceof CannotMove ? error.reason : "failed"));
+    for (const loss of await undoQueries(queries, original)) activity.history.losses.add(loss, code);
+    return state;
+  }
+
+  async #read(queries: MysqlQueries, { history }: MysqlActivity, known: Findings): Promise<MysqlSessionState> {
     const { original, identity, counters, code } = known;
     const system = await this.#variables.read(queries);
     const listed = await listUserVariables(queries);
@@ -139,22 +161,52 @@ export class MysqlStateTransfer {
     const userVariables =
       assignments.length === 0 ? [] : [`SET ${original.collation}`, ...assignments, SET_NEUTRAL_SQL];
     const privileges = await probePrivileges(queries, identity[0] ?? null);
-    const { last, losses } = await queryRemainingState(queries, original, code);
-    if (counters.hasPreparedAgain) for (const { typeHistory } of statements.all) typeHistory?.markLost();
+    const { last, losses } = await queryRemainingState(queries, known);
     if (!listed) losses.push("a user variable");
     if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
     return { identity, privileges, system, userVariables, last, diagnostics: original.diagnostics, losses, code };
   }
 
   /** Restores the state in a new session. None of the client's statements is executed. */
-  async restore(server: PacketStream, { dialect, activity }: SessionContext, state: MysqlSessionState): Promise<void> {
-    const { history } = activity;
+  async restore(server: PacketStream, session: SessionContext, state: MysqlSessionState): Promise<void> {
+    await this.#restoreState(await this.#beginRestore(server, session, state), session.activity, state);
+  }
+
+  /**
+   * Like `restore`, for a session that has lost its server. The new primary has every program that the session can have
+   * run, so its catalog decides whether the snapshot is still true. Returns the restored state. Spec: KEEP-8
+   */
+  async restoreSnapshot(
+    server: PacketStream,
+    session: SessionContext,
+    snapshot: MysqlSnapshot,
+  ): Promise<MysqlSessionState> {
+    const { activity } = session;
+    const queries = await this.#beginRestore(server, session, snapshot.state);
+    const code = await this.catalogs.get(queries, snapshot.state.identity);
+    const blocker = findSnapshotObstacle(session, code) ?? snapshot.findBlocker(activity, code);
+    if (blocker) throw new CannotMove(blocker);
+    activity.statements.markTypesLost();
+    const state = snapshot.buildState(activity, code);
+    await this.#restoreState(queries, activity, state);
+    return state;
+  }
+
+  async #beginRestore(
+    server: PacketStream,
+    { dialect, activity: { history } }: SessionContext,
+    state: MysqlSessionState,
+  ): Promise<MysqlQueries> {
     const queries = new MysqlQueries(server, dialect, history);
     // The client's own COM_RESET_CONNECTION undid the effects of `init_connect` on the old server, so undo them on the
     // new one too.
     if (history.wasReset) await queries.query("the reset", [Buffer.of(COM.resetConnection)]);
     history.restart();
     await restoreIdentity(queries, state);
+    return queries;
+  }
+
+  async #restoreState(queries: MysqlQueries, activity: MysqlActivity, state: MysqlSessionState): Promise<void> {
     await queries.query("a user variable", state.userVariables);
     await restoreSystemVariables(queries, this.#variables, state.system);
     await finishQueries(queries, state.last);
@@ -167,8 +219,36 @@ export class MysqlStateTransfer {
       await finishQueries(queries, state.last);
     }
     for (const loss of [...state.losses, ...(await restoreDiagnostics(queries, state.diagnostics))])
-      history.losses.add(loss, state.code);
+      activity.history.losses.add(loss, state.code);
   }
+}
+
+/**
+ * Returns why no snapshot can be taken of this session. It may have state that a snapshot would miss, or that the
+ * connector's queries would use up. Spec: KEEP-8
+ */
+export function findSnapshotObstacle({ dialect, activity }: SessionContext, code: StoredCode): CutReason | null {
+  if (activity.history.mayHoldLock) return "locks";
+  const mayHide = code.mayHideState || activity.history.hasTraced || mayHaveSetUnreadable(activity, code, dialect);
+  return mayHide ? "hidden-state" : null;
+}
+
+async function queryIdentityAndCounters(
+  queries: MysqlQueries,
+  { history }: MysqlActivity,
+): Promise<Pick<Findings, "identity" | "counters">> {
+  const [, result] = await queries.query("SET", [SET_NEUTRAL_SQL, `SELECT @@global.init_connect, ${IDENTITY}`]);
+  const [initConnect, ...identity] = result?.rows[0] ?? [];
+  const setsAtLogin = history.wasReset
+    ? 0
+    : (stripCommentsAndStrings(initConnect ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
+  return { identity, counters: await queryCounters(queries, setsAtLogin) };
+}
+
+/** Undoes what the connector's queries have changed in a session that stays. Returns what could not be put back. */
+async function undoQueries(queries: MysqlQueries, original: OriginalValues): Promise<Loss[]> {
+  await finishQueries(queries, [...original.undoAssignments, `@${OWN_VARIABLE} = NULL`]);
+  return restoreDiagnostics(queries, original.diagnostics);
 }
 
 /**
@@ -232,13 +312,12 @@ function mayHaveSetUnreadable(
  */
 async function queryRemainingState(
   queries: MysqlQueries,
-  { undoAssignments, timestamp }: OriginalValues,
-  code: StoredCode,
+  { original: { undoAssignments, timestamp }, code, isLeaving }: Findings,
 ): Promise<Pick<MysqlSessionState, "last" | "losses">> {
   const { isDisguised, more } = queries.dialect.isMariadb ? ON_MARIADB : { isDisguised: IS_DISGUISED, more: "" };
   // With `sql_auto_is_null`, `WHERE id IS NULL` finds the most recently inserted row.
   const hasHiddenState = `${isDisguised} OR @@sql_auto_is_null AND @@last_insert_id <> 0`;
-  const sql = `SELECT RELEASE_ALL_LOCKS(), ${hasHiddenState}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
+  const sql = `SELECT ${isLeaving ? "RELEASE_ALL_LOCKS()" : "0"}, ${hasHiddenState}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
   const [[locks, hiddenState, laterTimestamp, insertId = null, gtid, ...seeds] = []] = await queries.rows(
     "RELEASE_ALL_LOCKS()",
     sql,
@@ -249,7 +328,7 @@ async function queryRemainingState(
   last.push(...seeds.map((seed, index) => assignment(`rand_seed${index + 1}`, seed)));
   if (laterTimestamp === timestamp) last.push(assignment("timestamp", timestamp));
   const losses: Loss[] = gtid ? ["@@last_gtid"] : [];
-  if (await hasLastValue(queries, code)) losses.push("LASTVAL()");
+  if (isLeaving ? await hasLastValue(queries, code) : code.sequences.length > 0) losses.push("LASTVAL()");
   if (code.packages) losses.push("a package's variables");
   return { last, losses };
 }

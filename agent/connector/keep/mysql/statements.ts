@@ -70,6 +70,11 @@ export class PreparedStatements {
     return hasTypes || all.some((statement) => statement.context !== context) ? "stale-statements" : null;
   }
 
+  /** Called when the session leaves a server that may have prepared its statements again, with other types. */
+  markTypesLost(): void {
+    for (const { typeHistory } of this.#byId.values()) typeHistory?.markLost();
+  }
+
   beginPrepare(): void {
     this.#latestId = UNKNOWN_ID;
   }

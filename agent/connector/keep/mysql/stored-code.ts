@@ -12,6 +12,10 @@ export interface StoredProgram {
   code: string | null;
 }
 
+/** A SET that is neither part of an UPDATE or a type, nor the assignment of one column in a trigger. */
+const SETS_SOMETHING = /(?<!\b(?:update\b[^;]{0,512}|character ))\bset\b(?! new\.[^,;]*(?:;|$))/i;
+const CHANGES_STATE = /@|\b(?:call|temporary|last_insert_id|sys)\b/i;
+
 export class StoredCode {
   /** The quoted and qualified names of the sequences. */
   readonly sequences: string[];
@@ -20,12 +24,23 @@ export class StoredCode {
   readonly hasHiddenFunction: boolean;
   /** A pattern for the names of all packages, or null if there are none. */
   readonly packages: RegExp | null;
+  /** Whether a snapshot may miss something: the account cannot read all programs, or one may take a named lock. */
+  readonly mayHideState: boolean;
+  /** Whether a statement other than CALL may change a session's state by running a program. Spec: KEEP-8 */
+  readonly mayChangeState: boolean;
   readonly #programs: StoredProgram[];
   readonly #extendedPatterns = new Map<string, RegExp>();
   readonly #containsCache = new Map<string, boolean>();
 
-  constructor(programs: StoredProgram[], sequences: string[]) {
+  /** `isComplete` says that the account can run no trigger or view that is missing from `programs`. */
+  constructor(programs: StoredProgram[], sequences: string[], isComplete = true) {
     this.#programs = programs;
+    this.mayHideState = !isComplete || programs.some(({ code }) => code === null || /get_lock/i.test(code));
+    this.mayChangeState = programs.some(
+      ({ kind, code }) =>
+        kind.startsWith("PACKAGE") ||
+        (kind !== "PROCEDURE" && (code === null || CHANGES_STATE.test(code) || SETS_SOMETHING.test(code))),
+    );
     this.sequences = sequences;
     const assigning = programs.filter(({ kind, code }) => kind !== "PROCEDURE" && code?.includes(":="));
     this.assignedVariables = [

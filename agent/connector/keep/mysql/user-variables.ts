@@ -6,6 +6,8 @@ import { CannotMove } from "../errors.ts";
 
 /** MariaDB truncates longer names in its list. */
 const MAX_NAME_LENGTH = 64;
+/** Each value is read both as text and in hex, so this is a third of what a session's state may take, less the rest. */
+const MAX_VALUE_BYTES = 2_621_440;
 
 /** Returns the names of the session's user variables, or null if the server does not list them for this account. */
 export async function listUserVariables(queries: MysqlQueries): Promise<string[] | null> {
@@ -32,6 +34,10 @@ export async function queryUserVariables(queries: MysqlQueries, names: string[])
   if (names.length > MAX_USER_VARIABLES || names.some((name) => name.length >= MAX_NAME_LENGTH))
     throw new CannotMove("too-large");
   const variables = names.map((name) => `@${quoteIdentifier(name)}`);
+  // A response that is too large could not be read to its end, and a snapshot must leave the session usable.
+  const lengths = variables.map((it) => `IFNULL(LENGTH(${it}), 0)`);
+  const [[bytes] = []] = names.length === 0 ? [] : await queries.rows("LENGTH()", `SELECT ${lengths.join(" + ")}`);
+  if (Number(bytes) > MAX_VALUE_BYTES) throw new CannotMove("too-large");
   const texts = variables.map((it) => `SELECT ${it}, HEX(${it}), CHARSET(${it}), COLLATION(${it})`);
   const results = await queries.query("the reading of user variables", texts);
   return results.flatMap((result, index) => {

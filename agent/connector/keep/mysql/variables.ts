@@ -39,6 +39,8 @@ export interface SystemVariables {
   own: ReadonlySet<string>;
   /** By member, the SET statements that the first session with these values needed on that server. */
   needed: Map<string, string[]>;
+  /** Set for a snapshot, whose `own` may be outdated because global values can change. No default is then accepted. */
+  isStrict?: boolean;
 }
 
 interface SessionScope {
@@ -124,10 +126,10 @@ export async function restoreSystemVariables(
     const current = await reader.read(queries);
     const matters = (name: string): boolean =>
       saved.own.has(name) || (!defaults.has(name) && (current.own.has(name) || !SERVER_SPECIFIC.test(name)));
+    const others = [...saved.session].filter(([name, value]) => value !== current.session.get(name));
     // In alphabetical order, each collation is set after its character set, as it must be.
-    const differing = [...saved.session]
-      .filter(([name, value]) => value !== current.session.get(name) && matters(name))
-      .toSorted(([one], [other]) => (one < other ? -1 : 1));
+    const differing = others.filter(([name]) => matters(name)).toSorted(([one], [other]) => (one < other ? -1 : 1));
+    if (!differing[0] && others[0] && saved.isStrict) throw new Error(`the next server has another ${others[0][0]}`);
     if (!differing[0]) return;
     if (round === MAX_ROUNDS) throw new Error(`the next server does not take the session's ${differing[0][0]}`);
     const statements = differing.map(([name, value]) => `SET @@session.${quoteIdentifier(name)} = ${literal(value)}`);

@@ -61,7 +61,7 @@ export class PostgresActivity {
   readonly #responses = new MessageScanner({
     begins: (type) => {
       if (type === "1") this.#pendingParses -= 1;
-      if (type === "E") this.traces.late.rolledBack();
+      if (type === "E") this.#onError();
       return type === "Z" || type === "S";
     },
     body: (type, part) => (type === "Z" ? this.#onReadyForQuery(part) : this.recordParameterStatus(part)),
@@ -98,6 +98,8 @@ export class PostgresActivity {
   recordParameterStatus(body: Buffer): void {
     const [name, text] = [readCString(body, 0), body.toString("latin1", 0, MAX_PARAMETER_STATUS_BYTES + 1)];
     const { reported, traces } = this;
+    // A reload of the server's configuration changes settings without any request.
+    traces.outdateSnapshot();
     if (PARSING_SETTINGS.has(name.toLowerCase()) && (reported.get(name) ?? text) !== text) traces.parsingChanged();
     if (body.length > MAX_PARAMETER_STATUS_BYTES) reported.delete(name);
     else if (reported.size < MAX_NAMES) reported.set(name, text);
@@ -112,7 +114,14 @@ export class PostgresActivity {
     this.idleSinceMs = performance.now();
   }
 
+  #onError(): void {
+    this.traces.late.rolledBack();
+    this.traces.snapshot?.recordError();
+  }
+
   #request(type: string): boolean {
+    const { snapshot } = this.traces;
+    if (snapshot) snapshot.hasRun = true;
     switch (type) {
       case "Q":
       case "F":
@@ -142,7 +151,9 @@ export class PostgresActivity {
         if (type === "E") this.#execute();
         if (type === "P") this.#pendingParses += 1;
         this.#isUnsynced = true;
-        return type === "P" || type === "C" || (type === "B" && this.#boundSettings.size > 0);
+        return (
+          type === "P" || type === "C" || (type === "B" && (this.#boundSettings.size > 0 || !!snapshot?.readsBinds))
+        );
     }
   }
 
@@ -158,7 +169,11 @@ export class PostgresActivity {
     this.#isInTransaction = body.toString("latin1") !== "I";
     if (this.#pendingReady > 0 || this.#isUnsynced) return;
     if (!this.#isInTransaction) this.traces.late.transactionEnded();
-    if (this.#pendingParses !== 0 && !this.#isUnnamedConfirmed) this.unnamed = null;
+    if (this.#pendingParses !== 0 && !this.#isUnnamedConfirmed) {
+      this.unnamed = null;
+      this.traces.outdateSnapshot();
+    }
+    this.traces.snapshot?.recordAllAnswered();
     this.#pendingParses = 0;
     this.#isUnnamedConfirmed = true;
     this.idleSinceMs = performance.now();
@@ -171,6 +186,8 @@ export class PostgresActivity {
     const name = type === "P" && !isLater ? readCString(part, 0) : null;
     const text = readCString(part, name === null ? 0 : name.length + 1);
     const mentions = traces.inspectSql(text, { hasParameters: name !== null, isLater });
+    if (position === "whole") traces.snapshot?.prepareStatement(name ?? "");
+    else traces.outdateSnapshot();
     const isNamedStatement = name || (/prepare/i.test(text) && /^\s*prepare\b/i.test(stripNonCode(text)));
     if (isNamedStatement && position === "whole") traces.recordPrepare(text, this.#hasUnsyncedExecute);
     if (name === null) return;
@@ -187,7 +204,10 @@ export class PostgresActivity {
   }
 
   #close(body: Buffer): void {
-    if (body.toString("latin1", 0, 2) === "S\0") this.unnamed = null;
+    if (body.toString("latin1", 0, 1) !== "S") return;
+    const name = readCString(body, 1);
+    if (name === "") this.unnamed = null;
+    else this.traces.snapshot?.closeStatement(name);
   }
 
   /**
@@ -197,6 +217,7 @@ export class PostgresActivity {
   #bind(body: Buffer): void {
     let offset = readCString(body, 0).length + 1;
     const statement = readCString(body, offset);
+    this.traces.snapshot?.bindStatement(statement);
     const wanted = this.#boundSettings.get(statement.slice(0, MAX_NAME_BYTES));
     offset += statement.length + 1;
     if (!wanted || offset + 2 > body.length) return;

@@ -2,6 +2,7 @@
  * Reads from the system catalogs what a database's functions, views, policies and other objects may do to a session
  * that uses them. Spec: KEEP-3
  */
+import type { CatalogPurpose } from "../keeper.ts";
 import { asBytes, type PostgresQueries, statement } from "./queries.ts";
 import {
   HAS_DATE,
@@ -13,6 +14,12 @@ import {
   type SessionEffect,
   classifyMention,
 } from "./sql-text.ts";
+import {
+  mayChangeState,
+  STATE_CHANGING_COMMANDS,
+  STATE_CHANGING_FUNCTIONS,
+  STATE_CHANGING_WORDS,
+} from "./state-changes.ts";
 import type { WordFilter } from "./words.ts";
 import { CannotMove } from "../errors.ts";
 
@@ -24,13 +31,24 @@ const FRESH_FOR_MS = 1_000;
 /** The empty name has no words, so it matches every session. */
 const MATCHES_ALL = "";
 
-/** `dates` means that the object has statements with a date literal, which the server keeps prepared. */
-type CatalogEffect = SessionEffect | "dates";
+/**
+ * `dates` means that the object has statements with a date literal, which the server keeps prepared. `changes-state`
+ * means that it may outdate a snapshot, and is looked for only for a failover.
+ */
+type CatalogEffect = SessionEffect | "dates" | "changes-state";
 /**
  * For these effects, the connector finds the objects through which a statement can cause them. For any other effect,
  * every session is assumed to have caused it if some object has it.
  */
-const TRACED = new Set<CatalogEffect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
+const TRACED = new Set<CatalogEffect>([
+  "set-unknown",
+  "set-local-unknown",
+  "hidden",
+  "set-parsing",
+  "dates",
+  "unsynced",
+  "changes-state",
+]);
 
 export class Catalog {
   /** The names of the custom settings that any object sets or reads. */
@@ -61,10 +79,9 @@ const STAMP_SQL = `SELECT concat(${[
   .map(buildVersionQuery)
   .join()}, (SELECT oid FROM pg_database WHERE datname = current_database()))`;
 
-/**
- * Matches a call of `setseed`, `current_setting` or `set_config` in a stored expression tree, by the function's OID.
- */
-const CALLS = "':funcid (1599|2077|2078|3294) '";
+/** Matches a call of a built-in function that uses the session's state, in a stored expression tree. */
+const CALLS = `(SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' FROM pg_proc
+  WHERE oid < 16384 AND proname ~ '^(setseed|current_setting|set_config|${STATE_CHANGING_FUNCTIONS})$')`;
 const toSetStatements = (list: string): string =>
   `(SELECT string_agg(format('; set local "%s"', split_part(one, '=', 1)), '') FROM unnest(${list}) one)`;
 /** Returns each object's id, language and source. `$1` is a pattern for all sources that may matter. */
@@ -91,6 +108,15 @@ const MAY_MATTER = [
   String.raw`\m(set|reset|show)\M\s*((session|local)\M\s*)?([^\s=]*\s?[.%'$&]|/\*|--|"?(seed|time|date|interval|standard|lc_))`,
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
+const MAY_CHANGE_STATE = String.raw`${MAY_MATTER}|\m(${STATE_CHANGING_COMMANDS}|${STATE_CHANGING_WORDS}|hold|temp|temporary)\M`;
+/**
+ * Lists the functions in C that statements can call, and that may do anything. The two libraries that are left out only
+ * compute values, and are common in the defaults of columns.
+ */
+const VOLATILE_C_SQL = `
+  SELECT p.tableoid || ':' || p.oid FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+  WHERE p.oid >= 16384 AND lanname IN ('c', 'internal') AND provolatile = 'v'
+    AND 'internal'::regtype <> ALL (proargtypes::oid[]) AND coalesce(probin, '') !~ '\\m(uuid-ossp|pgcrypto)$'`;
 
 /**
  * Returns the names of all objects that lead to the objects in `$1`, or to functions whose source has one of the words
@@ -116,12 +142,18 @@ const ENTRY_POINTS_SQL = `
     UNION ALL SELECT '${MATCHES_ALL}' WHERE class IN ('pg_operator'::regclass, 'pg_cast'::regclass, 'pg_event_trigger'::regclass)
   ) AS names (name)`;
 
-async function readCatalog(queries: PostgresQueries): Promise<Catalog> {
+async function readCatalog(queries: PostgresQueries, purpose: CatalogPurpose): Promise<Catalog> {
   const catalog = new Catalog();
-  const [, rows = []] = await queries.queryRows(USE_NEUTRAL_SETTINGS, statement(SOURCES_SQL, MAY_MATTER));
-  const objects = new Map<CatalogEffect, string[]>();
+  const isForFailover = purpose === "failover";
+  const [, rows = [], inC = []] = await queries.queryRows(
+    USE_NEUTRAL_SETTINGS,
+    statement(SOURCES_SQL, isForFailover ? MAY_CHANGE_STATE : MAY_MATTER),
+    ...(isForFailover ? [statement(VOLATILE_C_SQL)] : []),
+  );
+  const objects = new Map<CatalogEffect, string[]>(inC.length > 0 ? [["changes-state", inC.flat()]] : []);
   for (const [object = "", language = "", text = ""] of rows) {
     const { names, effects } = analyzeSource(text, language);
+    if (isForFailover && mayOutdateSnapshot(text, language)) effects.add("changes-state");
     for (const name of names) catalog.names.add(name);
     for (const effect of effects) {
       if (!objects.has(effect)) objects.set(effect, []);
@@ -148,6 +180,18 @@ function analyzeSource(text: string, language: string): { names: string[]; effec
     effects.add("hidden");
   if (language === "plpgsql" && HAS_DATE.test(text)) effects.add("dates");
   return { names, effects };
+}
+
+/** Spec: KEEP-8 */
+function mayOutdateSnapshot(text: string, language: string): boolean {
+  if (language === "defaults") return false;
+  if (!["", "trigger", "sql", "plpgsql", "c", "internal"].includes(language)) return true;
+  // Even a SET LOCAL creates a custom setting for good.
+  const sets = findSettingMentions(text).some(
+    ({ use, name }) => use === "set" || (use === "set-local" && (typeof name !== "string" || name.includes("."))),
+  );
+  // The definitions of triggers, rules and some functions begin with CREATE, and a trigger's ends with EXECUTE.
+  return sets || mayChangeState(text.replace(/^CREATE /, "").replace(/ EXECUTE FUNCTION /, " "));
 }
 
 /**
@@ -180,7 +224,18 @@ interface CatalogRead {
 
 /** Caches each database's catalog, so that one session reads it for all sessions that move at the same time. */
 export class PostgresCatalogs {
+  readonly #purpose: CatalogPurpose;
   readonly #latest = new Map<string, CatalogRead>();
+  readonly #complete = new Map<string, Catalog>();
+
+  constructor(purpose: CatalogPurpose) {
+    this.#purpose = purpose;
+  }
+
+  /** Returns the catalog as it was when it was last read, however long ago that is. */
+  peek(database: string): Catalog | undefined {
+    return this.#complete.get(database);
+  }
 
   /**
    * Returns the catalog as of some time after `sinceMs`, by `performance.now()`. It then covers everything that a
@@ -195,16 +250,22 @@ export class PostgresCatalogs {
       if (known && isFresh && latest.beganMs > sinceMs) return known.catalog;
       if (this.#latest.get(database) !== latest) continue;
       const beganMs = performance.now();
-      const read: CatalogRead = { beganMs, endedMs: null, result: refreshCatalog(queries, known) };
+      const read: CatalogRead = { beganMs, endedMs: null, result: refreshCatalog(queries, this.#purpose, known) };
       this.#latest.set(database, read);
-      return (await read.result.finally(() => (read.endedMs = performance.now()))).catalog;
+      const { catalog } = await read.result.finally(() => (read.endedMs = performance.now()));
+      this.#complete.set(database, catalog);
+      return catalog;
     }
   }
 }
 
-async function refreshCatalog(session: PostgresQueries, known?: Awaited<CatalogRead["result"]>): CatalogRead["result"] {
+async function refreshCatalog(
+  session: PostgresQueries,
+  purpose: CatalogPurpose,
+  known?: Awaited<CatalogRead["result"]>,
+): CatalogRead["result"] {
   const queries = session.withLimit(MAX_CATALOG_BYTES);
   const [, rows] = await queries.queryRows(USE_NEUTRAL_SETTINGS, statement(STAMP_SQL));
   const stamp = rows?.[0]?.[0] ?? "";
-  return stamp === known?.stamp ? known : { stamp, catalog: await readCatalog(queries) };
+  return stamp === known?.stamp ? known : { stamp, catalog: await readCatalog(queries, purpose) };
 }

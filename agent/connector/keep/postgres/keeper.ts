@@ -6,6 +6,7 @@ import { encodeRefusal } from "../../refusal.ts";
 import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
+  type CatalogPurpose,
   type SessionAccount,
   RECONNECT_HINT,
   type Keeper,
@@ -18,15 +19,22 @@ import { type SessionLocation, SessionIds } from "../session-ids.ts";
 import { PostgresActivity } from "./activity.ts";
 import { PostgresAdmission, type AdmittedPostgresClient } from "./admission.ts";
 import { CommitGuard } from "./commit-guard.ts";
-import { int32, message, readCString } from "./messages.ts";
-import { type PostgresSessionState, PostgresStateTransfer } from "./state.ts";
+import { int32, type Message, message, readCString } from "./messages.ts";
+import { PostgresSnapshot } from "./snapshot.ts";
+import { type PostgresSessionState, PostgresStateTransfer, type SessionContext } from "./state.ts";
 
 const ADMIN_SHUTDOWN = "57P01";
 /** The length and the request code of a CancelRequest. The process id and the secret key follow. */
 const CANCEL_HEAD_BYTES = 8;
+/**
+ * Matches the R (routine) field of a backend's last message after an immediate shutdown, the crash of another backend,
+ * or the death of the postmaster. Unlike the text, it is never translated.
+ */
+// oxlint-disable-next-line no-control-regex -- The fields end with a NUL.
+const CRASH_ROUTINE = /^[EN][^]*\0R(?:quickdie|secure_read)\0\0$/;
 const MAY_BE_LOST = {
   message:
-    "terminating connection: the session has moved in a switch, and reads a custom setting that it may have lost",
+    "terminating connection: the session has moved to another server, and reads a custom setting that it may have lost",
   hint: "This statement was not executed. Connect again, and list the setting in keep_settings of the connector.",
 };
 
@@ -68,6 +76,10 @@ function locateSession(server: Channel, key: Buffer | null): SessionLocation {
   return { member: server.target.member, id: key && key.length >= 4 ? key.readInt32BE(0) : 0 };
 }
 
+function encodeMessages(messages: Message[]): Buffer {
+  return Buffer.concat(messages.map(({ type, body }) => message(type, body)));
+}
+
 class PostgresKeeper implements Keeper {
   readonly #shared: SharedPostgresState;
   readonly #ends: KeptEnds;
@@ -75,7 +87,10 @@ class PostgresKeeper implements Keeper {
   #admitted: AdmittedPostgresClient | null = null;
   #isClosed = false;
   #guard: CommitGuard | null = null;
-  #state: PostgresSessionState | null = null;
+  /** Set between leaving a server and the restore. It is a snapshot if the server was lost. */
+  #state: PostgresSessionState | PostgresSnapshot | null = null;
+  /** Why the latest snapshot could not be taken. */
+  #snapshotFailure: CutReason | null = null;
 
   constructor(shared: SharedPostgresState, ends: KeptEnds) {
     this.#shared = shared;
@@ -139,31 +154,71 @@ class PostgresKeeper implements Keeper {
     return this.#admitted?.startup.database ?? null;
   }
 
-  async readCatalog(server: Channel): Promise<void> {
+  get mayTakeSnapshot(): boolean {
+    return this.#shared.states.hasCatalogForSnapshots(this.#context.database);
+  }
+
+  get snapshotBlocker(): CutReason | null {
+    return this.#snapshotFailure ?? this.#shared.states.findSnapshotBlocker(this.#context);
+  }
+
+  get #context(): SessionContext {
+    const { user = "", database = "" } = this.#admitted?.startup ?? {};
+    return { user, database, activity: this.#activity };
+  }
+
+  async readCatalog(server: Channel, purpose: CatalogPurpose): Promise<void> {
     if (!this.#admitted) return;
     await this.#admitted.logInAgain(server);
-    await this.#shared.states.readCatalog(server, this.#admitted.startup.database);
+    await this.#shared.states.readCatalog(server, this.#admitted.startup.database, purpose);
     await server.write(message("X"));
   }
 
   async save(server: Channel): Promise<SaveResult> {
-    const [activity, stayReason] = [this.#activity, this.blocker];
+    const stayReason = this.blocker;
     if (stayReason !== null) return { stayReason, toClient: NOTHING };
-    const database = this.#admitted?.startup.database ?? "";
-    const { state, asyncMessages } = await this.#shared.states.save(server, { database, activity });
-    const toClient = Buffer.concat(asyncMessages.map(({ type, body }) => message(type, body)));
+    const { state, asyncMessages } = await this.#shared.states.save(server, this.#context);
+    const toClient = encodeMessages(asyncMessages);
     if (typeof state === "string") return { stayReason: state, toClient };
-    this.#state = state;
     await server.write(message("X"));
-    if (this.#guard) this.#shared.ids.move(this.#guard.idEntry, null);
+    this.#leave(state);
     return { stayReason: null, toClient };
+  }
+
+  async takeSnapshot(server: Channel): Promise<Buffer> {
+    const { state, asyncMessages } = await this.#shared.states.takeSnapshot(server, this.#context);
+    this.#setSnapshot(state);
+    return encodeMessages(asyncMessages);
+  }
+
+  #setSnapshot(state: PostgresSessionState | CutReason): void {
+    const { traces, unnamed } = this.#activity;
+    this.#snapshotFailure = typeof state === "string" ? state : null;
+    traces.snapshot = typeof state === "string" ? null : new PostgresSnapshot(state, unnamed);
+  }
+
+  announcesCrash(chunk: Buffer): boolean {
+    return CRASH_ROUTINE.test(chunk.toString("latin1"));
+  }
+
+  leaveLostServer(): void {
+    this.#leave(this.#activity.traces.snapshot);
+  }
+
+  #leave(state: PostgresSessionState | PostgresSnapshot | null): void {
+    this.#state = state;
+    if (this.#guard) this.#shared.ids.move(this.#guard.idEntry, null);
   }
 
   async restore(server: Channel): Promise<Buffer> {
     const [admitted, state, activity] = [this.#admitted, this.#state, this.#activity];
     if (!admitted || !state) throw new Error("no session was saved");
     const { key, parameters } = await admitted.logInAgain(server);
-    const bodies = [...parameters, ...(await this.#shared.states.restore(server, state, activity))];
+    const { states } = this.#shared;
+    const restored = await (state instanceof PostgresSnapshot
+      ? states.restoreSnapshot(server, this.#context, state)
+      : states.restore(server, state, activity));
+    const bodies = [...parameters, ...restored];
     this.#state = null;
     const keys = this.#guard?.idEntry.cancelKeys;
     if (keys && key) keys.current = key.toString("hex");
@@ -171,6 +226,10 @@ class PostgresKeeper implements Keeper {
     const latest = new Map(bodies.map((body) => [readCString(body, 0), body]));
     const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
     for (const [, body] of changed) activity.recordParameterStatus(body);
+    const saved = state instanceof PostgresSnapshot ? state.state : state;
+    // The session has just the state that was restored, so it needs no snapshot for the next failover.
+    const unnamed = activity.unnamed && saved.statements.unnamed;
+    this.#setSnapshot({ ...saved, statements: { ...saved.statements, unnamed } });
     return Buffer.concat(changed.map(([, body]) => message("S", body)));
   }
 

@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import { errorResponseToError } from "./login.ts";
-import { parseErrorResponse, int16, int32, message, type Message, readMessage } from "./messages.ts";
+import { HEADER_BYTES, parseErrorResponse, int16, int32, message, type Message, readMessage } from "./messages.ts";
 import { CannotMove } from "../errors.ts";
 
 /** The limit for the texts of all prepared statements and the values of all settings together. */
@@ -12,6 +12,8 @@ export const OWN_STATEMENT_NAME = "interrex_keep_sessions";
 /** A `statement` that fails stays prepared until this Close message or the next `statement`. */
 export const CLOSE_OWN_STATEMENT = message("C", `S${OWN_STATEMENT_NAME}\0`);
 const SYNC = message("S");
+/** It returns no row, and lasts until the end of its batch. */
+const LIMIT_LOCK_WAITS_SQL = "SELECT WHERE pg_catalog.set_config('lock_timeout', '50ms', true) IS NULL";
 const BINARY = Buffer.concat([int16(1), int16(1)]);
 
 /** The server's response to the messages up to one Sync. */
@@ -32,6 +34,7 @@ export class PostgresQueries {
   readonly #server: Channel;
   readonly #maxBytes: number;
   #bytesLeft: number;
+  #avoidsLocks = false;
 
   constructor(server: Channel, maxBytes = MAX_STATE_BYTES, asyncMessages: Message[] = []) {
     this.#server = server;
@@ -48,13 +51,26 @@ export class PostgresQueries {
   }
 
   /**
+   * Returns an instance whose batches fail instead of waiting for a lock. Otherwise a migration that locks one table
+   * would block a client that has merely prepared a statement on it.
+   */
+  withoutLockWaits(): PostgresQueries {
+    const queries = this.withLimit(this.#maxBytes);
+    queries.#avoidsLocks = true;
+    return queries;
+  }
+
+  /**
    * Pipelines the batches, each followed by a Sync. Each batch is one transaction. Rejects if the server ends the
    * session.
    */
   async runBatches(...batches: Buffer[][]): Promise<BatchResult[]> {
-    await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
+    const first = this.#avoidsLocks ? [statement(LIMIT_LOCK_WAITS_SQL)] : [];
+    await this.#server.write(Buffer.concat(batches.flatMap((batch) => [...first, ...batch, SYNC])));
     const results: BatchResult[] = [];
     while (results.length < batches.length) results.push(await this.#readBatchResult());
+    if (this.#bytesLeft < 0) throw new CannotMove("too-large");
+    for (const { ends } of results) ends.splice(0, first.length);
     return results;
   }
 
@@ -72,13 +88,21 @@ export class PostgresQueries {
     return rowSets;
   }
 
+  /** Removes what a failed batch has left in the session. Rejects unless the session is then idle. */
+  async recover(): Promise<void> {
+    const queries = this.withLimit(this.#maxBytes);
+    const [closed] = await queries.runBatches([CLOSE_OWN_STATEMENT]);
+    if (!closed?.isIdle) await queries.runBatches([statement("ROLLBACK")]);
+    await queries.queryRows();
+  }
+
   async #readBatchResult(): Promise<BatchResult> {
     const result: BatchResult = { rows: [], ends: [], description: "", error: null, isIdle: false };
     for (;;) {
+      if (await this.#skipExcessRow()) continue;
       const received = await readMessage(this.#server, this.#maxBytes);
       const { type, body } = received;
-      if ("DASTt".includes(type)) this.#bytesLeft -= body.length;
-      if (this.#bytesLeft < 0) throw new CannotMove("too-large");
+      if ("ASTt".includes(type)) this.#bytesLeft -= body.length;
       if (type === "Z") return { ...result, isIdle: body.toString("latin1") === "I" };
       if (type === "D") result.rows.push(parseDataRow(body));
       if (type === "C") result.ends.push(result.rows.length);
@@ -87,6 +111,16 @@ export class PostgresQueries {
       if (type === "E" && parseErrorResponse(body).sqlState.startsWith("57P")) throw errorResponseToError(body);
       if (type === "E") result.error = body;
     }
+  }
+
+  /** Rows beyond the limit are read and dropped, so that the session can still be used afterwards. */
+  async #skipExcessRow(): Promise<boolean> {
+    const header = await this.#server.peek(HEADER_BYTES);
+    if (header.toString("latin1", 0, 1) !== "D") return false;
+    const length = header.readUInt32BE(1);
+    this.#bytesLeft -= length;
+    if (this.#bytesLeft < 0) await this.#server.skip(1 + length);
+    return this.#bytesLeft < 0;
   }
 }
 

@@ -4,6 +4,7 @@
  */
 import { asBytes, asText, type PostgresQueries, statement } from "./queries.ts";
 import { normalizeSettingName } from "./sql-text.ts";
+import { CannotMove } from "../errors.ts";
 
 /**
  * The settings that affect what a statement does or returns. They must match on the next server even if they come from
@@ -72,13 +73,39 @@ export interface SavedSettings {
  * Reads the settings and roles. This resets them, so the session cannot be used afterwards. The settings are read as
  * the login user, who may see some that the current role cannot.
  */
-export async function saveSettings(queries: PostgresQueries, names: Iterable<string>): Promise<SavedSettings> {
+export function saveSettings(queries: PostgresQueries, names: ReadonlySet<string>): Promise<SavedSettings> {
+  return readSettings(names, statement("RESET SESSION AUTHORIZATION"), (all) => queries.queryRows(...all));
+}
+
+/**
+ * Like `saveSettings`, but in a transaction that is rolled back, so that the session can continue. Before PostgreSQL
+ * 14.14, 15.9 and 16.5, rolling back a change of the session's user also ends a SET ROLE. So that user is not reset
+ * here, and must be `loginUser`. Spec: KEEP-8
+ */
+export async function peekSettings(
+  queries: PostgresQueries,
+  names: ReadonlySet<string>,
+  loginUser: string,
+): Promise<SavedSettings> {
+  const saved = await readSettings(names, NO_ROLE, async (all) =>
+    (await queries.queryRows(statement("BEGIN"), ...all, statement("ROLLBACK"))).slice(1),
+  );
+  if (saved.present.values.get("session_authorization") !== Buffer.from(loginUser).toString("latin1"))
+    throw new CannotMove("not-supported");
+  return saved;
+}
+
+async function readSettings(
+  names: ReadonlySet<string>,
+  resetUser: Buffer,
+  run: (statements: Buffer[]) => Promise<string[][][]>,
+): Promise<SavedSettings> {
   const settingsQuery = statement(SETTINGS_SQL, [...names].join(" "));
-  const [roles, , user, , , present, , initial, initialUser, , initialRoles] = await queries.queryRows(
+  const [roles, , user, , , present, , initial, initialUser, , initialRoles] = await run([
     ROLES_QUERY,
     NO_ROLE,
     ROLES_QUERY,
-    statement("RESET SESSION AUTHORIZATION"),
+    resetUser,
     NO_ROLE,
     settingsQuery,
     RESET_ALL,
@@ -86,7 +113,7 @@ export async function saveSettings(queries: PostgresQueries, names: Iterable<str
     ROLES_QUERY,
     statement("RESET ROLE"),
     ROLES_QUERY,
-  );
+  ]);
   const snapshots = {
     present: buildSnapshot(present, roles, user),
     initial: buildSnapshot(initial, initialRoles, initialUser),

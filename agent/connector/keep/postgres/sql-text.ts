@@ -25,7 +25,9 @@ export type SessionEffect =
   /** The text leaves state that no query can read. */
   | "hidden"
   /** The text changes a setting that affects the parsing of literals. */
-  | "set-parsing";
+  | "set-parsing"
+  /** The text sets `synchronous_commit`. */
+  | "unsynced";
 
 /**
  * The server sends a ParameterStatus for each change of these settings, unless the change is undone before the next
@@ -40,7 +42,7 @@ const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}(?!\s)`;
 const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
 const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
-const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|${PARSING_SETTINGS.join("|")})\b`;
+const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|synchronous_commit|${PARSING_SETTINGS.join("|")})\b`;
 /** Matches a name that is continued by `||` or `format()`, or that has Unicode escapes. */
 const UNFINISHED = String.raw`[\w."]{0,255}(?:%|(?:'{1,4}|\$\w{0,63}\$)\s{0,200}(?:\|\||,))|u&"`;
 const MENTIONS = new RegExp(
@@ -135,6 +137,7 @@ export function findQuotedNames(text: string): string[] {
 export function classifyMention({ use, name }: SettingMention): SessionEffect | null {
   if (typeof name !== "string") return `${use}-unknown`;
   if (use === "read" || use === "peek") return null;
+  if (name === "synchronous_commit") return "unsynced";
   return name === "seed" ? "hidden" : PARSING_SETTINGS.includes(name) ? "set-parsing" : null;
 }
 

@@ -11,12 +11,20 @@
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
+import type { CatalogPurpose, SessionAccount } from "../keeper.ts";
 import type { PostgresActivity } from "./activity.ts";
-import { type Catalog, PostgresCatalogs } from "./catalog.ts";
+import { Catalog, PostgresCatalogs } from "./catalog.ts";
 import type { Message } from "./messages.ts";
 import { PostgresQueries, statement } from "./queries.ts";
-import { restoreSettings, type SavedSettings, saveSettings } from "./settings.ts";
-import { STATEMENTS_QUERY, checkStatements, prepareAgain, type SavedStatements } from "./statements.ts";
+import { peekSettings, restoreSettings, type SavedSettings, saveSettings } from "./settings.ts";
+import type { PostgresSnapshot } from "./snapshot.ts";
+import {
+  STATEMENTS_QUERY,
+  checkStatements,
+  hasBecomeAmbiguous,
+  prepareAgain,
+  type SavedStatements,
+} from "./statements.ts";
 import { normalizeSettingName, type SessionEffect } from "./sql-text.ts";
 import type { SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
@@ -24,6 +32,25 @@ import { CannotMove } from "../errors.ts";
 export interface PostgresSessionState {
   settings: SavedSettings;
   statements: SavedStatements;
+  /** Whether the session has set transaction-local settings with computed names. See `SessionTraces`. */
+  mayLackLocals: boolean;
+}
+
+export interface SessionContext extends SessionAccount {
+  activity: PostgresActivity;
+}
+
+export interface ReadResult {
+  state: PostgresSessionState | CutReason;
+  /** What the server has sent for the client in the meantime. */
+  asyncMessages: Message[];
+}
+
+/** The steps in which a save and a snapshot differ. */
+interface ReadSteps {
+  collectAsyncMessages: () => void;
+  getCatalog: () => Promise<Catalog>;
+  getSettings: (names: ReadonlySet<string>) => Promise<SavedSettings>;
 }
 
 /** Returns a `CutReason` in a row for each thing that the session holds and that cannot move. */
@@ -41,7 +68,7 @@ export class PostgresStateTransfer {
   /** The custom settings that any session has named recently. See `SessionTraces`. */
   readonly commonNames = new Set<string>();
   readonly #declared: string[];
-  readonly #catalogs = new PostgresCatalogs();
+  readonly #catalogs = { switch: new PostgresCatalogs("switch"), failover: new PostgresCatalogs("failover") };
 
   /**
    * `declared` holds the names in `keep_settings`. If there are any, they are assumed to cover every setting whose name
@@ -67,49 +94,86 @@ export class PostgresStateTransfer {
     return mayLose && this.#declared.length === 0 ? "unknown-settings" : null;
   }
 
-  async readCatalog(server: Channel, database: string): Promise<void> {
-    await this.#catalogs.get(database, new PostgresQueries(server), performance.now());
+  /** Returns why the session could not continue from its snapshot. Spec: KEEP-8 */
+  findSnapshotBlocker(
+    { database, activity: { traces, unnamed } }: SessionContext,
+    catalog = this.#catalogs.failover.peek(database),
+  ): CutReason | null {
+    if (!traces.snapshot || !catalog) return "not-saved";
+    const blocker = this.findBlocker(traces, catalog) ?? traces.snapshot.findBlocker(traces, catalog);
+    // A statement that was parsed after the snapshot is dropped, and one that has not run yet is certainly still needed.
+    return blocker ?? (traces.snapshot.hasRun && unnamed?.hasRun === false ? "busy" : null);
+  }
+
+  hasCatalogForSnapshots(database: string): boolean {
+    return this.#catalogs.failover.peek(database) !== undefined;
+  }
+
+  async readCatalog(server: Channel, database: string, purpose: CatalogPurpose): Promise<void> {
+    await this.#catalogs[purpose].get(database, new PostgresQueries(server), performance.now());
+  }
+
+  /** Returns the session's state, after which the session cannot be used, or the reason why it must stay. */
+  async save(server: Channel, { database, activity }: SessionContext): Promise<ReadResult> {
+    const queries = new PostgresQueries(server);
+    const asyncMessages: Message[] = [];
+    const state = await this.#read(queries, activity, {
+      collectAsyncMessages: () => collectAsyncMessages(queries, activity, asyncMessages),
+      getCatalog: () => this.#catalogs.switch.get(database, queries, activity.idleSinceMs),
+      getSettings: (names) => saveSettings(queries, names),
+    });
+    return { state, asyncMessages };
   }
 
   /**
-   * Returns the session's state, after which the session cannot be used, or the reason why it must stay.
-   * `asyncMessages` holds what the server has sent for the client in the meantime.
+   * Like `save`, but the session continues unchanged, also if a query fails. Rejects only if the session is broken.
+   * Spec: KEEP-8
    */
-  async save(
-    server: Channel,
-    { database, activity }: { database: string; activity: PostgresActivity },
-  ): Promise<{ state: PostgresSessionState | CutReason; asyncMessages: Message[] }> {
+  async takeSnapshot(server: Channel, { database, user, activity }: SessionContext): Promise<ReadResult> {
     const queries = new PostgresQueries(server);
-    const { traces, unnamed } = activity;
     const asyncMessages: Message[] = [];
-    const collectAsyncMessages = (): void => {
-      for (const received of queries.asyncMessages.splice(0)) {
-        asyncMessages.push(received);
-        if (received.type === "S") activity.recordParameterStatus(received.body);
-      }
-    };
-    const stays = (reason: CutReason): { state: CutReason; asyncMessages: Message[] } => {
-      collectAsyncMessages();
-      return { state: reason, asyncMessages };
+    const catalog = this.#catalogs.failover.peek(database) ?? new Catalog();
+    const state = await this.#read(queries.withoutLockWaits(), activity, {
+      collectAsyncMessages: () => collectAsyncMessages(queries, activity, asyncMessages),
+      getCatalog: () => Promise.resolve(catalog),
+      getSettings: (names) => peekSettings(queries, names, user),
+    }).catch(async (error: unknown) => {
+      await queries.recover();
+      return error instanceof CannotMove ? error.reason : "not-saved";
+    });
+    // A setting that was reported just now may have changed after it was read.
+    const hasChanged = queries.asyncMessages.length > 0;
+    collectAsyncMessages(queries, activity, asyncMessages);
+    return { state: hasChanged ? "not-saved" : state, asyncMessages };
+  }
+
+  async #read(
+    queries: PostgresQueries,
+    { traces, unnamed }: PostgresActivity,
+    { collectAsyncMessages: collect, getCatalog, getSettings }: ReadSteps,
+  ): Promise<PostgresSessionState | CutReason> {
+    const stays = (reason: CutReason): CutReason => {
+      collect();
+      return reason;
     };
     const [blockerRows, rows = []] = await queries.queryRows(BLOCKERS_QUERY, STATEMENTS_QUERY);
     const held = blockerRows?.[0]?.[0] as CutReason | undefined;
     if (held) return stays(held);
-    const catalog = await this.#catalogs.get(database, queries, activity.idleSinceMs);
+    const catalog = await getCatalog();
     // An idle session learns of a reloaded configuration only at its next query, so ParameterStatus messages may just
     // have arrived.
-    collectAsyncMessages();
+    collect();
     const blocker = this.findBlocker(traces, catalog);
     if (blocker) return stays(blocker);
     const setsParsing = mayHaveEffect("set-parsing", traces, catalog);
     const statements = await checkStatements(queries, rows, { traces, unnamed, setsParsing });
     if (typeof statements === "string") return stays(statements);
-    collectAsyncMessages();
-    traces.mayLackLocals ||= this.#declared.length === 0 && mayHaveEffect("set-local-unknown", traces, catalog);
+    collect();
+    const mayLackLocals = this.#declared.length === 0 && mayHaveEffect("set-local-unknown", traces, catalog);
     const lists = [this.#declared, this.commonNames, catalog.names, traces.names, traces.queriedNames ?? []];
-    const settings = await saveSettings(queries, new Set(lists.flatMap((list) => Array.from(list))));
+    const settings = await getSettings(new Set(lists.flatMap((list) => Array.from(list))));
     if (!settings.present.rounded.every((number) => traces.isExact(number))) throw new CannotMove("hidden-state");
-    return { state: { settings, statements }, asyncMessages };
+    return { settings, statements, mayLackLocals };
   }
 
   /**
@@ -118,14 +182,40 @@ export class PostgresStateTransfer {
    */
   async restore(
     server: Channel,
-    { settings, statements }: PostgresSessionState,
+    { settings, statements, mayLackLocals }: PostgresSessionState,
     activity: PostgresActivity,
   ): Promise<Buffer[]> {
     const queries = new PostgresQueries(server);
     await restoreSettings(queries, settings);
     activity.moved({ hasUnnamed: await prepareAgain(queries, statements) });
     activity.traces.queriedNames = new Set(settings.names);
+    activity.traces.mayLackLocals ||= mayLackLocals;
     return queries.asyncMessages.filter(({ type }) => type === "S").map(({ body }) => body);
+  }
+
+  /**
+   * Like `restore`, for a session that has lost its server. The new primary has every object that the session can have
+   * used, so its catalog decides whether the snapshot is still true. Spec: KEEP-8
+   */
+  async restoreSnapshot(server: Channel, session: SessionContext, snapshot: PostgresSnapshot): Promise<Buffer[]> {
+    const [queries, { database, activity }] = [new PostgresQueries(server), session];
+    const catalog = await this.#catalogs.failover.get(database, queries, activity.idleSinceMs);
+    const blocker = this.findSnapshotBlocker(session, catalog);
+    if (blocker) throw new CannotMove(blocker);
+    const { state, hasRun } = snapshot;
+    const statements = hasRun ? { ...state.statements, unnamed: null } : state.statements;
+    const mayLackLocals = this.#declared.length === 0 && mayHaveEffect("set-local-unknown", activity.traces, catalog);
+    const reported = await this.restore(server, { ...state, statements, mayLackLocals }, activity);
+    if (await hasBecomeAmbiguous(queries, statements, activity.traces)) throw new CannotMove("stale-statements");
+    return reported;
+  }
+}
+
+/** Moves what the server has sent for the client from `queries` to `collected`. */
+function collectAsyncMessages(queries: PostgresQueries, activity: PostgresActivity, collected: Message[]): void {
+  for (const received of queries.asyncMessages.splice(0)) {
+    collected.push(received);
+    if (received.type === "S") activity.recordParameterStatus(received.body);
   }
 }
 

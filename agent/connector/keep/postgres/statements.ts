@@ -114,6 +114,23 @@ export async function checkStatements(
   return history.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
 }
 
+/**
+ * Whether a statement names something that has come to mean two objects since the statements were read. The old server
+ * would have kept the first object, and the new one may have found the other. Spec: KEEP-8
+ */
+export async function hasBecomeAmbiguous(
+  queries: PostgresQueries,
+  { named, unnamed }: SavedStatements,
+  traces: SessionTraces,
+): Promise<boolean> {
+  const texts = named.filter(({ plan }) => plan === null).map(({ text }) => text);
+  if (unnamed) texts.push(readCString(unnamed.parse, 1));
+  if (texts.length === 0) return false;
+  const words = new Set(texts.flatMap((text) => listIdentifiers(text, { traces })));
+  const [rows = []] = await queries.queryRows(statement(AMBIGUOUS_SQL, [...words].join("\n")));
+  return rows.length > 0;
+}
+
 /** Whether a literal might get another value if the text were parsed now. */
 function mayParseDifferently(
   text: string,
@@ -152,7 +169,7 @@ const AMBIGUOUS_SQL = `
   GROUP BY name, class HAVING pg_catalog.count(*) > 1 AND pg_catalog.bool_or(id >= 16384 AND NOT EXISTS (
     SELECT FROM pg_catalog.pg_depend WHERE classid = class AND objid = id AND deptype = 'e'))`;
 
-function listIdentifiers(text: string, { traces }: StatementHistory): string[] {
+function listIdentifiers(text: string, { traces }: Pick<StatementHistory, "traces">): string[] {
   const plain = text.match(/[a-z_\u0080-\u00ff][\w$\u0080-\u00ff]*/gi) ?? [];
   const folded = plain.map((word) => word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()));
   const quoted = [...text.matchAll(/"([^"\n]{1,63})"/g)].map(([, name = ""]) => name);

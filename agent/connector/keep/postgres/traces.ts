@@ -2,6 +2,7 @@
 import { isAscii, isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { LateNames } from "./late-names.ts";
+import type { PostgresSnapshot } from "./snapshot.ts";
 import {
   stripNonCode,
   dependsOnParsing,
@@ -58,6 +59,8 @@ export class SessionTraces {
    * return NULL instead of failing.
    */
   readsLostSetting = false;
+  /** The latest snapshot of the session's state, which is told of everything that may change that state. */
+  snapshot: PostgresSnapshot | null = null;
   readonly #common: Set<string>;
   /** The latest numbers that appeared in statements that set a setting with a dot in its name. */
   #numbers: number[] = [];
@@ -77,7 +80,9 @@ export class SessionTraces {
    * whose names are parameters.
    */
   inspectSql(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): SettingMention[] {
-    this.words.add(isLater || !this.hasStandardStrings ? text : stripNonCode(text));
+    const code = isLater || !this.hasStandardStrings ? text : stripNonCode(text);
+    this.words.add(code);
+    this.snapshot?.inspectSql(code, !hasParameters);
     if (leavesHiddenState(text)) this.effects.add("hidden");
     const mentions = findSettingMentions(text);
     if (this.queriedNames !== null) this.late.beginText(text, mentions);
@@ -101,6 +106,7 @@ export class SessionTraces {
     const isLegible = isAscii(bytes) || (this.isUnicode && isUtf8(bytes));
     const effect = classifyMention({ use, name: isLegible ? name : null });
     if (effect !== null) this.effects.add(effect);
+    this.snapshot?.inspectMention({ use, name: isLegible ? name : null });
     if (effect === "peek-unknown" && this.mayLackLocals) this.readsLostSetting = true;
     if (name === "lc_monetary" && effect !== null) this.parsingChanged();
     if (typeof name !== "string" || !isLegible || !name.includes(".")) return;
@@ -136,9 +142,14 @@ export class SessionTraces {
 
   /** Records a FunctionCall message of the fast-path interface. */
   recordFunctionCall(oid: number): void {
+    this.outdateSnapshot();
     if (oid === SET_CONFIG_OID) this.effects.add("set-unknown").add("set-parsing");
     if (oid === SETSEED_OID) this.effects.add("hidden");
     if (oid >= FIRST_USER_OID) this.words.addAll();
+  }
+
+  outdateSnapshot(): void {
+    if (this.snapshot) this.snapshot.isStale = true;
   }
 
   parsingChanged(): void {

@@ -1,9 +1,10 @@
 /**
  * A Bloom filter of the words that a session has sent, so that they take a fixed amount of memory. A word is a run of
- * ASCII letters, digits and `_`, and case is ignored.
+ * ASCII letters, digits and `_`, and case is ignored. Numbers are left out, because they would soon fill the filter.
  */
 
 const BITS = 32_768;
+const NINE = 0x39;
 const [FNV_BASIS, FNV_PRIME] = [0x81_1c_9d_c5 | 0, 0x01_00_01_93];
 /** Maps each character code to its lower-case code, or to 0 if the character ends a word. */
 const FOLDED = Uint8Array.from({ length: 256 }, (_, code) => {
@@ -36,13 +37,18 @@ export class WordFilter {
 }
 
 function eachBit(text: string, visit: (byte: number, mask: number) => unknown): void {
-  for (let at = 0, hash = FNV_BASIS; at <= text.length; at += 1) {
+  for (let at = 0, hash = FNV_BASIS, isNumber = true; at <= text.length; at += 1) {
     const code = at < text.length ? (FOLDED[text.charCodeAt(at)] ?? 0) : 0;
-    if (code !== 0) hash = Math.imul(hash ^ code, FNV_PRIME);
-    else if (hash !== FNV_BASIS) {
+    if (code !== 0) {
+      hash = Math.imul(hash ^ code, FNV_PRIME);
+      isNumber &&= code <= NINE;
+      continue;
+    }
+    if (!isNumber) {
       visit((hash >>> 3) & 0xfff, 1 << (hash & 7));
       visit((hash >>> 20) & 0xfff, 1 << ((hash >>> 17) & 7));
-      hash = FNV_BASIS;
     }
+    hash = FNV_BASIS;
+    isNumber = true;
   }
 }

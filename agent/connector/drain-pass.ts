@@ -1,0 +1,114 @@
+/** What one client may still do on the server that a switch is leaving. Spec: SWITCH-12 */
+import { isBeginRequest } from "./begin-request.ts";
+import type { Allowance, DrainGate } from "./drain-gate.ts";
+
+/** A client that has only just connected probably closes its session by itself, so a switch lets it go on. */
+const NEW_SESSION_MS = 500;
+
+/** When a client asked for a session during the hold. */
+export interface Arrival {
+  /** When it connected, or sent the first request after its last transaction. */
+  firstMs: number;
+  /** When it was last made to wait. This is later if it was let in for single statements meanwhile. */
+  latestMs: number;
+  /** It came just after a transaction had ended, so it is probably the next transaction of the same application thread. */
+  followsCommit: boolean;
+}
+
+export class DrainPass {
+  allowance: Allowance = "statements";
+  arrival: Arrival | null = null;
+  /** Set by the gate when it finds the session's transaction idle. */
+  hasStalled = false;
+  readonly #gate: DrainGate;
+  readonly #now: () => number;
+  readonly #acceptedMs: number;
+  #wasLetIn = false;
+  #isInTransaction = false;
+  /** For how many rounds a BEGIN has been delayed. Null if none is. */
+  #beginWaitedRounds: number | null = null;
+
+  constructor(gate: DrainGate, now: () => number) {
+    this.#gate = gate;
+    this.#now = now;
+    this.#acceptedMs = now();
+    if (gate.isDraining) this.recordWaiting();
+  }
+
+  /** Called when a switch has ended, so that nothing is left of it for the next one. */
+  reset(): void {
+    [this.allowance, this.arrival, this.#beginWaitedRounds] = ["statements", null, null];
+    this.#wasLetIn = this.#isInTransaction = this.hasStalled = false;
+  }
+
+  /** Called when the client connects during a hold, or has a request that must wait. */
+  recordWaiting(): void {
+    const nowMs = this.#now();
+    this.arrival ??= { firstMs: nowMs, latestMs: nowMs, followsCommit: this.#gate.takeRecentCommit() };
+    this.arrival.latestMs = nowMs;
+  }
+
+  allowTransaction(): void {
+    [this.allowance, this.arrival, this.#wasLetIn] = ["transaction", null, true];
+  }
+
+  /** Called whenever a kept session has had traffic on the server that the switch is leaving. */
+  recordTraffic(isInTransaction: boolean): void {
+    // A session that has had its transaction gets no more, however its client begins them.
+    if (isInTransaction) [this.allowance, this.arrival] = ["nothing", null];
+    else if (this.#isInTransaction) {
+      // After the transaction of a second session, its thread goes back to the first one instead of beginning another.
+      if (this.hasStalled || !this.#wasLetIn) this.#gate.recordCommit();
+      this.hasStalled = false;
+    }
+    this.#isInTransaction = isInTransaction;
+  }
+
+  /** A delayed BEGIN is more often a client's next transaction than its second session, so it misses the first round. */
+  countRound(): void {
+    if (this.#beginWaitedRounds === null) return;
+    this.#beginWaitedRounds += 1;
+    if (this.#beginWaitedRounds >= 2) this.allowTransaction();
+  }
+
+  /**
+   * Delays the next BEGIN of a session that the switch will terminate, so that it ends between two transactions.
+   * Returns whether `request` may be forwarded now.
+   */
+  mayPassThrough(request: Buffer, awaitsTermination: boolean): boolean {
+    const isBegin = awaitsTermination && isBeginRequest(request);
+    if (isBegin && this.allowance !== "transaction") {
+      const isNew = this.allowance === "statements" && this.#now() - this.#acceptedMs < NEW_SESSION_MS;
+      if (!isNew) this.#beginWaitedRounds ??= 0;
+      return this.#beginWaitedRounds === null;
+    }
+    if (isBegin) this.allowance = "nothing";
+    this.#beginWaitedRounds = null;
+    return true;
+  }
+}
+
+/**
+ * Guesses which waiting clients are the second sessions of the idle transactions, whose last traffic was at `idleSinceMs`.
+ * Each transaction gets the first client that came after that moment. An earlier one cannot be meant, because the
+ * transaction's thread was still working when that one had to wait.
+ *
+ * Letting all clients in would be simpler. But those that wait for their first session would then begin transactions
+ * that stall in their turn, and under constant load that need never end.
+ */
+export function guessSecondSessions<Client extends Pick<DrainPass, "arrival">>(
+  idleSinceMs: readonly number[],
+  waiting: readonly Client[],
+): Client[] {
+  const arrived = waiting.flatMap((client) => (client.arrival ? { client, ...client.arrival } : []));
+  const left = new Set(arrived.toSorted((a, b) => a.firstMs - b.firstMs));
+  const chosen: Client[] = [];
+  for (const sinceMs of idleSinceMs.toSorted((a, b) => a - b)) {
+    const later = [...left].filter(({ latestMs }) => latestMs >= sinceMs);
+    const best = later.find(({ firstMs, followsCommit }) => firstMs >= sinceMs && !followsCommit) ?? later[0];
+    if (!best) continue;
+    left.delete(best);
+    chosen.push(best.client);
+  }
+  return chosen;
+}

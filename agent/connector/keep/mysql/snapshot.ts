@@ -1,0 +1,63 @@
+/**
+ * Follows a MariaDB or MySQL session after its state was read, to tell whether that state is still the session's.
+ * Prepared statements need no snapshot, because the connector follows them anyway. Spec: KEEP-8
+ */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { MysqlActivity } from "./activity.ts";
+import type { Loss } from "./losses.ts";
+import type { MysqlSessionState } from "./state.ts";
+import type { StoredCode } from "./stored-code.ts";
+
+export class MysqlSnapshot {
+  readonly state: MysqlSessionState;
+  /** The session has sent something that may have changed its state. */
+  isStale = false;
+  /** The session has sent any request. */
+  hasRun = false;
+  #hasInserted = false;
+
+  constructor(state: MysqlSessionState) {
+    this.state = state;
+  }
+
+  /** See `SqlEffects.plainCommand`. */
+  recordStatement(plainCommand: string | null): void {
+    this.isStale ||= plainCommand === null;
+    this.#hasInserted ||= plainCommand === "insert" || plainCommand === "replace";
+  }
+
+  /**
+   * Returns why the session cannot continue from this snapshot, or null if it can. The answer is certain only if `code`
+   * was read after the session's last request.
+   */
+  findBlocker({ history, isAutocommit, hasFailed }: MysqlActivity, code: StoredCode): CutReason | null {
+    if (!this.hasRun) return null;
+    // An error does not show whether its statement has begun a transaction.
+    if (hasFailed && !isAutocommit) return "busy";
+    const variables = this.state.system.session;
+    // Pools turn autocommit off for each transaction and on again, and every response shows whether it is on.
+    const hasOtherAutocommit = isAutocommit !== (variables.get("autocommit") === "ON");
+    // Ordinary statements use these values up, or change them.
+    const hasCounter = history.hasSeeded || (variables.get("gtid_next") ?? "AUTOMATIC") !== "AUTOMATIC";
+    const needsInsertId = this.#hasInserted && (history.readsInsertId || variables.get("sql_auto_is_null") === "ON");
+    return this.isStale || hasOtherAutocommit || hasCounter || needsInsertId || code.mayChangeState
+      ? "not-saved"
+      : null;
+  }
+
+  /**
+   * Returns the state to restore. What the session's later statements have made unknown is marked as lost, so that a
+   * request that reads it ends the session.
+   */
+  buildState({ history }: MysqlActivity, code: StoredCode): MysqlSessionState {
+    const state = { ...this.state, code, system: { ...this.state.system, isStrict: true } };
+    if (!this.hasRun) return state;
+    const losses = new Set<Loss>([...this.state.losses, "FOUND_ROWS()", "ROW_COUNT()", "@@last_gtid"]);
+    if (history.mayHaveWarnings) losses.add("the warnings");
+    if (this.#hasInserted) losses.add("LAST_INSERT_ID()");
+    if (code.sequences.length > 0) losses.add("LASTVAL()");
+    // With the old seeds, RAND() would repeat numbers that the session has already got.
+    const last = this.state.last.filter((assignment) => !assignment.includes(".rand_seed"));
+    return { ...state, last, losses: [...losses] };
+  }
+}

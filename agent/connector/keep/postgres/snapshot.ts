@@ -1,0 +1,118 @@
+/**
+ * Follows a PostgreSQL session after its state was read, to tell whether that state is still the session's. Only the
+ * session's own requests are judged here. What its statements may have run is judged with the catalog. Spec: KEEP-8
+ */
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { UnnamedStatement } from "./activity.ts";
+import type { Catalog } from "./catalog.ts";
+import { readCString } from "./messages.ts";
+import { classifyMention, findSettingMentions, type SettingMention, stripNonCode } from "./sql-text.ts";
+import type { PostgresSessionState } from "./state.ts";
+import { mayChangeState } from "./state-changes.ts";
+import type { SessionTraces } from "./traces.ts";
+
+/** A session that prepares more statements than this needs a new snapshot, even if it closes them again. */
+const MAX_ADDED_STATEMENTS = 100;
+const DEALLOCATE = /^deallocate ([a-z_][a-z0-9_]{0,62})$/;
+
+export class PostgresSnapshot {
+  readonly state: PostgresSessionState;
+  /** The session has sent something that may have changed its state. */
+  isStale = false;
+  /** The session has sent any request. */
+  hasRun = false;
+  /** The prepared statements that change the state each time they are executed. */
+  readonly #changing = new Set<string>();
+  readonly #known: ReadonlySet<string>;
+  /** The custom settings that the session was asked for. */
+  readonly #queried: ReadonlySet<string>;
+  /** The statements prepared since. Some drivers prepare every statement under a new name, and close it after one use. */
+  readonly #added = new Set<string>();
+  /** Whether a request that has not been answered yet prepares or closes a named statement. */
+  #isChangingStatements = false;
+
+  constructor(state: PostgresSessionState, unnamed: UnnamedStatement | null) {
+    this.state = state;
+    const { named, outdated } = state.statements;
+    const all = [...named, ...(outdated?.statements ?? [])];
+    this.#known = new Set(all.map(({ name }) => name));
+    this.#queried = new Set(state.settings.names);
+    for (const { name, text } of all) if (this.#changesAtEachUse(text)) this.#changing.add(name);
+    // The server may have an unnamed statement whose text the connector did not keep.
+    if (!unnamed || this.#changesAtEachUse(readCString(unnamed.parse, 1))) this.#changing.add("");
+  }
+
+  get readsBinds(): boolean {
+    return !this.isStale && this.#changing.size > 0;
+  }
+
+  /**
+   * Returns why the session cannot continue from this snapshot, or null if it can. The answer is certain only with a
+   * catalog that was read after the session's last request.
+   */
+  findBlocker(traces: SessionTraces, catalog: Catalog): CutReason | null {
+    const { present } = this.state.settings;
+    // The coordinator does not know of commits that this session was told of before a replica had them.
+    const isUnsynced = /^(?:off|local)$/.test(present.values.get("synchronous_commit") ?? "");
+    if (isUnsynced || traces.effects.has("unsynced") || catalog.reaches(traces.words, "unsynced"))
+      return "unsynced-commits";
+    if (this.isStale || this.#added.size > 0) return "not-saved";
+    if (this.hasRun && catalog.reaches(traces.words, "changes-state")) return "not-saved";
+    // A function that was created after the catalog had been read may have set something that nobody asked for.
+    return [...catalog.names].every((name) => this.#queried.has(name)) ? null : "not-saved";
+  }
+
+  /** `code` is the text of a Query or Parse, without the strings and comments that are certainly not executed. */
+  inspectSql(code: string, isQuery: boolean): void {
+    if (this.isStale || !mayChangeState(code)) return;
+    const closed = isQuery ? DEALLOCATE.exec(code.trim().toLowerCase())?.[1] : undefined;
+    if (closed !== undefined && closed !== "all") return this.closeStatement(closed);
+    // Pools send this when they get a connection back. It does nothing to a session without settings of its own.
+    const isIdleReset = this.state.settings.present.own.size === 0;
+    this.isStale = !isIdleReset || mayChangeState(code.replaceAll(/\breset all\b/gi, "select"));
+  }
+
+  inspectMention(mention: SettingMention): void {
+    this.isStale ||= this.#changesSetting(mention);
+  }
+
+  /** Called for each Parse, and with the empty name for each Query, which also replaces the unnamed statement. */
+  prepareStatement(name: string): void {
+    if (name === "") return void this.#changing.delete(name);
+    this.#isChangingStatements = true;
+    this.isStale ||= this.#known.has(name) || this.#added.size >= MAX_ADDED_STATEMENTS;
+    if (!this.isStale) this.#added.add(name);
+  }
+
+  closeStatement(name: string): void {
+    this.#isChangingStatements = true;
+    this.isStale ||= !this.#added.delete(name);
+  }
+
+  bindStatement(name: string): void {
+    this.isStale ||= this.#changing.has(name);
+  }
+
+  /** After an error the server skips requests, so it is not known which statements exist. */
+  recordError(): void {
+    this.isStale ||= this.#isChangingStatements;
+  }
+
+  recordAllAnswered(): void {
+    this.#isChangingStatements = false;
+  }
+
+  /** A setting whose name is a parameter is judged when it is bound. */
+  #changesAtEachUse(text: string): boolean {
+    const mentions = findSettingMentions(text).filter(({ name }) => typeof name !== "number");
+    return mayChangeState(stripNonCode(text)) || mentions.some((mention) => this.#changesSetting(mention));
+  }
+
+  #changesSetting(mention: SettingMention): boolean {
+    const { use, name } = mention;
+    if (use !== "set-local") return use === "set";
+    if (typeof name !== "string" || classifyMention(mention) !== null) return true;
+    // The first SET LOCAL of a custom setting creates it for good: it then reads as an empty string instead of NULL.
+    return name.includes(".") && !this.state.settings.present.values.has(name);
+  }
+}

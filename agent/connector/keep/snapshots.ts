@@ -1,0 +1,146 @@
+/**
+ * Takes snapshots of the writers' sessions in the background, because a dead server cannot be asked for their state.
+ * Most pooled sessions change their state only after the login, and so need just one. Spec: KEEP-8
+ */
+import { Deadline } from "../../os/deadline.ts";
+import { pause, until } from "../../os/wait.ts";
+import { reportFault } from "../../process/faults.ts";
+import type { CatalogOutcome } from "./keeper.ts";
+
+const SWEEP_EVERY_MS = 500;
+/** Snapshots are taken one at a time, for at most this share of the time. */
+const TIME_SHARE = 0.05;
+/** This much work may be done without a pause, so that a new pool is covered at once. */
+const BURST_MS = 2_000;
+const SLICE_MS = 2;
+/** How long a busy session is watched for a gap between its transactions. */
+const GAP = { everyMs: 2, withinMs: 100 };
+/** A catalog is read again after this many times as long as it took, and at most once a minute. */
+const CATALOG_PAUSE = { factor: 1_000, minMs: 60_000, maxMs: 3_600_000 };
+/** The pause before a session's next snapshot doubles each time, because some sessions change their state all the time. */
+const SESSION_PAUSE = { firstMs: 1_000, maxMs: 120_000 };
+/** A session that has been idle for this long need not wait for the end of that pause. */
+const LONG_IDLE_MS = 10_000;
+
+/** When one session's next snapshot may be taken. */
+export class SnapshotSchedule {
+  #takenMs: number;
+  #pauseMs = SESSION_PAUSE.firstMs;
+
+  constructor(nowMs: number) {
+    this.#takenMs = nowMs;
+  }
+
+  /** `mayRepeat` says that another snapshot may succeed even if the client has sent nothing since the last. */
+  isDue(nowMs: number, { lastTrafficMs, mayRepeat }: { lastTrafficMs: number; mayRepeat: boolean }): boolean {
+    const hasPauseEnded = nowMs - this.#takenMs >= this.#pauseMs;
+    if (lastTrafficMs <= this.#takenMs) return hasPauseEnded && mayRepeat;
+    return hasPauseEnded || nowMs - lastTrafficMs >= LONG_IDLE_MS;
+  }
+
+  recordTaken(nowMs: number): void {
+    this.#takenMs = nowMs;
+    this.#pauseMs = Math.min(SESSION_PAUSE.maxMs, 2 * this.#pauseMs);
+  }
+}
+
+/** A client's connection. Its methods never reject. */
+export interface WatchedSession {
+  readonly catalogKey: string | null;
+  readonly acceptedMs: number;
+  readonly isSnapshotDue: boolean;
+  /** Whether a snapshot could be taken right now without the client noticing. */
+  readonly isReadyForSnapshot: boolean;
+  readonly idleMs: number;
+  readCatalog: (signal: AbortSignal, purpose: "failover") => Promise<CatalogOutcome>;
+  takeSnapshot: () => Promise<void>;
+}
+
+export class Snapshots {
+  readonly #listSessions: () => WatchedSession[];
+  readonly #now: () => number;
+  readonly #timer: NodeJS.Timeout;
+  readonly #closed = new AbortController();
+  /** By key, the latest attempt to read each catalog. */
+  #catalogReads = new Map<string | null, { endedMs: number; tookMs: number; wasRefused: boolean }>();
+  /** When the work done so far will have been paid for by pauses. */
+  #paidUntilMs = -Infinity;
+  #sweep: Promise<void> | null = null;
+
+  /** `listMovable` returns the sessions that could move at all. */
+  constructor(listMovable: () => WatchedSession[], now: () => number) {
+    // Nothing is spent on the sessions that last for only one request.
+    this.#listSessions = () => listMovable().filter(({ acceptedMs }) => now() - acceptedMs >= SESSION_PAUSE.firstMs);
+    this.#now = now;
+    this.#timer = setInterval(() => void this.sweep(), SWEEP_EVERY_MS).unref();
+  }
+
+  /** Takes the snapshots that are due, as far as the budget allows. Joins a sweep that is under way. */
+  sweep(): Promise<void> {
+    return (this.#sweep ??= this.#visitSessions()
+      .catch((error: unknown) => reportFault("the snapshots of sessions", error))
+      .finally(() => (this.#sweep = null)));
+  }
+
+  close(): void {
+    clearInterval(this.#timer);
+    this.#closed.abort();
+  }
+
+  async #visitSessions(): Promise<void> {
+    if (!this.#hasBudget) return;
+    const sessions = this.#listSessions();
+    await this.#refreshCatalogs(sessions);
+    let sliceMs = 0;
+    // The idlest sessions go first, because they are the most likely to be idle in a failover too.
+    for (const session of sessions.toSorted((a, b) => b.idleMs - a.idleMs)) {
+      if (!this.#hasBudget) return;
+      const sinceMs = this.#now();
+      const { isSnapshotDue } = session;
+      // With a large catalog, judging thousands of sessions in one go would hold up the traffic.
+      sliceMs += this.#charge(sinceMs);
+      if (sliceMs >= SLICE_MS) await pause(0);
+      sliceMs %= SLICE_MS;
+      if (!isSnapshotDue || !(await this.#findGap(session))) continue;
+      const beganMs = this.#now();
+      await session.takeSnapshot();
+      this.#charge(beganMs);
+    }
+  }
+
+  /** Each catalog is read with the login of its newest session, whose password is the most likely to be valid still. */
+  async #refreshCatalogs(sessions: WatchedSession[]): Promise<void> {
+    const oldestFirst = sessions.toSorted((a, b) => a.acceptedMs - b.acceptedMs);
+    const newest = new Map(oldestFirst.map((session) => [session.catalogKey, session]));
+    this.#catalogReads = new Map([...this.#catalogReads].filter(([key]) => newest.has(key)));
+    const { factor, minMs, maxMs } = CATALOG_PAUSE;
+    for (const [key, session] of newest) {
+      const { endedMs = -Infinity, tookMs = 0, wasRefused = false } = this.#catalogReads.get(key) ?? {};
+      // A server may lock an account after a few wrong passwords, so a refused login is not repeated soon.
+      const pauseMs = wasRefused && session.acceptedMs < endedMs ? maxMs : Math.max(minMs, factor * tookMs);
+      if (!this.#hasBudget || this.#now() < endedMs + Math.min(maxMs, pauseMs)) continue;
+      const sinceMs = this.#now();
+      const outcome = await session.readCatalog(this.#closed.signal, "failover");
+      const read = { tookMs: this.#charge(sinceMs), wasRefused: outcome === "refused", endedMs: this.#now() };
+      this.#catalogReads.set(key, outcome === "read" ? read : { ...read, tookMs: 0 });
+    }
+  }
+
+  async #findGap(session: WatchedSession): Promise<boolean> {
+    // A session that is in a long statement or an idle transaction would only delay the others.
+    const deadline = new Deadline(session.idleMs < GAP.withinMs ? GAP.withinMs : 0);
+    await until({ everyMs: GAP.everyMs, deadline, signal: this.#closed.signal }, () => session.isReadyForSnapshot);
+    return session.isReadyForSnapshot;
+  }
+
+  get #hasBudget(): boolean {
+    return !this.#closed.signal.aborted && this.#paidUntilMs - this.#now() < BURST_MS / TIME_SHARE;
+  }
+
+  /** Returns how long the work has taken. Only `BURST_MS` of it count, because the server may have been paused. */
+  #charge(sinceMs: number): number {
+    const tookMs = this.#now() - sinceMs;
+    this.#paidUntilMs = Math.max(this.#paidUntilMs, sinceMs) + Math.min(tookMs, BURST_MS) / TIME_SHARE;
+    return tookMs;
+  }
+}
