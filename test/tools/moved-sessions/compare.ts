@@ -1,6 +1,7 @@
-/** Runs a history directly on the server, and again through the connector with a move after each step. Spec: KEEP-1, KEEP-3 */
+/** Runs a history directly on the server, and again through the connector with moves between its steps. Spec: KEEP-1, KEEP-3 */
 import { isDeepStrictEqual } from "node:util";
 import { seededRandom } from "../../sim/simulator/random.ts";
+import { type Disturbance, DISTURBANCES } from "./disturbances.ts";
 import type { Answer, Subject } from "./history.ts";
 
 export type Verdict<Step = unknown> = { moves: number } & (
@@ -16,13 +17,18 @@ export function historyOf<Step>(subject: Subject<Step>, seed: number): Step[] {
   return subject.generate(seededRandom(seed));
 }
 
-export async function compare<Step>(subject: Subject<Step>, history: Step[]): Promise<Verdict<Step>> {
+export async function compare<Step>(
+  subject: Subject<Step>,
+  history: Step[],
+  disturbance = DISTURBANCES.switch,
+): Promise<Verdict<Step>> {
   const steps = [...history, ...subject.probes(history)];
   const answers = await directAnswers(subject, history, steps);
   const { rig } = subject;
   const run = await subject.open(rig.port, history);
   let verdict: Verdict<Step> = { kind: "same", moves: 0 };
   try {
+    await disturbance.afterLogin?.(rig);
     for (const [index, step] of steps.entries()) {
       const cuts = rig.cuts;
       const [expected, got] = [answers[index], await run.take(step)];
@@ -38,7 +44,12 @@ export async function compare<Step>(subject: Subject<Step>, history: Step[]): Pr
         if (!isProbe) break;
       }
       if (isProbe || run.isInTransaction) continue;
-      const move = await rig.move();
+      const move = await disturbance.afterStep(rig, {
+        step,
+        isFirst: index === 0,
+        isLast: index === history.length - 1,
+      });
+      if (move === null) continue;
       if (move.kind === "moved") verdict.moves += 1;
       else if (verdict.kind === "same") verdict = { kind: "cut", reason: move.reason, moves };
       if (move.kind === "ended") break;
@@ -71,11 +82,15 @@ export interface Difference<Step = unknown> {
 }
 
 /** Leaves steps out for as long as the history still differs. */
-export async function shrink<Step>(subject: Subject<Step>, found: Difference<Step>): Promise<Difference<Step>> {
+export async function shrink<Step>(
+  subject: Subject<Step>,
+  found: Difference<Step>,
+  disturbance: Disturbance,
+): Promise<Difference<Step>> {
   for (let index = found.history.length - 1; index >= 0; index -= 1) {
     const history = found.history.toSpliced(index, 1);
-    const verdict = await compare(subject, history);
-    if (verdict.kind === "different") return shrink(subject, { history, verdict });
+    const verdict = await compare(subject, history, disturbance);
+    if (verdict.kind === "different") return shrink(subject, { history, verdict }, disturbance);
   }
   return found;
 }
@@ -117,15 +132,32 @@ export class Tally {
   }
 }
 
+/** For a test: `same`, or the kind and reason of another verdict, or the text of a difference. */
+export async function describeOutcome<Step>(
+  subject: Subject<Step>,
+  history: Step[],
+  disturbance: Disturbance,
+): Promise<string> {
+  const verdict = await compare(subject, history, disturbance);
+  if (verdict.kind === "different") return differenceText(subject, { history, verdict });
+  return "reason" in verdict ? `${verdict.kind} ${verdict.reason}` : verdict.kind;
+}
+
 /** For a test: the counts of these seeds, and each difference, shrunk, as text. */
-export async function sample(subject: Subject, seeds: number): Promise<{ tally: Tally; differences: string[] }> {
+export async function sample(
+  subject: Subject,
+  seeds: number,
+  disturbance = DISTURBANCES.switch,
+): Promise<{ tally: Tally; differences: string[] }> {
   const [tally, differences] = [new Tally(), [] as string[]];
   for (let seed = 1; seed <= seeds; seed += 1) {
     const history = historyOf(subject, seed);
-    const verdict = await compare(subject, history);
+    const verdict = await compare(subject, history, disturbance);
     tally.add(verdict);
     if (verdict.kind !== "different") continue;
-    differences.push(`seed ${seed}:\n${differenceText(subject, await shrink(subject, { history, verdict }))}`);
+    differences.push(
+      `seed ${seed}:\n${differenceText(subject, await shrink(subject, { history, verdict }, disturbance))}`,
+    );
   }
   return { tally, differences };
 }

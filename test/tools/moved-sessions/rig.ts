@@ -27,6 +27,8 @@ import type { ConnectorLog } from "../../../agent/connector/protocol/wire-protoc
 
 const DEADLINE_MS = 60_000;
 const DAY_MS = 86_400_000;
+/** After this long, every catalog and every outdated snapshot is due again. */
+const ALL_DUE_MS = 7_200_000;
 
 /** A writable server that waits for no disk, and ends with the stage. `prepare` may change its files before it starts. */
 export async function startServer(
@@ -70,6 +72,8 @@ export class Rig {
   readonly #events = new EventEmitter();
   readonly #keepers = new Set<Keeper>();
   #epoch = 1;
+  /** How far the connector's clock is ahead. */
+  #skewMs = 0;
   #staysFor: string | null = null;
 
   private constructor({ database, server, passwords, keys, identity }: RigOptions) {
@@ -91,7 +95,7 @@ export class Rig {
       dialTimeoutMs: DEADLINE_MS,
       protocol: protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
       keeping,
-      now: () => performance.now(),
+      now: () => performance.now() + this.#skewMs,
       onProblem: () => {},
       onHeld: this.#changed,
       log,
@@ -147,6 +151,34 @@ export class Rig {
     this.#route({ hold: false });
   }
 
+  /** Lets time pass until the connector has taken all the snapshots that it wants. */
+  async takeSnapshots(): Promise<void> {
+    await this.connector.snapshots?.sweep();
+    this.#skewMs += ALL_DUE_MS;
+    this.#route({ hold: false });
+    await this.connector.snapshots?.sweep();
+  }
+
+  /** Whether the connector expects all sessions to survive a failover. */
+  get expectsSurvival(): boolean {
+    return [...this.#keepers].every(({ isIdle, blocker, snapshotBlocker }) => isIdle && !blocker && !snapshotBlocker);
+  }
+
+  /** Takes the server from the sessions without warning, and elects a primary that has all commits. */
+  async losePrimary(): Promise<Move> {
+    this.handOver();
+    const { moved, cut } = await this.#untilNone("parked");
+    return cut[0] || moved === 0
+      ? { kind: "ended", reason: cut[0]?.reason ?? "no session can be kept" }
+      : { kind: "moved" };
+  }
+
+  /** A second later, tells the connector that the primary's agent has just reported its server running. */
+  reportPrimaryRunning(): void {
+    this.#skewMs += 1_000;
+    this.#route({ hold: false, heardMsAgo: 0 });
+  }
+
   async untilEmpty(): Promise<void> {
     await until("the connector's sessions have ended", { deadlineMs: DEADLINE_MS, everyMs: 1 }, () => {
       const { active } = this.connector.report();
@@ -162,10 +194,10 @@ export class Rig {
     return `db${2 - (epoch % 2)}`;
   }
 
-  #route(fields: { hold: boolean; switchTo?: string; inherits?: number }): void {
+  #route(fields: { hold: boolean; switchTo?: string; inherits?: number; heardMsAgo?: number }): void {
     const target = { member: this.#member(this.#epoch), host: this.#server.host, port: this.#server.port };
     const route = { service: "read-write", epoch: this.#epoch, target, validMs: DAY_MS, ...fields } as const;
-    this.connector.setRoute(route, performance.now());
+    this.connector.setRoute(route, performance.now() + this.#skewMs);
   }
 
   async #untilNone(state: "leaving" | "parked") {

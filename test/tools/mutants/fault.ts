@@ -22,6 +22,8 @@ export interface Fault {
   world?: string;
   /** The tests that look at it; without them the simulator does, and all tests of the machines. */
   tests?: readonly string[];
+  /** A pattern for the titles of the tests to run in those files, because tests on real servers are slow. */
+  titles?: string;
 }
 
 export type Patch = Pick<Fault, "id" | "file" | "search" | "replace">;

@@ -11,6 +11,7 @@ import { REACH_FAULTS } from "./reach.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 import { SITE_FAULTS } from "./sites.ts";
+import { SNAPSHOT_FAULTS } from "./snapshots.ts";
 import { TOLERANCE_FAULTS } from "./tolerance.ts";
 import { DEFECT_FAULTS } from "./defects.ts";
 import { WATCH_FAULTS } from "./watch.ts";
@@ -2145,6 +2146,7 @@ export const FAULTS: readonly Fault[] = [
     tests: ["test/unit/core/failover/bootstrap.test.ts"],
   },
   ...INHERITS_FAULTS,
+  ...SNAPSHOT_FAULTS,
   ...LIVING_FAULTS,
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,

@@ -149,7 +149,7 @@ function judge(fault: Fault): By {
   const again = mayTest ? likelyTest(copy, fault) : null;
   const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy, fault);
   if (caught) return { kind: "simulator", caught };
-  const test = again ?? (mayTest ? failingTest(copy, fault.tests) : null);
+  const test = again ?? (mayTest ? failingTest(copy, fault.tests, fault.titles) : null);
   rmSync(copy, { recursive: true, force: true });
   return test === null ? { kind: "nobody" } : { kind: "test", test };
 }
@@ -174,7 +174,8 @@ function hunt(copy: string, { world }: Fault): Catch | null {
 }
 
 /** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
-function likelyTest(copy: string, { id, rule }: Fault): string | null {
+function likelyTest(copy: string, { id, rule, titles }: Fault): string | null {
+  if (titles !== undefined) return null;
   const by = readFindings()[id];
   if (by?.kind === "simulator") return null;
   const citesRule = (file: string): boolean =>
@@ -187,11 +188,11 @@ function likelyTest(copy: string, { id, rule }: Fault): string | null {
 }
 
 /** The first test that fails, in the quick files or else in all of them; null when all pass. */
-function failingTest(copy: string, named: Fault["tests"]): string | null {
+function failingTest(copy: string, named: Fault["tests"], testNamePattern?: string): string | null {
   const include = named ?? MACHINE_TESTS;
   const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
   const timeoutMs = isLive ? 120_000 : 30_000;
-  const config = { test: { include, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false } };
+  const config = { test: { include, testNamePattern, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false } };
   writeFileSync(join(copy, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
   // Tests of real servers clean up after themselves: these are not cut short by the first that fails.
   if (named) return failingAmong(copy, { files: named, bail: isLive ? 0 : 1 });

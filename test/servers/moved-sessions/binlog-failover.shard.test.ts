@@ -1,0 +1,127 @@
+/** A session of MariaDB or MySQL that loses its server is the same on the next one, or is cut. Spec: KEEP-8 */
+import { setTimeout as pause } from "node:timers/promises";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { MARIADB } from "../../support/harness/mariadb.ts";
+import { MYSQL } from "../../support/harness/mysql.ts";
+import { Stage } from "../../support/harness/stage.ts";
+import { until } from "../../support/harness/until.ts";
+import { describeOutcome, sample } from "../../tools/moved-sessions/compare.ts";
+import { DISTURBANCES, ONE_FAILOVER, ONLY_SNAPSHOTS } from "../../tools/moved-sessions/disturbances.ts";
+import type { Subject } from "../../tools/moved-sessions/history.ts";
+import { Client } from "../../tools/moved-sessions/mysql/client.ts";
+import { LATER, prepared } from "../../tools/moved-sessions/mysql/found.ts";
+import type { Step } from "../../tools/moved-sessions/mysql/generate.ts";
+import { startMysqlSubject } from "../../tools/moved-sessions/mysql/subject.ts";
+
+const START = "select 1";
+const UPDATE = "update t set s = 'x; set @a = 1' where n = 2";
+const NEW_ID = "insert into ids (k) values (1)";
+const addTrigger = (body: string): Step => ({
+  admin: `create trigger app.g before update on app.t for each row ${body}`,
+  undo: "drop trigger app.g",
+});
+
+/** The snapshot is taken after the first step, and the server is lost after the last. */
+const FAILOVERS: Record<string, Record<string, Step[]>> = {
+  same: {
+    "settings, a variable and a role, and then ordinary work": [
+      "set time_zone = '+09:00', names latin1, @a = 5; set role clerk",
+      "set autocommit=0",
+      prepared("select n from t where n = ? or s = ? order by n"),
+      "/* why */ delete from t where n = 1",
+      "commit",
+      "SET autocommit=1",
+      UPDATE,
+    ],
+    "a trigger that only changes its row": [addTrigger("set new.s = 'y'"), UPDATE],
+  },
+  "cut not-saved": {
+    SET: [START, "set time_zone = '+09:00'"],
+    "a second statement": [START, "select 1; set time_zone = '+09:00'"],
+    "a user variable": [START, "select @a := 5"],
+    "another database": [START, { command: "use other" }],
+    autocommit: [START, "set autocommit = 0"],
+    "a prepared SET is executed": [prepared("set sort_buffer_size = 99999"), { execute: [], slot: 0 }],
+    "a session that reads LAST_INSERT_ID() inserts": ["select last_insert_id()", NEW_ID],
+    "a trigger sets a variable": [addTrigger("set @a = 5"), UPDATE],
+    "a trigger that is newer than the snapshot": [START, addTrigger("set time_zone = '+09:00'"), UPDATE],
+  },
+  "cut failed": {
+    "the default of a read-only variable has changed": [
+      START,
+      {
+        admin: "set @was = @@global.max_allowed_packet; set global max_allowed_packet = 1048576",
+        undo: "set global max_allowed_packet = @was",
+      },
+    ],
+  },
+  "cut locks": { "a named lock": ["do get_lock('l', 30)"] },
+  "cut temporary-objects": { "a temporary table": ["create temporary table t (n int)"] },
+  "cut hidden-state": {
+    "the account cannot read a program": [{ account: "caller_variables" }],
+    "the account can write where it sees no triggers": [
+      { admin: "grant insert on other.* to plain", undo: "revoke insert on other.* from plain" },
+    ],
+    "a trigger may take a lock": [addTrigger("do get_lock('l', 30)")],
+  },
+  [`cut ${LATER}`]: {
+    "LAST_INSERT_ID() is first read after the failover": [START, NEW_ID],
+  },
+};
+
+describe.each([MARIADB, MYSQL])("$title", (database) => {
+  let stage: Stage;
+  let subject: Subject<Step>;
+  beforeAll(async () => {
+    stage = await Stage.open(() => {}, database);
+    subject = await startMysqlSubject(stage, database);
+  }, 180_000);
+  afterAll(async () => {
+    try {
+      await subject.close();
+    } finally {
+      await stage.end();
+    }
+  });
+
+  describe.each(Object.entries(FAILOVERS))("%s", (outcome, histories) => {
+    test.each(Object.entries(histories))("%s", async (_, history) => {
+      expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
+    });
+  });
+
+  test.each<[string, Step[]]>([
+    ["has a warning", ["insert ignore into t values (1, 'again')", "show warnings"]],
+    ["has changed several rows", ["update t set s = 'y'", "select row_count()"]],
+    ["has settings", ["set names latin1, sql_mode = 'ANSI', sql_select_limit = 1, autocommit = 0"]],
+    ["holds a named lock", ["do get_lock('l', 30)"]],
+    ["has a large variable", ["set @big = repeat('x', 9000000)", "select length(@big)"]],
+  ])("a snapshot does not disturb a session that %s", async (_, history) => {
+    expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
+  });
+
+  test("a session that was killed is closed as soon as its server is known to be running", async () => {
+    const { rig } = subject;
+    const open = (port: number) => Client.open({ host: "127.0.0.1", port }, "plain");
+    const [session, killer] = [await open(rig.port), await open(subject.server.port)];
+    onTestFinished(() => killer.end());
+    const [[id] = []] = await session.must("select connection_id()");
+    await rig.takeSnapshots();
+    await killer.must(`kill ${id}`);
+    await until("the connector holds the session", () =>
+      rig.connector.report().targets.every(({ active }) => active === 0),
+    );
+    const answer = session.query("select 1");
+    rig.reportPrimaryRunning();
+    expect(await Promise.race([answer, pause(10_000, "still held")])).not.toBe("still held");
+    expect(await answer).not.toHaveProperty("value");
+    await session.end();
+    await rig.untilEmpty();
+  });
+
+  test("no generated history differs, and not by cutting every session", { timeout: 600_000 }, async () => {
+    const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);
+    expect(differences).toEqual([]);
+    expect(tally.moves).toBeGreaterThan(50);
+  });
+});
