@@ -1,4 +1,5 @@
 /** Common drivers and pools, all at once, through switches and a failover. The environment can ask for more switches and sessions. */
+import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
@@ -8,7 +9,7 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { hasDrivers } from "../../support/runner/missing-tools.ts";
-import { type Application, WAIT } from "./application.ts";
+import { type Application, THINK_MS, WAIT } from "./application.ts";
 import { EXAMPLES } from "./clients.ts";
 import { openMysqlShop, openPostgresShop, type Shop } from "./shops.ts";
 
@@ -86,6 +87,9 @@ describe.skipIf(!hasDrivers()).each([POSTGRES, MARIADB, MYSQL])("$title", (datab
     expect(await cluster.rex(["set", "durability", "sync", "1", "--yes"])).toMatchObject({ status: 0 });
     const { primary, epoch } = await cluster.untilSettled();
     await progressOf(examples);
+    // Idle sessions would survive, so this makes sure that some orders are under way.
+    await shop.lockOrders();
+    await pause(10 * THINK_MS);
     await cluster.host(primary ?? "").kill();
     await cluster.untilPrimary({ afterEpoch: epoch });
     await progressOf(examples);

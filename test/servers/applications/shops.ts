@@ -24,6 +24,8 @@ export interface Shop {
   examples: Application[];
   /** These do not survive the loss of a connection. */
   fragile: Application[];
+  /** Makes all further orders wait, until the primary is gone. */
+  lockOrders: () => Promise<unknown>;
   /** The items of all orders on the primary. */
   stored: () => Promise<string[]>;
 }
@@ -50,6 +52,7 @@ export async function openPostgresShop(stage: Stage, sessions: number): Promise<
     switchOver,
     examples: [await hikari(site, "postgres"), await pgbouncer(site), node(site, "pg"), psycopg(site)],
     fragile: [pgbench(site, binDirectory), crowd],
+    lockOrders: async () => (await connect({ login })).query("begin; lock table orders"),
     stored: async () => (await query("select item from orders")).rows.map(({ item }) => item),
   };
 }
@@ -83,6 +86,7 @@ export async function openMysqlShop(stage: Stage, sessions: number): Promise<Sho
     switchOver,
     examples: [await hikari(site, "mariadb"), node(site, "mysql2")],
     fragile: [sysbench(site), crowd],
+    lockOrders: async () => (await connect()).query("lock tables orders write"),
     stored: async () => (await query("select item from orders")).map(({ item }) => String(item)),
   };
 }
