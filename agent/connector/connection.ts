@@ -429,9 +429,8 @@ export class Connection {
   /** Like `findBlocker`, for a failover that finds the session idle. Returns "kept" if no reason is known. Spec: KEEP-8 */
   predictFailover(isPasswordMissing: IsPasswordMissing): CutReason | "kept" | null {
     if (this.#phase.kind !== "session" || !this.#phase.session.isClientOpen) return null;
-    const blocker = this.findBlocker(isPasswordMissing) ?? this.#kept?.keeper.snapshotBlocker ?? "busy";
-    if (blocker === NOT_KEPT) return null;
-    return blocker === "busy" ? "kept" : blocker;
+    const blocker = this.findBlocker(isPasswordMissing) ?? this.#kept?.keeper.snapshotBlocker ?? "kept";
+    return blocker === NOT_KEPT ? null : blocker;
   }
 
   /** The server that is being dialled or used, or null if there is none. */

@@ -10,7 +10,7 @@
  * Spec: SWITCH-12
  */
 import type { DrainRound, RoundReport } from "#shared/domain/messages.ts";
-import { type DrainPass, guessSecondSessions } from "./drain-pass.ts";
+import { type Allowance, type DrainPass, guessSecondSessions } from "./drain-pass.ts";
 
 const TICK_MS = 20;
 /** A kept session's transaction opens the gate after it has been idle for this long. */
@@ -23,9 +23,6 @@ const BEGIN_MS = 100;
 const NEXT_TRANSACTION_MS = 100;
 /** Guesses can fail, and a second session can use another connector. So every this many rounds all clients are let in. */
 const ROUNDS_PER_FULL_ROUND = 4;
-
-/** What a client may still do on the server that a switch is leaving, while the gate is open. */
-export type Allowance = "nothing" | "statements" | "transaction";
 
 /** A connection, as the gate sees it. */
 export interface GatedClient {

@@ -1,9 +1,18 @@
 /** What one client may still do on the server that a switch is leaving. Spec: SWITCH-12 */
 import { isBeginRequest } from "./begin-request.ts";
-import type { Allowance, DrainGate } from "./drain-gate.ts";
 
 /** A client that has only just connected probably closes its session by itself, so a switch lets it go on. */
 const NEW_SESSION_MS = 500;
+
+/** What a client may still do on the server that a switch is leaving, while the gate is open. */
+export type Allowance = "nothing" | "statements" | "transaction";
+
+/** The part of `DrainGate` that relates the ends of transactions to the arrivals of clients. */
+interface CommitLog {
+  readonly isDraining: boolean;
+  recordCommit: () => void;
+  takeRecentCommit: () => boolean;
+}
 
 /** When a client asked for a session during the hold. */
 export interface Arrival {
@@ -20,7 +29,7 @@ export class DrainPass {
   arrival: Arrival | null = null;
   /** Set by the gate when it finds the session's transaction idle. */
   hasStalled = false;
-  readonly #gate: DrainGate;
+  readonly #gate: CommitLog;
   readonly #now: () => number;
   readonly #acceptedMs: number;
   #wasLetIn = false;
@@ -28,7 +37,7 @@ export class DrainPass {
   /** For how many rounds a BEGIN has been delayed. Null if none is. */
   #beginWaitedRounds: number | null = null;
 
-  constructor(gate: DrainGate, now: () => number) {
+  constructor(gate: CommitLog, now: () => number) {
     this.#gate = gate;
     this.#now = now;
     this.#acceptedMs = now();

@@ -5,8 +5,8 @@ import type { Epoch } from "./reign.ts";
 export const CUT_REASONS = {
   "client-tls": "their clients use TLS themselves",
   "no-password": "password_file has no line for them",
-  "not-supported": "their login method, kind of connection or prepared statements cannot be kept",
-  busy: "they were not idle, or not saved, in time",
+  "not-supported": "their login method, kind of connection, change of user or prepared statements cannot be kept",
+  busy: "they were not idle, or saving them took too long",
   "temporary-objects": "they have, or may have, temporary objects",
   locks: "they hold, or may hold, session-level locks",
   cursors: "they have open cursors",

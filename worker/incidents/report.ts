@@ -166,7 +166,8 @@ function listEvidence(record: IncidentRecord): string[] {
 function describeSessions({ member, fencedWallMs, sessions }: IncidentRecord): string {
   const { open, terminated, moved, cut } = sessions;
   if (cut !== undefined) {
-    const cuts = cut.length === 0 ? "" : ` Cut by them: ${cut.map(formatCutCount).join(", ")}.`;
+    const total = cut.reduce((sum, { count }) => sum + count, 0);
+    const cuts = total === 0 ? "" : ` Cut by them: ${total}, namely ${cut.map(formatCutCount).join(", ")}.`;
     return `Moved by connectors: ${moved}.${cuts} Any others on ${member} were cut.`;
   }
   if (terminated !== undefined)

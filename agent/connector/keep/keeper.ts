@@ -159,4 +159,4 @@ export interface SaveResult {
 }
 
 /** The hint in the error for a client whose session is cut. */
-export const RECONNECT_HINT = "Nothing that got no answer was executed: connecting again is safe.";
+export const RECONNECT_HINT = "Any unanswered request was not executed: connecting again is safe.";

@@ -93,7 +93,7 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
   agentMetric(
     "counter",
     "connector_sessions_moved_total",
-    "Sessions that `keep_sessions` has moved in a switch.",
+    "Sessions that `keep_sessions` has moved in a switch or failover.",
     ({ moves }) => (moves ? [{ value: moves.moved }] : []),
   ),
   agentMetric("counter", "connector_sessions_cut_total", "Sessions that `keep_sessions` could not move.", ({ moves }) =>

@@ -77,7 +77,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     await until("the incident counts the sessions", async () => {
       const { stdout } = await cluster.rex(["incidents", "last"]);
       const text = stdout.replaceAll(/\s+/g, " ");
-      return text.includes(`Moved by connectors: ${POOL}. Cut by them: 1 (busy`) || notYet(stdout);
+      return text.includes(`Moved by connectors: ${POOL}. Cut by them: 1, namely 1 (busy`) || notYet(stdout);
     });
   });
 

@@ -238,8 +238,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "a session of a reign that is over waits for a proof that never comes, instead of being cut",
     file: CONNECTION,
-    search: "if (this.#context.isSuperseded(phase.destination)) this.destroy();\n        else phase.session.advance();",
-    replace: "phase.session.advance();",
+    search: "else if (!this.#outliveServer(SUPERSEDED)) this.destroy();",
+    replace: "",
     ...BY_CONNECTOR,
   },
   {

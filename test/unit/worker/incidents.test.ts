@@ -90,7 +90,7 @@ it("the sessions that connectors move after a failover are added to its incident
   reportMoves({ parked: 0, moved: 2, cut: [{ reason: "cursors", count: 1 }] });
   await rest(service, 2);
   expect((await report(1)).sessions).toBe(
-    "Moved by connectors: 2. Cut by them: 1 (cursors: they have open cursors). Any others on db1 were cut.",
+    "Moved by connectors: 2. Cut by them: 1, namely 1 (cursors: they have open cursors). Any others on db1 were cut.",
   );
   expect((await status()).routers).toMatchObject([{ failover: { kept: 2 } }]);
 });

@@ -13,11 +13,20 @@ import { COM, type ProtocolDialect } from "./packets.ts";
 import { type PrepareRequest, PreparedStatements } from "./statements.ts";
 import { findEffects } from "./sql-effects.ts";
 import { SessionHistory } from "./session-history.ts";
-import type { MysqlSnapshot } from "./snapshot.ts";
 import type { SqlRequest } from "./losses.ts";
 
 /** Only this much of a longer request is inspected. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
+
+/** What a snapshot is told of the session's later traffic. See `MysqlSnapshot`. */
+export interface SnapshotObserver {
+  /** The session has sent something that may have changed its state. */
+  isStale: boolean;
+  /** The session has sent any request. */
+  hasRun: boolean;
+  /** See `SqlEffects.plainCommand`. */
+  recordStatement: (plainCommand: string | null) => void;
+}
 
 export interface MysqlActivityOptions {
   dialect: ProtocolDialect;
@@ -40,7 +49,7 @@ export class MysqlActivity {
   hasFailed = false;
   isAutocommit = true;
   /** The latest snapshot of the session's state, which is told of everything that may change that state. */
-  snapshot: MysqlSnapshot | null = null;
+  snapshot: SnapshotObserver | null = null;
   readonly #options: MysqlActivityOptions;
   readonly #requests = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
   readonly #responses = new PacketRelay(RESPONSE_HEAD_BYTES, (head) => this.#fromServer(head));

@@ -22,8 +22,8 @@ import { Kills } from "./kills.ts";
 import type { SessionCredentials } from "./credentials.ts";
 import { logIn, readInitialPacket } from "./login.ts";
 import { COM, type ProtocolDialect, PacketStream } from "./packets.ts";
-import { MysqlSnapshot } from "./snapshot.ts";
-import { findSnapshotObstacle, type MysqlSessionState, MysqlStateTransfer } from "./state.ts";
+import { type MysqlSessionState, MysqlSnapshot } from "./snapshot.ts";
+import { findSnapshotObstacle, MysqlStateTransfer } from "./state.ts";
 import type { StoredCode } from "./stored-code.ts";
 import { CannotMove } from "../errors.ts";
 
@@ -81,6 +81,7 @@ class MysqlKeeper implements Keeper {
   #session: TrackedMysqlSession | null = null;
   /** Set between leaving a server and the restore. It is a snapshot if the server was lost. */
   #state: MysqlSessionState | MysqlSnapshot | null = null;
+  #snapshot: MysqlSnapshot | null = null;
   /** Why the latest snapshot could not be taken. */
   #snapshotFailure: CutReason | null = null;
   /** The session's connection ids. Unlike `#session`, this is also set for a session that can never move. */
@@ -186,9 +187,8 @@ class MysqlKeeper implements Keeper {
   get snapshotBlocker(): CutReason | null {
     const [session, code] = [this.#session, this.#shared.latestCode.get(this.catalogKey)];
     if (!session || !code) return "not-saved";
-    const { activity } = session;
     const blocker = findSnapshotObstacle(session, code) ?? this.#snapshotFailure;
-    return blocker ?? (activity.snapshot ? activity.snapshot.findBlocker(activity, code) : "not-saved");
+    return blocker ?? (this.#snapshot ? this.#snapshot.findBlocker(session.activity, code) : "not-saved");
   }
 
   async readCatalog(channel: Channel): Promise<void> {
@@ -216,11 +216,11 @@ class MysqlKeeper implements Keeper {
 
   #setSnapshot({ activity }: TrackedMysqlSession, state: MysqlSessionState | CutReason): void {
     this.#snapshotFailure = typeof state === "string" ? state : null;
-    activity.snapshot = typeof state === "string" ? null : new MysqlSnapshot(state);
+    activity.snapshot = this.#snapshot = typeof state === "string" ? null : new MysqlSnapshot(state);
   }
 
   leaveLostServer(): void {
-    this.#leave(this.#session?.activity.snapshot ?? null);
+    this.#leave(this.#snapshot);
   }
 
   #leave(state: MysqlSessionState | MysqlSnapshot | null): void {

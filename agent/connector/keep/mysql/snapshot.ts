@@ -3,16 +3,32 @@
  * Prepared statements need no snapshot, because the connector follows them anyway. Spec: KEEP-8
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { MysqlActivity } from "./activity.ts";
+import type { MysqlActivity, SnapshotObserver } from "./activity.ts";
+import type { Diagnostics } from "./diagnostics.ts";
 import type { Loss } from "./losses.ts";
-import type { MysqlSessionState } from "./state.ts";
+import type { PrivilegeProbes } from "./privileges.ts";
 import type { StoredCode } from "./stored-code.ts";
+import type { SystemVariables } from "./variables.ts";
 
-export class MysqlSnapshot {
+export interface MysqlSessionState {
+  /** DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
+  identity: (string | null)[];
+  privileges: PrivilegeProbes;
+  system: SystemVariables;
+  userVariables: string[];
+  /**
+   * The assignments to run last: the settings that `SET_NEUTRAL_SQL` overrides, `last_insert_id`, the seeds of RAND(),
+   * and `timestamp` if the session has fixed it.
+   */
+  last: string[];
+  diagnostics: Diagnostics;
+  losses: Loss[];
+  code: StoredCode;
+}
+
+export class MysqlSnapshot implements SnapshotObserver {
   readonly state: MysqlSessionState;
-  /** The session has sent something that may have changed its state. */
   isStale = false;
-  /** The session has sent any request. */
   hasRun = false;
   #hasInserted = false;
 
@@ -20,7 +36,6 @@ export class MysqlSnapshot {
     this.state = state;
   }
 
-  /** See `SqlEffects.plainCommand`. */
   recordStatement(plainCommand: string | null): void {
     this.isStale ||= plainCommand === null;
     this.#hasInserted ||= plainCommand === "insert" || plainCommand === "replace";

@@ -4,7 +4,7 @@
  */
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { MysqlSnapshot } from "./snapshot.ts";
+import type { MysqlSessionState, MysqlSnapshot } from "./snapshot.ts";
 import type { MysqlActivity } from "./activity.ts";
 import { STATUS } from "./response-tracker.ts";
 import { MysqlCatalogs } from "./catalogs.ts";
@@ -19,14 +19,14 @@ import {
 } from "./diagnostics.ts";
 import type { Loss } from "./losses.ts";
 import { COM, type ProtocolDialect, readInt, type PacketStream } from "./packets.ts";
-import { haveSamePrivileges, probePrivileges, type PrivilegeProbes } from "./privileges.ts";
+import { haveSamePrivileges, probePrivileges } from "./privileges.ts";
 import { asBytes, assignment, OWN_VARIABLE, MysqlQueries, quoteIdentifier } from "./queries.ts";
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { MysqlPreparedStatement } from "./statements.ts";
 import type { StoredCode } from "./stored-code.ts";
 import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./sql-effects.ts";
 import { queryUserVariables, listUserVariables, unlistedVariablesError } from "./user-variables.ts";
-import { NEUTRAL_SETTINGS, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
+import { NEUTRAL_SETTINGS, restoreSystemVariables, VariableReader } from "./variables.ts";
 import { CannotMove } from "../errors.ts";
 
 const AUTOCOMMIT = 0x02;
@@ -41,22 +41,6 @@ const ON_MARIADB = {
   isDisguised: `${IS_DISGUISED} OR @@session.server_id <> @@global.server_id OR @@gtid_seq_no <> 0`,
   more: ", @@last_gtid, @@rand_seed1, @@rand_seed2",
 };
-
-export interface MysqlSessionState {
-  /** DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
-  identity: (string | null)[];
-  privileges: PrivilegeProbes;
-  system: SystemVariables;
-  userVariables: string[];
-  /**
-   * The assignments to run last: the settings that `SET_NEUTRAL_SQL` overrides, `last_insert_id`, the seeds of RAND(),
-   * and `timestamp` if the session has fixed it.
-   */
-  last: string[];
-  diagnostics: Diagnostics;
-  losses: Loss[];
-  code: StoredCode;
-}
 
 interface SessionContext {
   dialect: ProtocolDialect;

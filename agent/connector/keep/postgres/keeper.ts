@@ -20,8 +20,8 @@ import { PostgresActivity } from "./activity.ts";
 import { PostgresAdmission, type AdmittedPostgresClient } from "./admission.ts";
 import { CommitGuard } from "./commit-guard.ts";
 import { int32, type Message, message, readCString } from "./messages.ts";
-import { PostgresSnapshot } from "./snapshot.ts";
-import { type PostgresSessionState, PostgresStateTransfer, type SessionContext } from "./state.ts";
+import { type PostgresSessionState, PostgresSnapshot } from "./snapshot.ts";
+import { PostgresStateTransfer, type SessionContext } from "./state.ts";
 
 const ADMIN_SHUTDOWN = "57P01";
 /** The length and the request code of a CancelRequest. The process id and the secret key follow. */
@@ -89,6 +89,7 @@ class PostgresKeeper implements Keeper {
   #guard: CommitGuard | null = null;
   /** Set between leaving a server and the restore. It is a snapshot if the server was lost. */
   #state: PostgresSessionState | PostgresSnapshot | null = null;
+  #snapshot: PostgresSnapshot | null = null;
   /** Why the latest snapshot could not be taken. */
   #snapshotFailure: CutReason | null = null;
 
@@ -164,7 +165,7 @@ class PostgresKeeper implements Keeper {
 
   get #context(): SessionContext {
     const { user = "", database = "" } = this.#admitted?.startup ?? {};
-    return { user, database, activity: this.#activity };
+    return { user, database, activity: this.#activity, snapshot: this.#snapshot };
   }
 
   async readCatalog(server: Channel, purpose: CatalogPurpose): Promise<void> {
@@ -194,7 +195,7 @@ class PostgresKeeper implements Keeper {
   #setSnapshot(state: PostgresSessionState | CutReason): void {
     const { traces, unnamed } = this.#activity;
     this.#snapshotFailure = typeof state === "string" ? state : null;
-    traces.snapshot = typeof state === "string" ? null : new PostgresSnapshot(state, unnamed);
+    traces.snapshot = this.#snapshot = typeof state === "string" ? null : new PostgresSnapshot(state, unnamed);
   }
 
   announcesCrash(chunk: Buffer): boolean {
@@ -202,7 +203,7 @@ class PostgresKeeper implements Keeper {
   }
 
   leaveLostServer(): void {
-    this.#leave(this.#activity.traces.snapshot);
+    this.#leave(this.#snapshot);
   }
 
   #leave(state: PostgresSessionState | PostgresSnapshot | null): void {

@@ -6,20 +6,26 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { UnnamedStatement } from "./activity.ts";
 import type { Catalog } from "./catalog.ts";
 import { readCString } from "./messages.ts";
+import type { SavedSettings } from "./settings.ts";
 import { classifyMention, findSettingMentions, type SettingMention, stripNonCode } from "./sql-text.ts";
-import type { PostgresSessionState } from "./state.ts";
+import type { SavedStatements } from "./statements.ts";
 import { mayChangeState } from "./state-changes.ts";
-import type { SessionTraces } from "./traces.ts";
+import type { SessionTraces, SnapshotObserver } from "./traces.ts";
 
 /** A session that prepares more statements than this needs a new snapshot, even if it closes them again. */
 const MAX_ADDED_STATEMENTS = 100;
 const DEALLOCATE = /^deallocate ([a-z_][a-z0-9_]{0,62})$/;
 
-export class PostgresSnapshot {
+export interface PostgresSessionState {
+  settings: SavedSettings;
+  statements: SavedStatements;
+  /** Whether the session has set transaction-local settings with computed names. See `SessionTraces`. */
+  mayLackLocals: boolean;
+}
+
+export class PostgresSnapshot implements SnapshotObserver {
   readonly state: PostgresSessionState;
-  /** The session has sent something that may have changed its state. */
   isStale = false;
-  /** The session has sent any request. */
   hasRun = false;
   /** The prepared statements that change the state each time they are executed. */
   readonly #changing = new Set<string>();

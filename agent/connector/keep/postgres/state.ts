@@ -17,27 +17,15 @@ import { Catalog, PostgresCatalogs } from "./catalog.ts";
 import type { Message } from "./messages.ts";
 import { PostgresQueries, statement } from "./queries.ts";
 import { peekSettings, restoreSettings, type SavedSettings, saveSettings } from "./settings.ts";
-import type { PostgresSnapshot } from "./snapshot.ts";
-import {
-  STATEMENTS_QUERY,
-  checkStatements,
-  hasBecomeAmbiguous,
-  prepareAgain,
-  type SavedStatements,
-} from "./statements.ts";
+import type { PostgresSessionState, PostgresSnapshot } from "./snapshot.ts";
+import { STATEMENTS_QUERY, checkStatements, hasBecomeAmbiguous, prepareAgain } from "./statements.ts";
 import { normalizeSettingName, type SessionEffect } from "./sql-text.ts";
 import type { SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
 
-export interface PostgresSessionState {
-  settings: SavedSettings;
-  statements: SavedStatements;
-  /** Whether the session has set transaction-local settings with computed names. See `SessionTraces`. */
-  mayLackLocals: boolean;
-}
-
 export interface SessionContext extends SessionAccount {
   activity: PostgresActivity;
+  snapshot: PostgresSnapshot | null;
 }
 
 export interface ReadResult {
@@ -96,13 +84,13 @@ export class PostgresStateTransfer {
 
   /** Returns why the session could not continue from its snapshot. Spec: KEEP-8 */
   findSnapshotBlocker(
-    { database, activity: { traces, unnamed } }: SessionContext,
+    { database, snapshot, activity: { traces, unnamed } }: SessionContext,
     catalog = this.#catalogs.failover.peek(database),
   ): CutReason | null {
-    if (!traces.snapshot || !catalog) return "not-saved";
-    const blocker = this.findBlocker(traces, catalog) ?? traces.snapshot.findBlocker(traces, catalog);
+    if (!snapshot || !catalog) return "not-saved";
+    const blocker = this.findBlocker(traces, catalog) ?? snapshot.findBlocker(traces, catalog);
     // A statement that was parsed after the snapshot is dropped, and one that has not run yet is certainly still needed.
-    return blocker ?? (traces.snapshot.hasRun && unnamed?.hasRun === false ? "busy" : null);
+    return blocker ?? (snapshot.hasRun && unnamed?.hasRun === false ? "busy" : null);
   }
 
   hasCatalogForSnapshots(database: string): boolean {

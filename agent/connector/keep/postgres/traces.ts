@@ -2,7 +2,6 @@
 import { isAscii, isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { LateNames } from "./late-names.ts";
-import type { PostgresSnapshot } from "./snapshot.ts";
 import {
   stripNonCode,
   dependsOnParsing,
@@ -34,6 +33,22 @@ export interface ParseConditions {
   isMidway: boolean;
 }
 
+/** What a snapshot is told of the session's later traffic. See `PostgresSnapshot`. */
+export interface SnapshotObserver {
+  /** The session has sent something that may have changed its state. */
+  isStale: boolean;
+  /** The session has sent any request. */
+  hasRun: boolean;
+  readonly readsBinds: boolean;
+  inspectSql: (code: string, isQuery: boolean) => void;
+  inspectMention: (mention: SettingMention) => void;
+  prepareStatement: (name: string) => void;
+  closeStatement: (name: string) => void;
+  bindStatement: (name: string) => void;
+  recordError: () => void;
+  recordAllAnswered: () => void;
+}
+
 export class SessionTraces {
   /** The names of custom settings, which no catalog lists. */
   readonly names = new Set<string>();
@@ -60,7 +75,7 @@ export class SessionTraces {
    */
   readsLostSetting = false;
   /** The latest snapshot of the session's state, which is told of everything that may change that state. */
-  snapshot: PostgresSnapshot | null = null;
+  snapshot: SnapshotObserver | null = null;
   readonly #common: Set<string>;
   /** The latest numbers that appeared in statements that set a setting with a dot in its name. */
   #numbers: number[] = [];
