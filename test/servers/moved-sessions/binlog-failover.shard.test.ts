@@ -15,6 +15,8 @@ import { startMysqlSubject } from "../../tools/moved-sessions/mysql/subject.ts";
 
 const START = "select 1";
 const UPDATE = "update t set s = 'x; set @a = 1' where n = 2";
+/** On MySQL, any other account is cut when it reads a user variable that it has not set. */
+const LISTS_VARIABLES = { account: "listed" };
 const NEW_ID = "insert into ids (k) values (1)";
 const addTrigger = (body: string): Step => ({
   admin: `create trigger app.g before update on app.t for each row ${body}`,
@@ -32,8 +34,9 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       "commit",
       "SET autocommit=1",
       UPDATE,
+      LISTS_VARIABLES,
     ],
-    "a trigger that only changes its row": [addTrigger("set new.s = 'y'"), UPDATE],
+    "a trigger that only changes its row": [addTrigger("set new.s = 'y'"), UPDATE, LISTS_VARIABLES],
   },
   "cut not-saved": {
     SET: [START, "set time_zone = '+09:00'"],
