@@ -3,7 +3,7 @@
  * waiting for one of them. The gate opens for two reasons:
  *
  * - The coordinator begins another round. The waiting clients may then run one transaction each. If the connector sees
- *   the idle transactions, it lets in only the likeliest client for each of them.
+ *   the idle transactions, it lets in only the likeliest client for each of them, until one of those transactions ends.
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
@@ -80,15 +80,22 @@ export class DrainGate {
     const clients = this.#listClients();
     const idleSinceMs = this.#listTransactionsIdleMs().flatMap((idleMs) => (idleMs >= IDLE_MS ? nowMs - idleMs : []));
     const isGuessing = idleSinceMs.length > 0 && round.number % ROUNDS_PER_FULL_ROUND !== 0;
+    const guessedMs = round.number > 1 ? this.#round?.sinceMs : undefined;
     this.#round = { ...round, sinceMs: nowMs, ...(isGuessing && { openMs: 0 }) };
     const waiting = clients.filter(({ isWaiting }) => isWaiting).map(({ pass }) => pass);
-    for (const pass of isGuessing ? guessSecondSessions(idleSinceMs, waiting) : waiting) pass.allowTransaction();
+    for (const pass of isGuessing ? guessSecondSessions(idleSinceMs, waiting, guessedMs) : waiting)
+      if (idleSinceMs.length > 0) pass.allowRepeats();
+      else pass.allowTransaction();
     for (const client of clients) client.onRound();
     this.#open();
   }
 
   recordCommit(): void {
     this.#commitsMs.push(this.#options.now());
+  }
+
+  endRepeats(): void {
+    for (const { pass } of this.#listClients()) pass.endRepeats();
   }
 
   /** Whether a transaction has just ended. Each one explains only one arrival. */
@@ -148,6 +155,9 @@ export class DrainGate {
     const transactions = this.#listTransactionsIdleMs();
     const stalledMs = transactions.reduce((most, idleMs) => Math.max(most, Math.floor(idleMs)), 0);
     this.report = { number, stalledMs };
+    // A session can also stall on a lock, which it releases without a commit.
+    if (!this.#listClients().some(({ pass, transactionIdleMs }) => pass.hasStalled && transactionIdleMs !== null))
+      this.endRepeats();
     const isBeginning = keepsSessions && number > 0 && ageMs < openMs + BEGIN_MS;
     if (ageMs >= forMs || (transactions.length === 0 && !isBeginning)) this.#close();
     else if (!this.isOpen && stalledMs >= IDLE_MS) this.#open();
@@ -162,6 +172,7 @@ export class DrainGate {
   #close(): void {
     if (!this.isOpen) return;
     this.isOpen = false;
+    this.endRepeats();
     for (const port of this.#options.ports()) port.onGateClosed();
     this.#options.onProgress();
   }

@@ -11,6 +11,7 @@ export type Allowance = "nothing" | "statements" | "transaction";
 interface CommitLog {
   readonly isDraining: boolean;
   recordCommit: () => void;
+  endRepeats: () => void;
   takeRecentCommit: () => boolean;
 }
 
@@ -34,6 +35,8 @@ export class DrainPass {
   readonly #acceptedMs: number;
   #wasLetIn = false;
   #isInTransaction = false;
+  /** In "again" the session has had a transaction since the round began, and may have another. */
+  #repeat: "no" | "first" | "again" = "no";
   /** For how many rounds a BEGIN has been delayed. Null if none is. */
   #beginWaitedRounds: number | null = null;
 
@@ -48,6 +51,7 @@ export class DrainPass {
   reset(): void {
     [this.allowance, this.arrival, this.#beginWaitedRounds] = ["statements", null, null];
     this.#wasLetIn = this.#isInTransaction = this.hasStalled = false;
+    this.#repeat = "no";
   }
 
   /** Called when the client connects during a hold, or has a request that must wait. */
@@ -61,6 +65,17 @@ export class DrainPass {
     [this.allowance, this.arrival, this.#wasLetIn] = ["transaction", null, true];
   }
 
+  /** A second session may need many short transactions before its thread goes back to the first one, as in MediaWiki. */
+  allowRepeats(): void {
+    this.allowTransaction();
+    this.#repeat = "first";
+  }
+
+  endRepeats(): void {
+    if (this.#repeat === "again") this.allowance = "nothing";
+    this.#repeat = "no";
+  }
+
   /** Called whenever a kept session has had traffic on the server that the switch is leaving. */
   recordTraffic(isInTransaction: boolean): void {
     // A session that has had its transaction gets no more, however its client begins them.
@@ -68,6 +83,9 @@ export class DrainPass {
     else if (this.#isInTransaction) {
       // After the transaction of a second session, its thread goes back to the first one instead of beginning another.
       if (this.hasStalled || !this.#wasLetIn) this.#gate.recordCommit();
+      // The thread is free now, and a pool may give it any of the second sessions for its next long transaction.
+      if (this.hasStalled) this.#gate.endRepeats();
+      if (this.#repeat !== "no") [this.allowance, this.#repeat] = ["transaction", "again"];
       this.hasStalled = false;
     }
     this.#isInTransaction = isInTransaction;
@@ -100,7 +118,8 @@ export class DrainPass {
 /**
  * Guesses which waiting clients are the second sessions of the idle transactions, whose last traffic was at `idleSinceMs`.
  * Each transaction gets the first client that came after that moment. An earlier one cannot be meant, because the
- * transaction's thread was still working when that one had to wait.
+ * transaction's thread was still working when that one had to wait. If a transaction has been idle since before the
+ * previous guess at `guessedMs`, that guess was wrong, and it gets the client that has waited longest since then.
  *
  * Letting all clients in would be simpler. But those that wait for their first session would then begin transactions
  * that stall in their turn, and under constant load that need never end.
@@ -108,13 +127,15 @@ export class DrainPass {
 export function guessSecondSessions<Client extends Pick<DrainPass, "arrival">>(
   idleSinceMs: readonly number[],
   waiting: readonly Client[],
+  guessedMs = -Infinity,
 ): Client[] {
   const arrived = waiting.flatMap((client) => (client.arrival ? { client, ...client.arrival } : []));
   const left = new Set(arrived.toSorted((a, b) => a.firstMs - b.firstMs));
   const chosen: Client[] = [];
   for (const sinceMs of idleSinceMs.toSorted((a, b) => a - b)) {
     const later = [...left].filter(({ latestMs }) => latestMs >= sinceMs);
-    const best = later.find(({ firstMs, followsCommit }) => firstMs >= sinceMs && !followsCommit) ?? later[0];
+    const likeliest = later.find(({ firstMs, followsCommit }) => firstMs >= sinceMs && !followsCommit);
+    const best = sinceMs < guessedMs ? later.toSorted((a, b) => a.latestMs - b.latestMs)[0] : (likeliest ?? later[0]);
     if (!best) continue;
     left.delete(best);
     chosen.push(best.client);

@@ -493,7 +493,7 @@ export const SERVER_PROBLEMS = {
   }),
   "events-disabled": serverRow({
     detail: ({ member, said }) =>
-      `${member} does not run these events, and it is not known whether the former primary did: ${said}`,
+      `${member} has left these events disabled, because it is not known whether they were enabled on the former primary: ${said}`,
     remedy: () =>
       "For each event that should run: `ALTER DEFINER = ACCOUNT EVENT NAME ENABLE`, with its present definer, or it gets your privileges. `DISABLE` the others.",
     severity: "warning",

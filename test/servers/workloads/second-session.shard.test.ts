@@ -33,6 +33,12 @@ const HABITS: Habit[] = [
   { title: "one transaction after another on the first session", keepsFirst: true, second: ["select 1"] },
 ];
 
+/** MediaWiki does this for its cache. There are more transactions than a switch has rounds. */
+const MANY_TRANSACTIONS: Habit = {
+  title: "many transactions on the second connection",
+  second: Array.from({ length: 20 }, () => ["begin", "select 1", "commit"]).flat(),
+};
+
 let lastNumber = 0;
 
 /** `failedMidway` has the errors that ended a transaction after it had written. */
@@ -88,7 +94,9 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
 
     afterAll(() => stage.end());
 
-    test.each(HABITS)("no transaction is terminated: $title", TIMEOUT, async (habit) => {
+    const habits = keepsSessions ? [...HABITS, MANY_TRANSACTIONS] : HABITS;
+
+    test.each(habits)("no transaction is terminated: $title", TIMEOUT, async (habit) => {
       const failedMidway: string[] = [];
       const clients = [];
       for (let index = 0; index < CLIENTS; index += 1) {

@@ -19,6 +19,8 @@ import { ZABBIX } from "./applications/zabbix.ts";
 const APPLICATIONS = { mediawiki: MEDIAWIKI, zabbix: ZABBIX, powerdns: POWERDNS };
 /** How long the users work undisturbed before and after each action. */
 const REST_MS = 3_000;
+/** Each action releases all users at once. A fixed rest would make the next action meet them at the same point. */
+const REST_JITTER_MS = 1_500;
 
 const HELP = `Usage: npm run -s bench:applications -- [OPTIONS]
 
@@ -58,7 +60,7 @@ async function measure(cluster: RealCluster): Promise<Result> {
   const running = installed.map(({ site, application, users }) => ({ site, application, load: new Load(users) }));
   const rest = async (): Promise<void> => {
     const sinceMs = performance.now();
-    await pause(REST_MS);
+    await pause(REST_MS + Math.random() * REST_JITTER_MS);
     await until("a success for every user", { everyMs: 200 }, () => {
       const failing = running.find(({ load }) => !load.isServed(sinceMs));
       const errors = failing?.load.summarize([], new Set()).messages;

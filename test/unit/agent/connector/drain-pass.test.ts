@@ -29,3 +29,8 @@ test("so is a client that came early, and has been held again since", () => {
   expect(guess([100], again, client("second session", 300))).toEqual(["second session"]);
   expect(guess([100], again)).toEqual(["held again"]);
 });
+
+test("a transaction that the previous guess did not help gets the client that has waited longest", () => {
+  const waiting = [client("new", 700), client("held again", 50, { latestMs: 120, followsCommit: true })];
+  expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["held again"]);
+});
