@@ -3,18 +3,16 @@
  * waiting for one of them. The gate opens for two reasons:
  *
  * - The coordinator begins another round. The waiting clients may then run one transaction each. If the connector sees
- *   the idle transactions, it lets in only the likeliest client for each of them, until one of those transactions ends.
+ *   the idle transactions, it lets in only the likeliest client for each of them, for as many as it needs.
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
  * Spec: SWITCH-12
  */
 import type { DrainRound, RoundReport } from "#shared/domain/messages.ts";
-import { type Allowance, type DrainPass, guessSecondSessions } from "./drain-pass.ts";
+import { type Allowance, type DrainPass, guessSecondSessions, IDLE_MS } from "./drain-pass.ts";
 
 const TICK_MS = 20;
-/** A kept session's transaction opens the gate after it has been idle for this long. */
-const IDLE_MS = 100;
 /** The longest wait for the clients of a round to get their server's first response. */
 const ENTRY_TIMEOUT_MS = 1_000;
 /** The clients of a round get this long to begin their transactions, before their sessions are saved again. */
@@ -94,8 +92,8 @@ export class DrainGate {
     this.#commitsMs.push(this.#options.now());
   }
 
-  endRepeats(): void {
-    for (const { pass } of this.#listClients()) pass.endRepeats();
+  endRepeats(quietSinceMs?: number): void {
+    for (const { pass } of this.#listClients()) pass.endRepeats(quietSinceMs);
   }
 
   /** Whether a transaction has just ended. Each one explains only one arrival. */

@@ -3,6 +3,8 @@ import { isBeginRequest } from "./begin-request.ts";
 
 /** A client that has only just connected probably closes its session by itself, so a switch lets it go on. */
 const NEW_SESSION_MS = 500;
+/** A kept session's transaction has stalled, and opens the gate, after it has been idle for this long. */
+export const IDLE_MS = 100;
 
 /** What a client may still do on the server that a switch is leaving, while the gate is open. */
 export type Allowance = "nothing" | "statements" | "transaction";
@@ -11,7 +13,7 @@ export type Allowance = "nothing" | "statements" | "transaction";
 interface CommitLog {
   readonly isDraining: boolean;
   recordCommit: () => void;
-  endRepeats: () => void;
+  endRepeats: (quietSinceMs: number) => void;
   takeRecentCommit: () => boolean;
 }
 
@@ -37,6 +39,9 @@ export class DrainPass {
   #isInTransaction = false;
   /** In "again" the session has had a transaction since the round began, and may have another. */
   #repeat: "no" | "first" | "again" = "no";
+  #trafficMs = 0;
+  /** When the session last had traffic after a pause. */
+  #resumedMs = 0;
   /** For how many rounds a BEGIN has been delayed. Null if none is. */
   #beginWaitedRounds: number | null = null;
 
@@ -71,20 +76,29 @@ export class DrainPass {
     this.#repeat = "first";
   }
 
-  endRepeats(): void {
+  /** With `quietSinceMs`, a session is spared if it is about to begin, or has been at work since then. */
+  endRepeats(quietSinceMs?: number): void {
+    const isAtWork = this.#repeat === "first" || this.#isInTransaction || this.#trafficMs > (quietSinceMs ?? 0);
+    if (quietSinceMs !== undefined && isAtWork) return;
     if (this.#repeat === "again") this.allowance = "nothing";
     this.#repeat = "no";
   }
 
   /** Called whenever a kept session has had traffic on the server that the switch is leaving. */
   recordTraffic(isInTransaction: boolean): void {
+    const nowMs = this.#now();
+    if (nowMs - this.#trafficMs >= IDLE_MS) this.#resumedMs = nowMs;
+    this.#trafficMs = nowMs;
     // A session that has had its transaction gets no more, however its client begins them.
     if (isInTransaction) [this.allowance, this.arrival] = ["nothing", null];
     else if (this.#isInTransaction) {
       // After the transaction of a second session, its thread goes back to the first one instead of beginning another.
       if (this.hasStalled || !this.#wasLetIn) this.#gate.recordCommit();
-      // The thread is free now, and a pool may give it any of the second sessions for its next long transaction.
-      if (this.hasStalled) this.#gate.endRepeats();
+      if (this.hasStalled) {
+        this.#repeat = "no";
+        // The thread has finished with its second session, and a pool may hand that out for the next long transaction.
+        this.#gate.endRepeats(this.#resumedMs);
+      }
       if (this.#repeat !== "no") [this.allowance, this.#repeat] = ["transaction", "again"];
       this.hasStalled = false;
     }
