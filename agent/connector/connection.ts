@@ -269,6 +269,11 @@ export class Connection {
     return this.isParked && this.#early.length === 0;
   }
 
+  /** Whether the session has lost its server, and waits to be restored from its snapshot. */
+  get isOrphan(): boolean {
+    return !!this.#kept?.orphan;
+  }
+
   /** When the session last forwarded bytes. */
   get lastTrafficMs(): number {
     return this.#kept?.lastTrafficMs ?? 0;

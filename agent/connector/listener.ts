@@ -82,6 +82,8 @@ export interface SessionCounts {
 const INITIAL_ADMISSIONS = 6;
 /** Restoring more idle sessions at once would only slow down the active clients. */
 const MAX_IDLE_RESTORES = 6;
+/** After a failover, idle sessions wait this long, because the active clients need the new primary's CPU time first. */
+const ORPHAN_DELAY_MS = 500;
 /**
  * The listen backlog. It must absorb bursts, as when all sessions of a dead primary are cut and their pools reconnect
  * at once. The kernel caps it at `net.core.somaxconn` and drops the excess connections, whose clients retry after a
@@ -121,6 +123,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   readonly #admitted = new WeakSet<Connection>();
   /** Sessions that are being restored although their clients have sent nothing. */
   readonly #idleRestores = new Set<Connection>();
+  #orphanTimer: NodeJS.Timeout | null = null;
   #pace: AdmissionPacer;
   #route: State;
   #isEnabled = true;
@@ -377,12 +380,19 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     this.#pace = new AdmissionPacer(this.#options.now());
   }
 
+  readonly #admitOrphans = (): void => {
+    this.#orphanTimer = null;
+    this.#admit(INITIAL_ADMISSIONS);
+  };
+
   #queueOrphans(): void {
     for (const connection of this.#connections) {
       if (connection.phase !== "held" || !connection.isDormant) continue;
       connection.followHandover();
       this.#waiting.add(connection);
+      if (connection.isOrphan) this.#orphanTimer ??= setTimeout(this.#admitOrphans, ORPHAN_DELAY_MS).unref();
     }
+    this.#orphanTimer?.refresh();
   }
 
   /**
@@ -448,7 +458,8 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   #admit(turns: number): void {
     for (let left = turns; left > 0;) {
       const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
-      if (!connection || (connection.isDormant && this.#countIdleRestores() >= MAX_IDLE_RESTORES)) return;
+      if (!connection) return;
+      if (connection.isDormant && (this.#orphanTimer || this.#countIdleRestores() >= MAX_IDLE_RESTORES)) return;
       this.#urgent.delete(connection);
       this.#waiting.delete(connection);
       connection.onRoute("changed");
@@ -515,6 +526,8 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
         if (this.#waiting.has(connection)) this.#urgent.add(connection);
         else if ((this.#isPreparing || this.#options.gate.isOpen) && connection.phase === "held")
           connection.onRoute("renewed");
+        // No idle session is being restored, whose end would admit this one.
+        if (this.#orphanTimer && this.#urgent.size === 1) this.#admit(1);
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),
