@@ -4,7 +4,7 @@
  */
 
 /** This is enough for the comments that frameworks put before a statement. */
-const HEAD_BYTES = 512;
+export const HEAD_BYTES = 512;
 /** What precedes the SQL text in PostgreSQL's Query and Parse, and in MySQL's COM_QUERY with or without attributes. */
 // oxlint-disable-next-line no-control-regex -- These are the protocols' bytes.
 const HEADER = /^(?:[^]{3}\0\x03(?:\0\x01)?|Q[^]{4}|P[^]{4}[^\0]*\0)/;

@@ -3,7 +3,7 @@
  * moments, so a switch waits for them as for a transaction. This only decides when a session is saved: the save itself
  * asks the server. Spec: SWITCH-12
  */
-import { readRequestHead } from "../begin-request.ts";
+import { HEAD_BYTES, readRequestHead } from "../begin-request.ts";
 
 /** A lock that is older is probably held for good, as by the leader of a group of workers. */
 const RECENT_MS = 2_000;
@@ -13,6 +13,18 @@ const RELEASE_ALL = /\b(?:release_all_locks|pg_advisory_unlock_all)\s*\(/i;
 
 export function takesLock(request: Buffer): boolean {
   return readRequestHead(request).search(TAKE) >= 0;
+}
+
+const [LOWER_CASE_BIT, LETTER_C, LETTER_K] = [0x20, 0x63, 0x6b];
+
+/** Looks for the "ck" of "lock" in the raw bytes, because decoding every request would slow all sessions down. */
+function mayMentionLock(request: Buffer): boolean {
+  const end = Math.min(request.length, HEAD_BYTES);
+  for (let index = 1; index < end; index += 1) {
+    const isK = ((request[index] ?? 0) | LOWER_CASE_BIT) === LETTER_K;
+    if (isK && ((request[index - 1] ?? 0) | LOWER_CASE_BIT) === LETTER_C) return true;
+  }
+  return false;
 }
 
 export class RecentLocks {
@@ -30,6 +42,7 @@ export class RecentLocks {
   }
 
   inspect(request: Buffer): void {
+    if (!mayMentionLock(request)) return;
     const text = readRequestHead(request);
     if (!/_(?:un)?lock/i.test(text)) return;
     // An attempt that has failed is never released, so the count starts over.
