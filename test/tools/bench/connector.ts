@@ -132,8 +132,10 @@ async function measure(
   for (const way of ways)
     all.push({ ...way, runner: await load.start(serverAt(way.port, login), directory), usPerSecond: [] });
   for (let run = 0; run < runs; run += 1) {
-    // No way always has its turn after the same other.
-    for (const { pid, runner, usPerSecond } of run % 2 === 0 ? all : all.toReversed()) {
+    // The order is reversed and rotated, because a way that follows itself, or always the same other, finds warmer caches.
+    const start = Math.floor(run / 2) % all.length;
+    const order = [...all.slice(start), ...all.slice(0, start)];
+    for (const { pid, runner, usPerSecond } of run % 2 === 0 ? order : order.toReversed()) {
       const [beganUs, beganMs] = [processorUs(pid), performance.now()];
       await runner.turn();
       usPerSecond.push((1_000 * (processorUs(pid) - beganUs)) / (performance.now() - beganMs));
