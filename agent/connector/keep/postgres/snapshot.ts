@@ -84,7 +84,8 @@ export class PostgresSnapshot implements SnapshotObserver {
 
   /** Called for each Parse, and with the empty name for each Query, which also replaces the unnamed statement. */
   prepareStatement(name: string): void {
-    if (name === "") return void this.#changing.delete(name);
+    // This runs for every query, and `delete` is slow even on an empty set.
+    if (name === "") return void (this.#changing.size > 0 && this.#changing.delete(name));
     this.#isChangingStatements = true;
     this.isStale ||= this.#known.has(name) || this.#added.size >= MAX_ADDED_STATEMENTS;
     if (!this.isStale) this.#added.add(name);
