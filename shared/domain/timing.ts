@@ -12,7 +12,7 @@ const KEYS = ["ttlMs", "marginMs", "pollMs", "pollTimeoutMs", "silentMs", "suspi
 
 export type Timing = Pick<Settings, (typeof KEYS)[number]>;
 
-export const TIMING_NAMES = ["fast", "medium", "default", "distant"] as const;
+export const TIMING_NAMES = ["fast", "medium", "default", "distant", "economy"] as const;
 export type TimingName = (typeof TIMING_NAMES)[number];
 
 const DEFAULT = Object.fromEntries(KEYS.map((key) => [key, DEFAULT_SETTINGS[key]])) as Timing;
@@ -33,6 +33,8 @@ export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
     suspicionMs: 18_000,
     collectMs: 1_000,
   },
+  // Four agents stay within Cloudflare's free plan. The timeouts grow with the poll interval, to keep the tolerance.
+  economy: { ...DEFAULT, ttlMs: 17_000, pollMs: 6_000, silentMs: 20_000, suspicionMs: 17_000 },
 };
 
 /** The defaults up to version 0.4.0, which dataservices of those versions keep. */
