@@ -6,7 +6,7 @@ import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { CommandCall, OptionSpec } from "./command.ts";
 import { parseLocation } from "./location.ts";
-import { optionText, parseName, parseValue } from "./operands.ts";
+import { optionText, parseName, parseTiming, parseValue } from "./operands.ts";
 
 const USAGE = "rex coordinator check [--timing NAME | --like DATASERVICE] [--location PLACE] [--duration TIME]";
 const DURATION_MS = { min: 1_000, max: 1_800_000 };
@@ -64,8 +64,7 @@ function parseCheck(call: CommandCall, session: Session): CheckOptions {
   if (call.operands.length > 1) throw usageFailure(`'${call.operands.at(-1)}' is one word too many`, USAGE);
   const [name, like, duration] = ["timing", "like", "duration"].map((option) => optionText(call, option));
   if (name !== undefined && like !== undefined) throw usageFailure("--timing and --like exclude each other", USAGE);
-  const timing = TIMING_NAMES.find((each) => each === (name ?? "default").toLowerCase());
-  if (!timing) throw failure("usage", `--timing is '${name}'`, `give one of ${TIMING_NAMES.join(", ")}`);
+  const timing = parseTiming(call) ?? "default";
   const idleMs = duration === undefined ? null : parseValue("duration", duration, "--duration");
   if (idleMs !== null && (idleMs < DURATION_MS.min || idleMs > DURATION_MS.max))
     throw failure("usage", `--duration is '${duration}'`, "give 1s to 30min, with its unit");

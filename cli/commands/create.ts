@@ -1,3 +1,5 @@
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { computeTimingChange, TIMING_NAMES } from "#shared/domain/timing.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { EXPIRES, printJoinHint, JOIN, prepareJoinLines } from "../join.ts";
 import { withProgress } from "../progress.ts";
@@ -6,7 +8,7 @@ import type { CreateRequest } from "../client.ts";
 import { getClient, writeJson } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { parseLocation, LOCATIONS } from "./location.ts";
-import { optionText, parseName, parseNames } from "./operands.ts";
+import { optionText, parseName, parseNames, parseTiming } from "./operands.ts";
 
 /** Creates a dataservice. */
 export const CREATE: CommandSpec = {
@@ -30,6 +32,10 @@ export const CREATE: CommandSpec = {
     {
       flags: "--loss <word>",
       summary: "when fewer are left: block (writes wait) or degrade (they continue, unprotected)",
+    },
+    {
+      flags: "--timing <name>",
+      summary: `as \`set timing\`: ${TIMING_NAMES.join(", ")}; Cloudflare's free plan needs economy`,
     },
     { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members without an operator: `help settings`" },
     {
@@ -63,6 +69,7 @@ function parseCreate(call: CommandCall): CreateRequest {
   if (name === undefined || extra.length > 0 || members === undefined || (primary === undefined && !watch)) {
     throw usageFailure("create wants one name, --members and --primary (or --watch)", formatUsage(CREATE));
   }
+  const timing = parseTiming(call);
   const names = parseNames(members, "a name in --members");
   if (primary !== undefined && !names.includes(primary))
     throw failure("usage", `--primary is '${primary}'`, `give one of the members: ${names.join(", ")}`);
@@ -73,6 +80,7 @@ function parseCreate(call: CommandCall): CreateRequest {
     ...(watch && { watch }),
     routers: parseNames(optionText(call, "routers"), "a name in --routers"),
     ...parseDurability(call, names.length - 1),
+    ...(timing && { settings: computeTimingChange(timing, DEFAULT_SETTINGS) }),
     ...(call.options["restored"] === true ? { restored: true } : {}),
     ...(call.options["autoRejoin"] === true ? { autoRejoin: true } : {}),
   };

@@ -3,6 +3,7 @@ import { distance } from "fastest-levenshtein";
 import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
 import { TimeError } from "#shared/domain/time-zones.ts";
 import { parseTime, type TimeContext } from "#shared/domain/times.ts";
+import { TIMING_NAMES, type TimingName } from "#shared/domain/timing.ts";
 import { describeExpectedValue, isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
@@ -57,6 +58,15 @@ export function parsePairs(words: readonly string[]): [name: string, value: stri
 export function optionText(call: CommandCall, name: string): string | undefined {
   const value = call.options[name];
   return typeof value === "string" ? value : undefined;
+}
+
+/** Parses `--timing`. Returns undefined if it was not given. */
+export function parseTiming(call: CommandCall): TimingName | undefined {
+  const name = optionText(call, "timing");
+  const timing = TIMING_NAMES.find((each) => each === name?.toLowerCase());
+  if (name !== undefined && !timing)
+    throw failure("usage", `--timing is '${name}'`, `give one of ${TIMING_NAMES.join(", ")}`);
+  return timing;
 }
 
 /** Parses an option as a point in time. Returns undefined if it was not given. */
