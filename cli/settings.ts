@@ -51,7 +51,7 @@ export interface ConsoleSettings {
 type Environment = Record<string, string | undefined>;
 
 /** The host-wide configuration file, which `rex coordinator setup --tls` writes. */
-const SYSTEM_CONFIG = "/etc/interrex/rex.toml";
+export const SYSTEM_CONFIG = "/etc/interrex/rex.toml";
 const DEFAULT_TIMEOUT_S = 10;
 const DEFAULT_WAIT_S = 120;
 
@@ -75,7 +75,8 @@ export function resolveSettings(
     file.token ??
     readTokenFile(file.token_file, warnings)
   )?.trim();
-  const token = given?.startsWith("{") ? extractAdminToken(given) : given;
+  // A token file may also be a coordinator's secrets.json, or the file of secrets that `npm run deploy` has written.
+  const token = given?.startsWith("{") ? extractAdminToken(given) : (findDeployedToken(given) ?? given);
   if (token !== undefined && !canBeToken(token)) {
     throw failure(
       "invalid-configuration",
@@ -96,6 +97,10 @@ export function resolveSettings(
     followMs: parseSeconds("--wait", flags.wait, DEFAULT_WAIT_S),
     warnings,
   };
+}
+
+function findDeployedToken(text = ""): string | undefined {
+  return /^ADMIN_TOKEN=(["']?)(\S+)\1$/m.exec(text)?.[2];
 }
 
 /** Takes the administrator's token from a coordinator's `secrets.json`. The other secrets in it are never used. */

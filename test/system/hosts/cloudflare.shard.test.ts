@@ -14,8 +14,8 @@ const INSERT = `PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -c 'CREAT
 
 /** All that is typed otherwise than the page has it, because it needs an account. */
 const WITHOUT_ACCOUNT: [RegExp, string][] = [
-  [/^npx wrangler login$/, "true"],
-  [/^npx wrangler (deploy|delete).*/, "$& --dry-run"],
+  [/^npm run deploy$/, "$& -- --dry-run"],
+  [/^npx wrangler delete/, "$& --dry-run"],
   [/https:\/\/interrex\.example\.workers\.dev/, `http://${DESK_ADDRESS}:8787`],
 ];
 
@@ -99,6 +99,10 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
   });
 
   test("are installed as the page says", async () => {
+    await two.desk.type("npm ci");
+    await two.desk.type(
+      "printf 'ADMIN_TOKEN=%s\\nSECRET=%s\\n' $(openssl rand -hex 32) $(openssl rand -hex 32) > ~/interrex.env",
+    );
     expect(await two.typePage("1.")).toMatch(/env\.COORDINATOR[^]*--dry-run: exiting/);
     await two.startCoordinator();
     await two.typePage("2.");
