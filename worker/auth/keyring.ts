@@ -48,17 +48,26 @@ const INITIAL_KEYRING: Keyring = {
 
 export class KeyringTable {
   readonly #sql: SqlStorage;
+  /** Every poll needs the keyring, so it is kept in memory. */
+  #cached: Keyring | null = null;
 
   constructor(sql: SqlStorage) {
     this.#sql = sql;
   }
 
   read(): Keyring {
+    if (this.#cached) return this.#cached;
     const [row] = this.#sql.exec<{ body: string }>("SELECT body FROM keyring");
-    return row ? (JSON.parse(row.body) as Keyring) : INITIAL_KEYRING;
+    this.#cached = row ? (JSON.parse(row.body) as Keyring) : INITIAL_KEYRING;
+    return this.#cached;
+  }
+
+  dropCache(): void {
+    this.#cached = null;
   }
 
   write(keyring: Keyring): void {
+    this.dropCache();
     this.#sql.exec("INSERT OR REPLACE INTO keyring (id, body) VALUES (1, ?)", JSON.stringify(keyring));
   }
 }

@@ -33,13 +33,15 @@ interface TokenRow extends Record<string, SqlStorageValue> {
 
 export class TokenTable {
   readonly #sql: SqlStorage;
+  /** The agents' tokens by id, or null until they are read. Every poll needs them, so they are kept in memory. */
+  #cachedAgents: Map<string, StoredToken> | null = null;
 
   constructor(sql: SqlStorage) {
     this.#sql = sql;
   }
 
   add(token: PresentedToken, owner: Pick<StoredToken, "host" | "label" | "successorOf">, wallMs: number): void {
-    this.#sql.exec(
+    this.#write(
       "INSERT INTO tokens (id, kind, host, label, sha256, created_wall_ms, replaces, seed) VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
       token.id,
       token.kind,
@@ -57,32 +59,30 @@ export class TokenTable {
    * received the new one.
    */
   remove(id: string): void {
-    this.#sql.exec("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);
+    this.#write("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);
   }
 
   /** Turns a token that was waiting to replace another into an ordinary token. */
   confirm(id: string): void {
-    this.#sql.exec("UPDATE tokens SET replaces = NULL, seed = NULL WHERE id = ?", id);
+    this.#write("UPDATE tokens SET replaces = NULL, seed = NULL WHERE id = ?", id);
   }
 
   setExpiry(id: string, wallMs: number | null): void {
-    this.#sql.exec("UPDATE tokens SET expires_wall_ms = ? WHERE id = ?", wallMs, id);
+    this.#write("UPDATE tokens SET expires_wall_ms = ? WHERE id = ?", wallMs, id);
   }
 
   successorOf(id: string): StoredToken | null {
-    const [row] = this.#sql.exec<TokenRow>("SELECT * FROM tokens WHERE replaces = ?", id);
-    return row ? rowToToken(row) : null;
+    return [...this.#readAgents().values()].find(({ successorOf }) => successorOf?.id === id) ?? null;
   }
 
   /** Returns the ids of all agent tokens, including those that are waiting to replace another. */
   listAgentTokenIds(): string[] {
-    return this.#sql
-      .exec<TokenRow>("SELECT id FROM tokens WHERE kind = 'agent'")
-      .toArray()
-      .map(({ id }) => id);
+    return [...this.#readAgents().keys()];
   }
 
   find(id: string): StoredToken | null {
+    const agent = this.#readAgents().get(id);
+    if (agent) return agent;
     const [row] = this.#sql.exec<TokenRow>("SELECT * FROM tokens WHERE id = ?", id);
     return row ? rowToToken(row) : null;
   }
@@ -96,6 +96,25 @@ export class TokenTable {
       .exec<TokenRow>("SELECT * FROM tokens WHERE replaces IS NULL ORDER BY created_wall_ms, id")
       .toArray()
       .map(rowToToken);
+  }
+
+  dropCache(): void {
+    this.#cachedAgents = null;
+  }
+
+  #readAgents(): Map<string, StoredToken> {
+    this.#cachedAgents ??= new Map(
+      this.#sql
+        .exec<TokenRow>("SELECT * FROM tokens WHERE kind = 'agent'")
+        .toArray()
+        .map((row) => [row.id, rowToToken(row)]),
+    );
+    return this.#cachedAgents;
+  }
+
+  #write(statement: string, ...bindings: (string | number | null)[]): void {
+    this.dropCache();
+    this.#sql.exec(statement, ...bindings);
   }
 }
 

@@ -1,14 +1,13 @@
 /**
  * Manages the Durable Object's alarm, which wakes it when no request arrives.
  *
- * The alarm is only a fallback: every poll advances the state machine's time, so no operation depends on it. Setting it
- * costs a write. While the cluster is idle, it fires only for webhook deliveries and to review the problems. That
- * review is what detects that all members are silent. An alarm that is set earlier than needed is left alone until it
- * fires or a delivery ends. It is then set for whatever is due next.
+ * The alarm is only a fallback: every poll advances the state machine's time, so no operation depends on it. While the
+ * cluster is idle, it fires only for webhook deliveries and to detect that all members are silent. Setting it costs a
+ * written row, and firing costs a request too. So an alarm that is set earlier than needed is left alone until it is
+ * about to fire, and a poll then moves it ahead.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
-import type { Store } from "./store.ts";
 
 /** While an alarm is being handled, the next one is already set this far ahead, in case the handler fails. */
 const BACKSTOP_MS = 60_000;
@@ -21,25 +20,34 @@ const LATENESS_MS = 60_000;
 const SLACK_MS = 1_000;
 /** The alarm is not moved if it would fire at most this much too early. */
 const EARLY_MS = 10_000;
-/** The alarm's name among the stored timers. */
-const TIMER = "tick";
+/** A poll may be this late, and still find the alarm before it fires. */
+const LATE_POLL_MS = 3_000;
 
 export class Alarm {
   readonly #storage: DurableObjectStorage;
-  readonly #store: Store;
-  /** The wall time at which the alarm will fire, or null if none is set. */
-  #setMs: number | null;
+  /** The wall time at which the alarm will fire, null if none is set, or undefined until that has been read. */
+  #setMs: number | null | undefined;
+  readonly #read: Promise<void>;
 
-  constructor(storage: DurableObjectStorage, store: Store) {
+  constructor(storage: DurableObjectStorage) {
     this.#storage = storage;
-    this.#store = store;
-    // An earlier instance of this Durable Object may have set the alarm.
-    this.#setMs = store.timer(TIMER);
+    // An earlier instance may have set the alarm. If that alarm has started this instance, setting another would cancel it.
+    this.#read = this.#readSetTime();
   }
 
-  /** Makes sure that the alarm fires at about `dueMs` at the latest. */
-  wakeBy(dueMs: number, wallMs: number): void {
-    if (mustSet(this.#setMs, dueMs, wallMs)) this.#set(dueMs);
+  async #readSetTime(): Promise<void> {
+    const setMs = await this.#storage.getAlarm().catch(() => null);
+    if (this.#setMs === undefined) this.#setMs = setMs;
+  }
+
+  /**
+   * Makes sure that the alarm fires at about `dueMs` at the latest. It postpones an alarm that would fire needlessly
+   * before the next poll, which is expected within `nextPollMs`.
+   */
+  wakeBy(dueMs: number, wallMs: number, nextPollMs: number): void {
+    if (this.#setMs === undefined) void this.#read.then(() => this.wakeBy(dueMs, wallMs, nextPollMs));
+    else if (mustSet(this.#setMs, dueMs, wallMs)) this.#set(dueMs);
+    else if (this.#setMs !== null && this.#setMs <= wallMs + nextPollMs + LATE_POLL_MS) this.postpone(dueMs);
   }
 
   /** Call this first when the alarm fires, so that no failure can leave the object without an alarm. */
@@ -53,19 +61,17 @@ export class Alarm {
    */
   postpone(dueMs: number | null): void {
     if (dueMs === null) this.#clear();
-    else if (this.#setMs !== null && this.#setMs < dueMs - EARLY_MS) this.#set(dueMs);
+    else if ((this.#setMs ?? Infinity) < dueMs - EARLY_MS) this.#set(dueMs);
   }
 
   #clear(): void {
     if (this.#setMs === null) return;
     this.#setMs = null;
-    this.#store.clearTimer(TIMER);
     this.#storage.deleteAlarm().catch(logFailure);
   }
 
   #set(dueMs: number): void {
     this.#setMs = dueMs;
-    this.#store.setTimer(TIMER, dueMs);
     this.#storage.setAlarm(dueMs).catch(logFailure);
   }
 }

@@ -294,6 +294,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   /** Tells an agent that its token is valid for `host`, and which members there are. */
   host(caller: Caller, host: string): RpcResult<HostView> {
+    // The response has secrets, and comes without a transaction. A replaced instance must not answer it from memory.
+    this.#store.dropCaches();
     const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
@@ -724,6 +726,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const closed = found.value.close();
     if (!closed.ok) return closed;
     this.#dataservice = null;
+    this.#store.dropCaches();
     this.#samples.clear();
     this.#versions.clear();
     this.#streams.end();
@@ -744,7 +747,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   /** Migrates the tables, runs `create`, and loads the dataservice, all in one transaction. */
   #load(create: () => void): Dataservice {
     const { storage } = this.ctx;
-    const dataservice = storage.transactionSync(() => {
+    const dataservice = this.#store.transact(storage, () => {
       migrate(storage.sql, MIGRATIONS, this.#clock.last.wallMs);
       create();
       return new Dataservice({

@@ -133,6 +133,7 @@ export class Copies {
     const { storage, store, place, wallMs } = this.#options;
     const own = existing?.creation === copy.creation ? existing.state.durable : null;
     writeTables(storage.sql, copy, { generation: existing?.state.live.generation ?? 0, wallMs: wallMs() });
+    store.dropCaches();
     const { durable: source } = store.load();
     if (source.dataservice !== copy.dataservice) throw new Error("its state is of another dataservice");
     if (purpose === "follow" && own && !mayCopy(own, source)) throw new OutdatedCopy();

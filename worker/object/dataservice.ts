@@ -82,7 +82,7 @@ export class Dataservice {
     this.#storage = storage;
     this.#store = store;
     this.#clock = clock;
-    this.#alarm = new Alarm(storage, store);
+    this.#alarm = new Alarm(storage);
     this.#deliverer = new Deliverer({
       outbox: store.outbox,
       allowInsecure: allowInsecureWebhooks,
@@ -90,6 +90,7 @@ export class Dataservice {
       record: (write) => {
         if (this.write(write).ok) this.#alarm.postpone(this.#dueMs());
       },
+      write: (change) => void this.write(change),
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
     this.#instance = store.nextInstance();
@@ -263,18 +264,18 @@ export class Dataservice {
       console.error(JSON.stringify({ message: "deliveries failed", error: String(error) }));
     }
     const dueMs = this.#dueMs();
-    if (dueMs !== null) this.#alarm.wakeBy(dueMs, this.#clock.last.wallMs);
+    if (dueMs !== null) this.#alarm.wakeBy(dueMs, this.#clock.last.wallMs, this.state.durable.settings.pollMs);
   }
 
   /**
-   * Queues a message for each heartbeat webhook, at most once a minute. Call this after each poll. Heartbeats are sent
+   * Sends a message to each heartbeat webhook, at most once a minute. Call this after each poll. Heartbeats are sent
    * only while polls arrive, because a coordinator that receives none is as useless as one that is down. Spec: HOOK-5
    */
   sendHeartbeats(): void {
-    const [{ outbox }, { wallMs }] = [this.#store, this.#clock.last];
+    const { wallMs } = this.#clock.last;
     if (this.referral || Math.abs(wallMs - this.#heartbeatMs) < HEARTBEAT_EVERY_MS) return;
     this.#heartbeatMs = wallMs;
-    for (const id of outbox.heartbeatWebhooks()) this.write(() => outbox.enqueueHeartbeat(id, this.name, wallMs));
+    this.#deliverer.sendHeartbeats(this.#store.outbox.buildHeartbeats(this.name, wallMs));
   }
 
   abortDelivery(webhook: string): void {
@@ -309,7 +310,7 @@ export class Dataservice {
    * the dataservice was deleted and created again, so that an outdated instance stores nothing. Spec: ID-8
    */
   #transaction<T>(change: () => T): T {
-    return this.#storage.transactionSync(() => {
+    return this.#store.transact(this.#storage, () => {
       this.#store.assertCurrent(this.#instance);
       return change();
     });

@@ -2,6 +2,7 @@
  * Recomputes the problems of a dataservice, stores which of them are raised (announced by a `problem-raised` event),
  * and writes those events.
  */
+import { lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
 import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import {
   isSilenceRaised,
@@ -10,6 +11,7 @@ import {
   reviewProblems,
 } from "#shared/core/cluster/problems/raised.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
+import { recentMs } from "#shared/core/cluster/replication.ts";
 import type { ClockReading } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { findAttachedIncident } from "../incidents/attached.ts";
@@ -18,12 +20,19 @@ import type { Store } from "./store.ts";
 
 /** Reviews are throttled, because agents poll 50 times a second during an operation. */
 const MIN_REVIEW_GAP_MS = 1_000;
+/**
+ * While members poll, their polls cause the reviews, and the alarm is set for this long after the last one. If all fall
+ * silent, the alarm's third review raises that, a minute after the last poll at the latest.
+ */
+const FIRST_SILENT_REVIEW_MS = 40_000;
 
 export class ProblemWatch implements ProblemContext {
   readonly coordinatorSite: CoordinatorSite;
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;
   #raised: RaisedProblems;
+  /** When the problems that are not announced yet were last compared with the stored ones. */
+  #comparedWallMs = 0;
 
   constructor(store: Store, transaction: (change: () => void) => void, coordinatorSite: CoordinatorSite) {
     this.coordinatorSite = coordinatorSite;
@@ -41,10 +50,14 @@ export class ProblemWatch implements ProblemContext {
     this.#raised = this.#store.raised();
   }
 
-  /** Reviews the problems if that is due. It writes only if the review produces an event. */
+  /**
+   * Reviews the problems if that is due. It writes if the review produces an event. It also writes now and then while a
+   * problem waits to be announced, so that a restart does not begin that wait again.
+   */
   afterStep({ state, events }: ClusterStep, now: ClockReading): void {
     const isDue = Math.abs(now.wallMs - this.#raised.reviewedWallMs) >= MIN_REVIEW_GAP_MS;
-    if (isDue || events.some(({ kind }) => kind === "primary-opened")) this.#review(state, now, false);
+    if (isDue || events.some(({ kind }) => kind === "primary-opened"))
+      this.#review(state, now, Math.abs(now.wallMs - this.#comparedWallMs) >= REVIEW_EVERY_MS);
   }
 
   /**
@@ -60,10 +73,12 @@ export class ProblemWatch implements ProblemContext {
    * Spec: PROBLEM-3
    */
   dueMs(state: ClusterState, now: ClockReading): number | null {
-    const { phase, watch } = state.durable;
-    const isIdle =
-      (phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, withCurrentTime(state, now));
-    return isIdle ? null : now.wallMs + REVIEW_EVERY_MS;
+    const { phase, watch, settings } = state.durable;
+    const current = withCurrentTime(state, now);
+    if ((phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, current)) return null;
+    const silentMs = current.live.at - lastMemberPollAt(state);
+    const isPolled = silentMs <= recentMs(state) && settings.pollMs <= REVIEW_EVERY_MS;
+    return now.wallMs + (isPolled ? Math.ceil(FIRST_SILENT_REVIEW_MS - silentMs) : REVIEW_EVERY_MS);
   }
 
   #review(last: ClusterState, now: ClockReading, storesPending: boolean): void {
@@ -78,6 +93,7 @@ export class ProblemWatch implements ProblemContext {
           this.#store.appendEvent(event, now.wallMs, () => findAttachedIncident(this.#store.incidents, event, state));
       });
     this.#raised = raised;
+    if (storesPending) this.#comparedWallMs = now.wallMs;
   }
 }
 

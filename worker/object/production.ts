@@ -6,9 +6,6 @@ import { mayBeTeams } from "#shared/domain/teams.ts";
 import type { LoggedEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
-/** Heartbeats are a minute apart, so a gap this long means that one was missed. */
-const MISSED_HEARTBEAT_MS = 90_000;
-
 /**
  * After these events, agents hold tokens that an earlier backup does not have, so restoring it would lock them out.
  * That includes a joining agent, which exchanges the token of its join line.
@@ -50,16 +47,12 @@ export function readSurroundings(store: Store, isSelfHosted: boolean): Productio
     .map(({ id, url, template }) => {
       const { pending, delivered, dead } = store.outbox.deliveries(id, { limit: 1 });
       const hasMessages = pending.length + delivered.length + dead.length > 0;
-      // A failed heartbeat is deleted when the next one is queued. So only the time since the last delivered heartbeat
-      // reveals that one has failed.
-      const gapMs = (pending[0]?.createdWallMs ?? 0) - (delivered[0]?.createdWallMs ?? 0);
-      const hasMissedOne = template === "heartbeat" && gapMs > MISSED_HEARTBEAT_MS;
       return {
         id,
         isHeartbeat: template === "heartbeat",
         mayBeUnseen: template === "standard" && mayBeTeams(url),
         hasMessages,
-        isAccepted: !pending[0]?.tries && !hasMissedOne && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0),
+        isAccepted: !pending[0]?.tries && (delivered[0]?.n ?? 0) > (dead[0]?.n ?? 0),
       };
     });
   const last = store.newestEvent(["coordinator-backed-up"]);

@@ -75,6 +75,22 @@ export class Store {
     this.incidents = new IncidentTable(sql);
   }
 
+  /** Runs `change` in one transaction. Rows that it has read into memory are forgotten if it is rolled back. */
+  transact<T>(storage: DurableObjectStorage, change: () => T): T {
+    try {
+      return storage.transactionSync(change);
+    } catch (error) {
+      this.dropCaches();
+      throw error;
+    }
+  }
+
+  /** Forgets the rows that are kept in memory. Call this after the tables were changed directly. */
+  dropCaches(): void {
+    this.tokens.dropCache();
+    this.keyring.dropCache();
+  }
+
   /** Inserts the first rows of a new dataservice. */
   create(durable: DurableState): void {
     this.#write("INSERT INTO meta (id, generation, creation) VALUES (1, 0, hex(randomblob(16)))");
@@ -223,24 +239,6 @@ export class Store {
 
   deleteSilences(host: string): void {
     this.#write("DELETE FROM silences WHERE host = ?", host);
-  }
-
-  /** Returns the wall time at which the named timer is due, or null if it is not set. */
-  timer(name: string): number | null {
-    const [row] = this.#sql.exec<{ due: number }>("SELECT due_wall_ms AS due FROM timers WHERE name = ?", name);
-    return row?.due ?? null;
-  }
-
-  setTimer(name: string, dueWallMs: number): void {
-    this.#write(
-      "INSERT INTO timers (name, due_wall_ms) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET due_wall_ms = excluded.due_wall_ms",
-      name,
-      dueWallMs,
-    );
-  }
-
-  clearTimer(name: string): void {
-    this.#write("DELETE FROM timers WHERE name = ?", name);
   }
 
   saveDurable(before: DurableState, after: DurableState): void {

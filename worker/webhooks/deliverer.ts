@@ -3,7 +3,7 @@
  *
  * Each webhook has only one delivery in flight, normally the oldest, so that events arrive in order. A failing delivery
  * does not delay other webhooks. Only this instance of the object knows what is in flight. The next instance finds that
- * delivery still pending, and sends it again.
+ * delivery still pending, and sends it again. Heartbeats bypass the outbox, and are not retried: the next one follows.
  */
 import {
   type DeliveryFailure,
@@ -12,7 +12,7 @@ import {
   sendWebhook,
   DELIVERY_TIMEOUT_MS,
 } from "./delivery.ts";
-import type { NextDelivery, Outbox } from "./outbox.ts";
+import type { Heartbeat, NextDelivery, Outbox } from "./outbox.ts";
 
 const MAX_CONCURRENT = 4;
 /** After this time, an attempt to deliver has certainly ended, or the instance of the object that made it is gone. */
@@ -25,6 +25,8 @@ export interface DelivererOptions {
   wallMs: () => number;
   /** Writes the outcome of an attempt, unless this instance may no longer write, and then starts what is due next. */
   record: (write: () => void) => void;
+  /** The same for a heartbeat, which has not moved the alarm. */
+  write: (change: () => void) => void;
   /** Disables this webhook, whose receiver wants no more messages. */
   disable: (webhook: string, why: string) => void;
 }
@@ -33,6 +35,8 @@ export class Deliverer {
   readonly #options: DelivererOptions;
   /** The attempts that are in flight, by webhook. */
   readonly #running = new Map<string, AbortController>();
+  /** The heartbeats that wait for a free slot, by webhook. */
+  readonly #heartbeats = new Map<string, Heartbeat>();
   /** The wall time at which to check the outbox again, or null while nothing is pending. */
   #nextCheckMs: number | null = null;
   /** The newest wall time that was seen. */
@@ -44,15 +48,46 @@ export class Deliverer {
 
   /** Starts the deliveries that are due. It does not read the database while none is pending. Spec: HOOK-1, HOOK-2 */
   deliverDue(): void {
-    const { outbox } = this.#options;
+    this.#startDeliveries();
+    this.#startHeartbeats();
+  }
+
+  /** Spec: HOOK-5 */
+  sendHeartbeats(heartbeats: readonly Heartbeat[]): void {
+    for (const heartbeat of heartbeats) this.#heartbeats.set(heartbeat.webhook, heartbeat);
+    this.#startHeartbeats();
+  }
+
+  #startHeartbeats(): void {
+    const { outbox, wallMs, write, disable } = this.#options;
+    for (const [webhook, heartbeat] of this.#heartbeats) {
+      if (!this.#mayStart(webhook)) continue;
+      this.#heartbeats.delete(webhook);
+      void this.#deliver(heartbeat, (failure) => {
+        // A delivery may have been waiting for this slot.
+        if (this.#nextCheckMs !== null) this.#nextCheckMs = wallMs();
+        write(() => {
+          outbox.recordHeartbeat(heartbeat, failure?.error ?? null, wallMs());
+          if (failure?.isGone) disable(webhook, failure.error);
+        });
+      });
+    }
+  }
+
+  #mayStart(webhook: string): boolean {
+    return !this.#running.has(webhook) && this.#running.size < MAX_CONCURRENT;
+  }
+
+  #startDeliveries(): void {
+    const { outbox, record } = this.#options;
     const nowMs = this.#options.wallMs();
     this.#handleClockStep(nowMs);
     const isTime = this.#nextCheckMs !== null && nowMs >= this.#nextCheckMs;
     if (!outbox.takeChange() && !isTime) return;
     const deliveries = outbox.nextDeliveries(nowMs);
     for (const delivery of deliveries) {
-      const mayStart = !this.#running.has(delivery.webhook) && this.#running.size < MAX_CONCURRENT;
-      if (mayStart && delivery.nextTryWallMs <= nowMs) void this.#deliver(delivery);
+      if (this.#mayStart(delivery.webhook) && delivery.nextTryWallMs <= nowMs)
+        void this.#deliver(delivery, (failure) => record(() => this.#recordEnd(delivery, failure)));
     }
     this.#nextCheckMs =
       deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => computeNextCheckMs(next, nowMs)));
@@ -76,8 +111,11 @@ export class Deliverer {
 
   /** Aborts the running attempt of one webhook, or of all. */
   abort(webhook?: string): void {
-    const aborted = webhook === undefined ? [...this.#running.keys()] : [webhook];
-    for (const id of aborted) this.#running.get(id)?.abort();
+    const aborted = webhook === undefined ? [...this.#running.keys(), ...this.#heartbeats.keys()] : [webhook];
+    for (const id of aborted) {
+      this.#heartbeats.delete(id);
+      this.#running.get(id)?.abort();
+    }
   }
 
   /** Call this after the outbox was replaced by another coordinator's. */
@@ -87,11 +125,11 @@ export class Deliverer {
   }
 
   /**
-   * Makes one attempt to send a delivery, and records the outcome unless the attempt was aborted. The webhook is marked
+   * Makes one attempt to send a delivery, and calls `onEnd` unless the attempt was aborted. The webhook is marked
    * as busy meanwhile, because its deliveries are sent one at a time to keep them in order. Spec: HOOK-1
    */
-  async #deliver(delivery: NextDelivery): Promise<void> {
-    const { allowInsecure, wallMs, record } = this.#options;
+  async #deliver(delivery: NextDelivery | Heartbeat, onEnd: (failure: DeliveryFailure | null) => void): Promise<void> {
+    const { allowInsecure, wallMs } = this.#options;
     const controller = new AbortController();
     this.#running.set(delivery.webhook, controller);
     const failure = await sendWebhook(delivery, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
@@ -101,7 +139,7 @@ export class Deliverer {
       this.#nextCheckMs = wallMs();
       return;
     }
-    record(() => this.#recordEnd(delivery, failure));
+    onEnd(failure);
   }
 
   /**
@@ -116,7 +154,9 @@ export class Deliverer {
     const delayMs = retryDelayMs(failure, delivery.template, delivery.tries + 1);
     const nextTryWallMs = delayMs === null ? null : wallMs + delayMs;
     outbox.markFailed(delivery, { error, wallMs, nextTryWallMs });
-    if (isGone) disable(delivery.webhook, error);
+    if (!isGone) return;
+    this.#heartbeats.delete(delivery.webhook);
+    disable(delivery.webhook, error);
   }
 }
 

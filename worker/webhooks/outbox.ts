@@ -5,6 +5,7 @@
  */
 import type { Deliveries, Delivery, WebhookTemplate } from "#shared/protocol/api.ts";
 import { buildPage, type PageRequest } from "../rpc-result.ts";
+import type { WebhookMessage } from "./delivery.ts";
 import { composeDelivery, heartbeatBody, type TimedWebhookInput } from "./templates.ts";
 import type { WebhookTable } from "./webhook-table.ts";
 
@@ -43,6 +44,10 @@ export interface NextDelivery {
   /** The message id, which is the same in each attempt. */
   id: string;
   nextTryWallMs: number;
+}
+
+export interface Heartbeat extends WebhookMessage {
+  webhook: string;
 }
 
 export interface FailedTry {
@@ -106,17 +111,34 @@ export class Outbox {
     }
   }
 
-  /** The enabled webhooks that get heartbeats. */
-  heartbeatWebhooks(): string[] {
+  /** Returns a message for each enabled webhook that gets heartbeats. */
+  buildHeartbeats(dataservice: string, wallMs: number): Heartbeat[] {
+    const body = heartbeatBody(dataservice);
     return this.#webhooks
       .list()
-      .flatMap(({ id, template, disabledWallMs }) => (template === "heartbeat" && disabledWallMs === null ? id : []));
+      .filter(({ template, disabledWallMs }) => template === "heartbeat" && disabledWallMs === null)
+      .map(({ id, url, secret }) => ({ id: `msg_${id}_heartbeat_${wallMs}`, webhook: id, url, secret, body }));
   }
 
-  /** Replaces any heartbeat that has not been delivered, because its backoff would delay the new one. Spec: HOOK-5 */
-  enqueueHeartbeat(webhook: string, dataservice: string, wallMs: number): void {
-    this.#write("DELETE FROM deliveries WHERE webhook = ? AND state IN ('pending', 'dead')", webhook);
-    this.#add(webhook, { id: 0, kind: "heartbeat", body: heartbeatBody(dataservice), wallMs });
+  /**
+   * Stores a heartbeat only if its outcome differs from the last one's, because Cloudflare bills each written row. It
+   * replaces the messages that have not arrived. `error` is null if the receiver accepted it. Spec: HOOK-5
+   */
+  recordHeartbeat({ webhook, body }: Heartbeat, error: string | null, wallMs: number): void {
+    const undelivered = "FROM deliveries WHERE webhook = ? AND state IN ('pending', 'dead')";
+    const [last] = this.#sql.exec<DeliveryRow>(`SELECT * ${undelivered}`, webhook).toArray();
+    if (last ? last.state === "dead" && last.last_error === error : error === null) return;
+    this.#hasChanged = true;
+    this.#write(`DELETE ${undelivered}`, webhook);
+    this.#write(
+      "INSERT INTO deliveries (webhook, event_id, type, body, state, tries, created_wall_ms, ended_wall_ms, last_error) VALUES (?1, 0, 'heartbeat', ?2, ?3, 1, ?4, ?4, ?5)",
+      webhook,
+      body,
+      error === null ? "delivered" : "dead",
+      wallMs,
+      error,
+    );
+    this.#trim(webhook, "delivered", DELIVERED_KEPT);
   }
 
   /**
@@ -251,7 +273,8 @@ export class Outbox {
     return this.#sql
       .exec<Record<string, SqlStorageValue> & Backlog>(
         `SELECT count(*) FILTER (WHERE state = 'pending') AS pending, count(*) FILTER (WHERE state = 'dead') AS dead,
-           min(created_wall_ms) FILTER (WHERE state = 'pending') AS oldestPendingWallMs FROM deliveries`,
+           min(created_wall_ms) FILTER (WHERE state = 'pending') AS oldestPendingWallMs FROM deliveries
+          WHERE webhook IN (SELECT id FROM webhooks) AND state IN ('pending', 'dead')`,
       )
       .one();
   }

@@ -51,7 +51,7 @@ const pair = (other: object | null = null) => ask(`${COPY}/pair`, { method: "PUT
 const forget = () => ask(`${ALPHA}?confirm=alpha&force=true`, { method: "DELETE" });
 
 async function copied() {
-  const { meta: _meta, migrations: _migrations, timers: _timers, state: _state, ...tables } = await stored();
+  const { meta: _meta, migrations: _migrations, state: _state, ...tables } = await stored();
   return tables;
 }
 

@@ -70,7 +70,7 @@ describe("when all hosts fall silent", { timeout: 120_000 }, () => {
   it("that is critical within a minute, no member is failed for it, and their return ends it", async ({ service }) => {
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
     await Promise.all([until(isEmpty, slack), until(isEmpty, pager)]);
-    await sleep(30);
+    await sleep(60);
     expect(await pages(pager)).toEqual(["trigger 0"]);
     expect(await alarm()).toBeNull();
     expect((await eventsOf("datasource-changed")).filter(({ data }) => data["to"] === "failed")).toEqual([]);

@@ -148,7 +148,6 @@ export function stored(): Promise<Record<string, unknown[]>> {
       "operations",
       "transcript",
       "tokens",
-      "timers",
       "webhooks",
       "deliveries",
     ];

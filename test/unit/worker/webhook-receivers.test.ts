@@ -1,5 +1,5 @@
 /** What receivers say of themselves, and those that understand messages of their own only. */
-import { runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
+import { runDurableObjectAlarm } from "cloudflare:test";
 import { describe, expect, test } from "vitest";
 import { zWebhook, zWebhooks } from "#shared/protocol/api.ts";
 import { retryAfterMs } from "../../../worker/webhooks/delivery.ts";
@@ -19,6 +19,7 @@ import {
   rest,
   roundsUntil,
   stub,
+  send,
 } from "./service.ts";
 import {
   causeEvent,
@@ -56,18 +57,26 @@ it("a heartbeat comes each minute in which members poll, whatever became of the 
   expect(await bodies(webhook, 2)).toEqual([beat, beat]);
 });
 
-it("an unanswered heartbeat after one that has failed is not called accepted", async ({ service }) => {
-  const webhook = await subscribe({ template: "heartbeat", answers: [204, 503] });
+it("a heartbeat is stored only if its outcome differs from the last one's", async ({ service }) => {
+  const webhook = await subscribe({ template: "heartbeat", answers: [204, 204, 503, 503, 204, 410] });
   await until(isEmpty, webhook);
-  await rest(service, 61);
-  await until(isTried(1), webhook);
-  await runInDurableObject(stub(), (_, { storage }) => {
-    // As the next heartbeat is while its receiver has not answered.
-    storage.sql.exec(
-      "UPDATE deliveries SET tries = 0, created_wall_ms = created_wall_ms + 120000 WHERE state = 'pending'",
-    );
-  });
+  const beat = async (count: number): Promise<void> => {
+    pass(60_000);
+    await service.members.db1.speak(send);
+    await received(webhook, count);
+  };
+  await beat(2);
+  await beat(3);
+  const failed = await until(({ dead }) => dead.length > 0, webhook);
+  expect(failed).toMatchObject({ pending: [], delivered: [{}], dead: [{ lastError: "answered 503" }] });
   expect(await (await ask("/v1/dataservices/alpha/production")).text()).toContain("was NOT accepted");
+  await beat(4);
+  expect(await until(isEmpty, webhook)).toEqual(failed);
+  await beat(5);
+  expect((await until(({ dead }) => dead.length === 0, webhook)).delivered).toHaveLength(2);
+  await beat(6);
+  await until(({ dead }) => dead.length > 0, webhook);
+  expect(await eventsOf("webhook-disabled")).toHaveLength(1);
 });
 
 test.each(["slack", "teams"] as const)("%s gets no escape sequences of a tool's error", (template) => {

@@ -377,13 +377,14 @@ describe("at rest", () => {
   it("a webhook costs nothing: one row for each lease extension", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
-    await rest(service, 2);
+    // By then the problems of the bootstrap are cleared, and the alarm has been moved far ahead.
+    await rest(service, 20);
     const serial = async (): Promise<number> => {
       const [lease] = (await stored())["lease"] as { body: string }[];
       return (JSON.parse(lease!.body) as { serial: number }).serial;
     };
     const before = { rows: await rowsChanged(), serial: await serial() };
-    await rest(service, 20);
+    await rest(service, 10);
     expect((await rowsChanged()) - before.rows).toBe((await serial()) - before.serial);
   });
 

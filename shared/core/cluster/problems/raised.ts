@@ -21,7 +21,7 @@ const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30
 /** A member that is being recovered gets more time, because the recovery has events of its own. */
 const RAISE_IN_RECOVERY_AFTER_MS = 600_000;
 const RESOLVE_AFTER_MS = 5_000;
-/** The problems are reviewed at least this often, even if no request comes. */
+/** The problems are reviewed at least this often while members poll, and by the alarm once they are silent. */
 export const REVIEW_EVERY_MS = 10_000;
 /**
  * At most this much of the time between two reviews counts. In a longer pause the coordinator was down, and observed
