@@ -56,11 +56,17 @@ export class RealCoordinator {
    * Returns another coordinator with the secrets from this one's `backup`: an empty one (`--from`), or a standby
    * (`--standby`). It is not started.
    */
-  async beside(directory: string, mode: "--from" | "--standby", backup: string): Promise<RealCoordinator> {
+  async beside(
+    directory: string,
+    mode: "--from" | "--standby",
+    backup: string,
+    rex = QUICK_REX,
+  ): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
     const other = new RealCoordinator(directory, port, this.adminToken);
     other.#options = [mode, backup];
+    other.#rex = rex;
     return other;
   }
 

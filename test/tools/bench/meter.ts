@@ -12,13 +12,14 @@ import { Meter, type MeterOptions, type ScenarioName, SCENARIOS } from "./meter/
 const HELP = `Usage: npm run -s bench:meter -- [OPTIONS]
 
 Counts on workerd what Cloudflare bills for one dataservice, and scales it to a day. The scenarios run side by side, and
-take about two minutes longer than --minutes. Each has a heartbeat webhook, and a scrape of /metrics every minute.
+take up to three minutes longer than --minutes. Each has a heartbeat webhook, and a scrape of /metrics every minute.
 
   --scenario LIST  some of these (default: all)
       rest         simulated agents poll
       page         the same, with an idle status page in Chromium
       hidden       the same, with that page hidden
       follow       the same, with \`rex events --follow\`
+      standby      the same, with a self-hosted standby coordinator
       incident     a day at rest with one failover, a recovery, a backup, and a backup of the coordinator. It runs real
                    agents: a router, and two or three PostgreSQL members
       failing      every access to the object's storage throws
@@ -36,7 +37,7 @@ take about two minutes longer than --minutes. Each has a heartbeat webhook, and 
   GB-s             duration: 128 MB for as long as an object has a call, a stream or a delivery open
   $ 1, 10, 100     30 days of so many dataservices on the paid plan
 
-CPU time and duration depend on the machine and its load. The counts do not.
+CPU time and duration depend on the machine. On an overloaded one the agents also poll a few percent less often.
 `;
 
 const FLEETS = [1, 10, 100];

@@ -12,6 +12,7 @@ import { launchBrowser, Visitor } from "../../../servers/interfaces/browser.ts";
 import { OwnedChild } from "../../../support/harness/child.ts";
 import { DATASERVICE, FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { clientFor, RealCoordinator } from "../../../support/harness/coordinator.ts";
+import { runRex } from "../../../support/harness/rex.ts";
 import { Stage } from "../../../support/harness/stage.ts";
 import { clearDirectory, makeTempdir } from "../../../support/harness/tempdir.ts";
 import { createToken } from "../../../support/harness/tokens.ts";
@@ -26,7 +27,7 @@ import {
   type TimedMeasurement,
 } from "./runtime.ts";
 
-export const SCENARIOS = ["rest", "page", "hidden", "follow", "incident", "failing"] as const;
+export const SCENARIOS = ["rest", "page", "hidden", "follow", "standby", "incident", "failing"] as const;
 export type ScenarioName = (typeof SCENARIOS)[number];
 
 export interface MeterOptions {
@@ -39,7 +40,10 @@ const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
 /** A bootstrap is followed by a few quick polls and by the first deliveries. */
 const SETTLE_MS = 15_000;
-/** An idle event stream ends after a minute, and clients and failing agents slow down in steps. */
+/**
+ * An idle event stream ends after a minute, and clients and failing agents slow down in steps. Real agents check their
+ * hosts after a minute, and then only every four hours.
+ */
 const CLIENT_SETTLE_MS = 90_000;
 const STEP = { deadlineMs: 120_000, everyMs: 1_000 };
 const REQUEST_TIMEOUT_MS = 10_000;
@@ -67,6 +71,7 @@ export class Meter {
     await this.#monitor(coordinator);
     if (scenario === "page" || scenario === "hidden") await this.#openPage(coordinator, scenario === "hidden");
     if (scenario === "follow") await this.#followEvents(coordinator, directory);
+    if (scenario === "standby") await this.#startStandby(coordinator, directory);
     if (scenario === "failing") await makeStorageFail(coordinator);
     await this.#pause(scenario === "rest" ? SETTLE_MS : CLIENT_SETTLE_MS);
     const counted = await this.#count(coordinator);
@@ -101,7 +106,7 @@ export class Meter {
     const { coordinator } = cluster;
     const { epoch } = await cluster.untilOnline();
     await this.#monitor(coordinator);
-    await this.#pause(SETTLE_MS);
+    await this.#pause(CLIENT_SETTLE_MS);
     const rest = await this.#count(coordinator);
     const type = async (...args: string[]): Promise<void> => {
       const { status, stderr } = await cluster.rex(args);
@@ -192,6 +197,16 @@ export class Meter {
     });
     this.#cleanups.push(() => child.end(END_GRACE_MS));
     await until("the first events", STEP, () => child.logTail().includes("webhook-created"));
+  }
+
+  async #startStandby(coordinator: RealCoordinator, directory: string): Promise<void> {
+    const backup = join(directory, "backup.json");
+    const environment = { REX_URL: coordinator.url, REX_TOKEN: coordinator.adminToken };
+    const { status, stderr } = await runRex(["coordinator", "backup", backup], { environment });
+    if (status !== 0) throw new Error(`rex coordinator backup failed: ${stderr}`);
+    const standby = await coordinator.beside(join(directory, "standby"), "--standby", backup, this.#rex);
+    this.#cleanups.push(() => standby.end());
+    await standby.start();
   }
 
   get #rex(): string {
