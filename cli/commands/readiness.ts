@@ -64,6 +64,7 @@ export const VALIDATE: CommandSpec = {
     "The exit status is 0 if nothing would, otherwise 1. A script stops there.",
     "Every agent first runs `rex agent --check` on its host. Its warnings are shown, and do not change the exit status.",
     "Nor does what it says of the timing: its tolerance, the members' longest silence, and which timing they can afford.",
+    "Nor does, on Cloudflare, the forecast of a day's use, which says which plan the dataservice needs.",
     "With --production it is 0 only if the dataservice also has all of these. Each missing one is shown with its command:",
     `${PRODUCTION_TOPICS.join(", ")}.`,
   ],

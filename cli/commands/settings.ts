@@ -13,6 +13,7 @@ export const SETTINGS: CommandSpec = {
   details: [
     "Times are shown in milliseconds, and sizes in bytes. `set` also takes units: 5s, 2min, 10MB.",
     "Below them: what the timing tolerates, the members' longest silence in 30 days, and which timing they can afford.",
+    "On Cloudflare: what the dataservice uses in a day, and which plan it needs.",
     "Policy and durability are not settings: `ls` shows them, `set policy` and `set durability` change them.",
   ],
   example: "settings",

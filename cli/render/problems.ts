@@ -4,6 +4,7 @@ import { describeDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
+import type { ToleranceView } from "#shared/protocol/tolerance.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { sanitize } from "./text.ts";
@@ -74,10 +75,15 @@ export function renderReadiness(
   if (isWatched && findings.length > 0)
     verdict.unshift(`Interrex only watches ${sanitize(dataservice)}. Before \`adopt\`:`);
   if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${formatDuration(backups.ageMs)} old.`);
-  if (tolerance) verdict.push(...bulleted([tolerance], width, ""));
+  if (tolerance) verdict.push(...renderTiming(tolerance, width));
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...renderFindings(warnings, width)]), ""].join(
     "\n",
   );
+}
+
+/** Renders what the timing tolerates, and what it uses of a Cloudflare account. */
+export function renderTiming(tolerance: ToleranceView, width: number): string[] {
+  return bulleted(tolerance.usage ? [tolerance, tolerance.usage] : [tolerance], width, "");
 }
 
 /**

@@ -4,7 +4,7 @@ import { findTimingName } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
 import { formatTable } from "./columns.ts";
-import { bulleted } from "./problems.ts";
+import { renderTiming } from "./problems.ts";
 import { sanitize } from "./text.ts";
 
 /** `tolerance` is undefined for a coordinator before version 0.5. */
@@ -21,7 +21,7 @@ export function renderSettings(
   ]);
   const lines = formatTable(rows, { indent: "  ", alignRight: [1] }).map((line) => line.trimEnd());
   const timing = tolerance
-    ? bulleted([tolerance], lineWidth, "")
+    ? renderTiming(tolerance, lineWidth)
     : [`The timing is ${findTimingName(settings) ?? "your own"}: \`set timing\` chooses a tested one.`];
   return ["`set NAME VALUE` changes these:", ...lines, ...timing, ""].join("\n");
 }

@@ -10,6 +10,22 @@ const zSilence = z.strictObject({
   endedWallMs: z.number(),
 });
 
+const zUsage = z.strictObject({
+  day: z
+    .strictObject({
+      workerRequests: z.number(),
+      objectRequests: z.number(),
+      rowsRead: z.number(),
+      rowsWritten: z.number(),
+    })
+    .describe("at rest, with a scrape each minute"),
+  freePlanPercent: z.number().describe("of the daily limit that is reached first"),
+  plan: z.string().describe("`free` up to 75 percent, otherwise `paid`"),
+  detail: z.string(),
+  remedy: z.string(),
+  commands: z.array(z.string()).describe("the console's commands that the remedy names"),
+});
+
 export const zTolerance = z.strictObject({
   timing: z.string().nullable().describe("null if the settings are none of the tested timings"),
   toleranceMs: z.number().describe("the longest disturbance that is harmless, under the durability in force"),
@@ -32,6 +48,9 @@ export const zTolerance = z.strictObject({
   detail: z.string(),
   remedy: z.string(),
   commands: z.array(z.string()).describe("the console's commands that the remedy names; they are alternatives"),
+  usage: zUsage
+    .optional()
+    .describe("what this timing uses of a Cloudflare account; absent on a self-hosted coordinator"),
 });
 
 export type ToleranceView = z.infer<typeof zTolerance>;

@@ -43,6 +43,8 @@ import type { Pairing, Side } from "#shared/protocol/copies.ts";
 import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
+import { isPairActive } from "#shared/domain/standby.ts";
+import { forecastUsage, type UsageForecast } from "#shared/domain/usage.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
 import { buildPage, refuse, type RpcResult, type PageRequest, type ChangeContext } from "../rpc-result.ts";
 import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
@@ -411,7 +413,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const { coordinatorSite } = found.value.problems;
     const readiness = evaluateReadiness(state, failedRecoveries(this.#store, state), coordinatorSite);
     const warnings = [...readiness.warnings, ...coordinatorBackupWarnings(this.#store)];
-    return { ok: true, value: { ...readiness, warnings, tolerance: found.value.tolerance } };
+    return { ok: true, value: { ...readiness, warnings, tolerance: this.#evaluateTiming(found.value) } };
   }
 
   production(caller: Caller): RpcResult<ProductionItem[]> {
@@ -458,7 +460,19 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   tolerance(caller: Caller): RpcResult<Tolerance> {
     const found = this.#authorize(caller, "read");
-    return found.ok ? { ok: true, value: found.value.tolerance } : found;
+    return found.ok ? { ok: true, value: this.#evaluateTiming(found.value) } : found;
+  }
+
+  /** Returns what the timing tolerates, and on Cloudflare also what it uses of the account. */
+  #evaluateTiming({ tolerance, state }: Dataservice): Tolerance & { usage?: UsageForecast } {
+    if (this.env.PLACE) return tolerance;
+    const { settings, identities, pair } = state.durable;
+    const workload = {
+      agents: Object.keys(identities).length,
+      heartbeats: this.#store.webhooks.list().filter(({ template }) => template === "heartbeat").length,
+      hasStandby: isPairActive(pair),
+    };
+    return { ...tolerance, usage: forecastUsage(settings, workload) };
   }
 
   /** Changes some settings, and returns all of them. */

@@ -3,8 +3,9 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
-import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import { evaluateTolerance } from "#shared/domain/tolerance.ts";
+import { forecastUsage } from "#shared/domain/usage.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
@@ -815,6 +816,13 @@ describe("why and validate", () => {
   it("advise a timing without failing", async () => {
     answer({ ...READINESS, tolerance: evaluateTolerance(MEDIUM_SETTINGS, "sync", []) });
     expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing default`") });
+  });
+
+  it("say that the paid plan is needed without failing", async () => {
+    const usage = forecastUsage(TIMINGS.default, { agents: 2, heartbeats: 0, hasStandby: false });
+    answer({ ...READINESS, tolerance: { ...evaluateTolerance(TIMINGS.default, "async", []), usage } });
+    expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing economy`") });
+    expect(JSON.parse((await run(["validate", "--json"])).out)).toMatchObject({ tolerance: { usage } });
   });
 
   it("end with status 0 only if nothing would stop or hurt a failover", async () => {
