@@ -7,19 +7,20 @@ import { fetchFromActive } from "./active-coordinator.ts";
 import { getClient, requireService, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
 
-const POLL_INTERVAL_MS = 1_000;
 /** The coordinator sends data at least every 15 s, so a stream that is silent for this long is dead. */
 const IDLE_TIMEOUT_MS = 45_000;
 
-/** Returns the event log of the session's dataservice. Ctrl-C ends every wait. */
-export function createEventLog(session: Session): EventLog {
+/** Returns the event log of the session's dataservice. Ctrl-C ends every wait. With `onStatus`, its stream brings the status too. */
+export function createEventLog(session: Session, onStatus?: EventLog["onStatus"]): EventLog {
   const service = requireService(session);
-  const path = `/v1/dataservices/${service}/events/stream`;
+  const path = `/v1/dataservices/${service}/events/stream?${onStatus ? "status=true&" : ""}`;
   const deadlines = { responseTimeoutMs: session.settings().requestTimeoutMs, silentMs: IDLE_TIMEOUT_MS };
   return {
     page: (after) => getClient(session).events(service, after),
-    stream: (after) => streamText((timeout) => openStream(session, `${path}?after=${after}`, timeout), deadlines),
-    pause: () => pause(POLL_INTERVAL_MS, session.signal),
+    stream: (after) => streamText((timeout) => openStream(session, `${path}after=${after}`, timeout), deadlines),
+    pause: (ms) => pause(ms, session.signal),
+    ...(onStatus && { onStatus }),
+    nowMs: () => performance.now(),
     isTransient: (error) => {
       if (session.signal.aborted) return false;
       // An older coordinator has no stream route, and responds with not-found. An error that is not a Failure comes

@@ -1,5 +1,6 @@
 /** Follows an operation to its end. The operation runs in the coordinator, and continues if this console ends. */
 import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
+import { computePauseMs } from "#shared/domain/pauses.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Failure, failure, operationRemedy } from "./failure.ts";
 import { poll } from "./poll.ts";
@@ -14,6 +15,8 @@ import { getClient, requireService, writeJson, type Session } from "./session.ts
 const WAIT_MS = 250;
 /** The minimum time between requests, for a coordinator that responds at once or is unreachable. */
 const MIN_INTERVAL_MS = 100;
+/** Both times grow up to this while no new line appears, because a rebuild may take hours. */
+const MAX_INTERVAL_MS = 10_000;
 
 /**
  * Follows `accepted` to its end, and prints its transcript as it grows. With --json it prints only the final operation.
@@ -54,6 +57,9 @@ async function waitForOperation(
 ): Promise<OperationStatus> {
   let [seen, current, copiedBytes, requestedMs] = [0, accepted, 0, 0];
   let deadlineMs = performance.now() + session.settings().followMs;
+  let quietSinceMs = performance.now();
+  const growMs = (minMs: number): number =>
+    computePauseMs(performance.now() - quietSinceMs, minMs, Math.min(MAX_INTERVAL_MS, deadlineMs - performance.now()));
   const progress = startProgress(session, () => describeProgress(current));
   const showChanges = (): void => {
     // The deadline restarts whenever more data has been copied, so that the console waits for a copy of any size.
@@ -66,6 +72,7 @@ async function waitForOperation(
     if (fresh.length > 0 && current.command?.startsWith("config"))
       deadlineMs = performance.now() + session.settings().followMs;
     if (fresh.length > 0) {
+      quietSinceMs = performance.now();
       progress.clear();
       onLines(fresh);
     }
@@ -73,11 +80,11 @@ async function waitForOperation(
   };
   const refresh = async (): Promise<void> => {
     requestedMs = performance.now();
-    current = await fetchOperation(session, current);
+    current = await fetchOperation(session, current, growMs(WAIT_MS));
     showChanges();
   };
   const isOver = (): boolean => current.state !== "running" || performance.now() >= deadlineMs;
-  const intervalMs = (): number => Math.max(0, requestedMs + MIN_INTERVAL_MS - performance.now());
+  const intervalMs = (): number => Math.max(0, requestedMs + growMs(MIN_INTERVAL_MS) - performance.now());
   try {
     showChanges();
     if (!isOver()) await poll(refresh, { until: isOver, intervalMs, signal: session.signal });
@@ -96,9 +103,9 @@ function printLines(session: Session, lines: string[]): void {
  * Fetches the operation. After a retryable error it returns the previous state, so that the caller retries until its
  * deadline.
  */
-async function fetchOperation(session: Session, current: OperationStatus): Promise<OperationStatus> {
+async function fetchOperation(session: Session, current: OperationStatus, maxWaitMs: number): Promise<OperationStatus> {
   try {
-    const waitMs = Math.min(WAIT_MS, Math.floor(session.settings().requestTimeoutMs / 2));
+    const waitMs = Math.min(maxWaitMs, Math.floor(session.settings().requestTimeoutMs / 2));
     return await getClient(session).operation(requireService(session), current.op, waitMs);
   } catch (error) {
     if (session.signal.aborted) throw interruptedFailure(current);

@@ -1,4 +1,5 @@
 /** Fetches and draws the status, and waits for a change in it. */
+import { computePauseMs } from "#shared/domain/pauses.ts";
 import type { Status, DatasourceStatus } from "#shared/protocol/api.ts";
 import { pause, poll } from "./poll.ts";
 import { PLAIN_LS, renderDatasource, renderLs } from "./render/ls.ts";
@@ -30,7 +31,8 @@ export function renderStatus(status: Status, session: Session, isPart = false): 
   return status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options)).join("");
 }
 
-const POLL_INTERVAL_MS = 500;
+const MIN_POLL_MS = 500;
+const MAX_POLL_MS = 10_000;
 
 export interface StatusCondition {
   /** Names the awaited thing in the progress line. */
@@ -45,9 +47,14 @@ export async function waitForStatus(
   session: Session,
   { what, isDone, withinMs = session.settings().followMs }: StatusCondition,
 ): Promise<Status | null> {
-  const endMs = performance.now() + withinMs;
+  const startedMs = performance.now();
+  const endMs = startedMs + withinMs;
   const { signal } = session;
-  const intervalMs = (): number => Math.min(POLL_INTERVAL_MS, Math.max(0, endMs - performance.now()));
+  const intervalMs = (): number =>
+    Math.min(
+      computePauseMs(performance.now() - startedMs, MIN_POLL_MS, MAX_POLL_MS),
+      Math.max(0, endMs - performance.now()),
+    );
   const attempt = async (): Promise<Status | null> => {
     if (signal.aborted)
       throw failure(

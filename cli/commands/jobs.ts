@@ -1,5 +1,6 @@
 /** Starts a backup or a verification, waits for it to end, or cancels it. */
 import { JOB_NOUNS, type ListedJobKind } from "#shared/domain/jobs.ts";
+import { computePauseMs } from "#shared/domain/pauses.ts";
 import { type Backup, JOB_LISTS } from "#shared/protocol/backups.ts";
 import { Failure, failure } from "../failure.ts";
 import { pause, poll } from "../poll.ts";
@@ -9,7 +10,8 @@ import { sanitize } from "../render/text.ts";
 import { getClient, requireService, type Session, writeJson } from "../session.ts";
 import type { CommandCall, OptionSpec } from "./command.ts";
 
-const POLL_INTERVAL_MS = 500;
+const MIN_POLL_MS = 500;
+const MAX_POLL_MS = 15_000;
 
 export const DETACH: OptionSpec = {
   flags: "--detach",
@@ -72,9 +74,11 @@ async function waitForJob(session: Session, kind: ListedJobKind, started: Backup
     if (found) [job, lastSeenMs] = [found, performance.now()];
   };
   const until = (): boolean => job.state !== "running" || performance.now() - lastSeenMs > session.settings().followMs;
+  const startedMs = performance.now();
+  const intervalMs = (): number => computePauseMs(performance.now() - startedMs, MIN_POLL_MS, MAX_POLL_MS);
   try {
-    await pause(POLL_INTERVAL_MS, session.signal);
-    await poll(refresh, { until, intervalMs: POLL_INTERVAL_MS, signal: session.signal });
+    await pause(intervalMs(), session.signal);
+    await poll(refresh, { until, intervalMs, signal: session.signal });
     if (job.state === "running") throw failure("not-in-time", continues, howToSee);
     return job;
   } catch (error) {

@@ -558,11 +558,16 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Streams the events after `after`, and then each new event as it happens. */
-  eventStream(caller: Caller, after: number): RpcResult<ReadableStream<Uint8Array>> {
+  eventStream(
+    caller: Caller,
+    after: number,
+    withStatus?: { withAccepts: boolean },
+  ): RpcResult<ReadableStream<Uint8Array>> {
     const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const isAllowed = () => this.#rights.refuse(caller, "read") === null;
-    return { ok: true, value: this.#streams.open(after, { isAllowed, redact: redactEventsFor(caller) }) };
+    const status = withStatus && (() => this.status(caller, withStatus));
+    return { ok: true, value: this.#streams.open(after, { isAllowed, status, redact: redactEventsFor(caller) }) };
   }
 
   incidents(caller: Caller): RpcResult<Incidents> {

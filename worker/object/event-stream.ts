@@ -1,14 +1,17 @@
 /** Streams the event log to clients as server-sent events. */
-import type { EventLine } from "#shared/protocol/api.ts";
+import type { EventLine, Status } from "#shared/protocol/api.ts";
+import { STREAMED_STATUS_EVERY_MS } from "#shared/protocol/follow-events.ts";
+import type { RpcResult } from "../rpc-result.ts";
 import type { Store } from "./store.ts";
 import { toEventLine, type StoredEvent } from "./events.ts";
 
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
 /**
- * The stream ends after this many heartbeats without an event, because an object with an open stream cannot hibernate.
+ * The stream ends after this long without an event. An object with an open stream is billed for duration, so a client
+ * must show by a new request that it is still there.
  */
-const MAX_HEARTBEATS = 4;
+const MAX_QUIET_MS = 60_000;
 /** A client that reads nothing for this long is considered gone. */
 const STALLED_MS = 30_000;
 /** How many events are read from storage at a time. */
@@ -24,6 +27,8 @@ export interface EventStreamOptions {
   isAllowed: () => boolean;
   /** Removes from an event what this client may not see. */
   redact: (event: StoredEvent) => StoredEvent;
+  /** If this is given, the heartbeats are more frequent and carry the status, so that the client need not poll it. */
+  status?: (() => RpcResult<Status>) | undefined;
   /** Resolves when everything that was written so far is on disk. */
   persisted: () => Promise<void>;
 }
@@ -65,11 +70,12 @@ export class EventStream {
     this.#writer.closed.catch(() => this.end());
     try {
       await this.#write(`retry: ${RETRY_MS}\n\n`);
-      for (let heartbeats = 0; heartbeats < MAX_HEARTBEATS && this.#mayContinue();) {
-        if (await this.#sendEvents()) heartbeats = 0;
-        else if (!(await this.#waitForEvent())) {
-          heartbeats += 1;
-          await this.#write(":\n\n");
+      const heartbeatMs = this.#options.status ? STREAMED_STATUS_EVERY_MS : HEARTBEAT_MS;
+      for (let quietMs = 0; quietMs < MAX_QUIET_MS && this.#mayContinue();) {
+        if (await this.#sendEvents()) quietMs = 0;
+        else if (!(await this.#waitForEvent(heartbeatMs))) {
+          quietMs += heartbeatMs;
+          await this.#sendHeartbeat();
         }
       }
       await this.#writer.close();
@@ -94,10 +100,19 @@ export class EventStream {
     return true;
   }
 
+  /** A status that fails is left out. The client then requests it, and gets the error. */
+  async #sendHeartbeat(): Promise<void> {
+    const status = this.#options.status?.();
+    if (!status?.ok) return this.#write(":\n\n");
+    const message = `event: status\ndata: ${JSON.stringify(status.value)}\n\n`;
+    await this.#options.persisted();
+    if (this.#mayContinue()) await this.#write(message);
+  }
+
   /** Waits for the next event. Returns false if a heartbeat is due first. */
-  #waitForEvent(): Promise<boolean> {
+  #waitForEvent(heartbeatMs: number): Promise<boolean> {
     return new Promise((resolve) => {
-      const timer = setTimeout(() => resolve(false), HEARTBEAT_MS);
+      const timer = setTimeout(() => resolve(false), heartbeatMs);
       this.#wake = () => {
         clearTimeout(timer);
         resolve(true);
@@ -142,7 +157,7 @@ export class EventStreams {
   }
 
   /** Opens a stream of the events after `after`. It ends when the client loses the right to read. Spec: TOKEN-1 */
-  open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "redact">): ReadableStream<Uint8Array> {
+  open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "redact" | "status">): ReadableStream<Uint8Array> {
     const [oldest] = this.#open;
     if (oldest && this.#open.size >= MAX_STREAMS) {
       oldest.end();

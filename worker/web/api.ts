@@ -12,9 +12,8 @@ import type { CommandRequest } from "../../cli/client.ts";
 import { streamText } from "../../cli/stream-text.ts";
 
 const RESPONSE_TIMEOUT_MS = 8_000;
-/** The event stream counts as broken after this silence. The coordinator sends a heartbeat every 15 s. */
-const STREAM_IDLE_TIMEOUT_MS = 45_000;
-const POLL_INTERVAL_MS = 1_000;
+/** The event stream counts as broken after this silence. The coordinator sends the status every 2 s. */
+const STREAM_IDLE_TIMEOUT_MS = 10_000;
 
 /** The coordinator's refusal of a request. */
 export class Refused extends Error {
@@ -40,7 +39,7 @@ export interface Api {
   /** Sends a command, and returns the operation that carries it out. */
   command: (service: string, command: CommandRequest) => Promise<OperationStatus>;
   operation: (service: string, op: number) => Promise<OperationStatus>;
-  /** The live event log, until `signal` is aborted. */
+  /** The live event log, with the status between the events, until `signal` is aborted. */
   eventLog: (service: string, signal: AbortSignal) => EventLog;
 }
 
@@ -84,13 +83,20 @@ export function createApi(token: string): Api {
       },
       stream: (after) => {
         const open = (timeout: AbortSignal) =>
-          fetchFrom(`/${service}/events/stream?after=${after}`, { signal: AbortSignal.any([signal, timeout]) });
+          fetchFrom(`/${service}/events/stream?after=${after}&status=true&accepts=true`, {
+            signal: AbortSignal.any([signal, timeout]),
+          });
         return streamText(open, { responseTimeoutMs: RESPONSE_TIMEOUT_MS, silentMs: STREAM_IDLE_TIMEOUT_MS });
       },
-      pause: () => new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS)),
-      isTransient: (error) => !signal.aborted && (!(error instanceof Refused) || error.isRetryable),
+      pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+      nowMs: () => performance.now(),
+      isTransient: (error) => !signal.aborted && !isTokenRefused(error),
     }),
   };
+}
+
+export function isTokenRefused(error: unknown): error is Refused {
+  return error instanceof Refused && ["unauthorized", "forbidden"].includes(error.code);
 }
 
 /** Returns a message for people: the coordinator's refusal, or that it does not respond. */

@@ -1,13 +1,23 @@
-/** Keeps the status page's data for one dataservice up to date while the page is visible. */
+/**
+ * Keeps the status page's data for one dataservice up to date while the page is visible. At rest the event stream
+ * brings the status too, so the page requests it only after an event, and while the stream does not work.
+ */
+import { computePauseMs } from "#shared/domain/pauses.ts";
 import type { EventLine, Sample, Status } from "#shared/protocol/api.ts";
-import { followEvents } from "#shared/protocol/follow-events.ts";
+import { followEvents, STREAMED_STATUS_TIMEOUT_MS } from "#shared/protocol/follow-events.ts";
 import { buildSample } from "#shared/protocol/sample.ts";
-import { describeApiError, Refused, type Api } from "./api.ts";
+import { describeApiError, isTokenRefused, type Api } from "./api.ts";
 import { isPrimaryChanging } from "./actions.ts";
 
-/** How often the status is polled: normally, and while clients may be waiting. Each event triggers a request too. */
-const IDLE_POLL_MS = 2_000;
+/**
+ * The shortest pauses between two requests for the status: while clients may be waiting, and otherwise. They grow while
+ * there is no event and the visitor does nothing.
+ */
 const BUSY_POLL_MS = 400;
+const IDLE_POLL_MS = STREAMED_STATUS_TIMEOUT_MS;
+const MAX_POLL_MS = 60_000;
+/** If a request takes this long and the status is overdue, the page says that what it shows is old. */
+const SLOW_RESPONSE_MS = 1_000;
 /** This many events are fetched at first, and with each request for older ones. */
 const EVENTS_PAGE = 1_000;
 /** The time range of the charts. */
@@ -24,6 +34,8 @@ export interface Snapshot {
   receivedWallMs: number | null;
   /** Why the last request failed, or null if it succeeded. */
   errorText: string | null;
+  /** Whether the next status may be long in coming, because the stream has not worked for a while. */
+  isDelayed: boolean;
   /** Oldest first. */
   events: EventLine[];
   /** Whether the coordinator may have events from before these. */
@@ -36,6 +48,7 @@ export const EMPTY_SNAPSHOT: Snapshot = {
   status: null,
   receivedWallMs: null,
   errorText: null,
+  isDelayed: false,
   events: [],
   hasOlder: false,
   samples: [],
@@ -53,6 +66,8 @@ export class LiveDataservice {
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isFetching = false;
   #mustRefetch = false;
+  /** When the pauses were last made short again, by `performance.now()`. */
+  #quietSinceMs = 0;
 
   constructor(
     { api, service }: { api: Api; service: string },
@@ -67,12 +82,18 @@ export class LiveDataservice {
   start(): void {
     if (this.#session) return;
     this.#session = new AbortController();
-    void this.#fetchStatus();
+    this.refresh();
     void this.#fetchSamples();
     void this.#follow(this.#session.signal);
   }
 
-  /** Stops all requests, because an open stream keeps the coordinator's Durable Object awake. */
+  /** Fetches the status at once, and makes the pauses short again. */
+  refresh(): void {
+    this.#quietSinceMs = performance.now();
+    void this.#fetchStatus();
+  }
+
+  /** Stops all requests, because an open stream keeps the coordinator's Durable Object active, which is billed. */
   stop(): void {
     this.#session?.abort();
     this.#session = null;
@@ -104,26 +125,61 @@ export class LiveDataservice {
     clearTimeout(this.#timer);
     this.#isFetching = true;
     this.#mustRefetch = false;
+    const before = this.#snapshot;
+    const slow = setTimeout(() => {
+      if (Date.now() - (this.#snapshot.receivedWallMs ?? Infinity) < STREAMED_STATUS_TIMEOUT_MS) return;
+      this.#update({ errorText: this.#snapshot.errorText ?? "Waiting for the coordinator…" });
+    }, SLOW_RESPONSE_MS);
     try {
       const status = await this.#api.status(this.#service, true);
-      this.#update({
-        status,
-        receivedWallMs: Date.now(),
-        errorText: null,
-        samples: this.#samplesWith(buildSample(status)),
-      });
+      // The stream may have brought a newer one meanwhile.
+      if (this.#snapshot.status === before.status || !this.#isOlder(status)) this.#show(status);
+      if (before.isDelayed) this.#catchUp(before);
     } catch (error) {
       this.#fail(error);
     } finally {
+      clearTimeout(slow);
       this.#isFetching = false;
     }
-    if (!this.#session) return;
     const { status, errorText } = this.#snapshot;
     const isBusy = errorText !== null || status === null || status.primary === null || isPrimaryChanging(status);
-    this.#timer = setTimeout(
-      () => void this.#fetchStatus(),
-      this.#mustRefetch ? 0 : isBusy ? BUSY_POLL_MS : IDLE_POLL_MS,
+    const minMs = isBusy ? BUSY_POLL_MS : IDLE_POLL_MS;
+    this.#fetchAfter(
+      this.#mustRefetch ? 0 : computePauseMs(performance.now() - this.#quietSinceMs, minMs, MAX_POLL_MS),
     );
+  }
+
+  /** After a long pause, fills the gap in the charts. After an outage, it also opens the stream without further delay. */
+  #catchUp({ errorText }: Snapshot): void {
+    if (!this.#session) return;
+    if (errorText === null) return void this.#fetchSamples();
+    this.stop();
+    this.start();
+  }
+
+  #fetchAfter(ms: number): void {
+    clearTimeout(this.#timer);
+    if (!this.#session) return;
+    this.#timer = setTimeout(() => void this.#fetchStatus(), ms);
+    const isDelayed = ms > STREAMED_STATUS_TIMEOUT_MS;
+    if (isDelayed !== this.#snapshot.isDelayed) this.#update({ isDelayed });
+  }
+
+  #onStreamedStatus(status: Status): void {
+    // A proxy may have held it back. If instead the coordinator's clock was set back, the next request shows that.
+    if (this.#isOlder(status)) return;
+    this.#show(status);
+    this.#quietSinceMs = performance.now();
+    this.#fetchAfter(STREAMED_STATUS_TIMEOUT_MS);
+  }
+
+  #isOlder({ wallMs = 0 }: Status): boolean {
+    return wallMs < (this.#snapshot.status?.wallMs ?? 0);
+  }
+
+  #show(status: Status): void {
+    const samples = this.#samplesWith(buildSample(status));
+    this.#update({ status, receivedWallMs: Date.now(), errorText: null, samples });
   }
 
   #samplesWith(sample: Sample): Sample[] {
@@ -151,21 +207,24 @@ export class LiveDataservice {
     }
   }
 
-  async #follow(signal: AbortSignal): Promise<void> {
+  async #follow(signal: AbortSignal, startedMs = performance.now()): Promise<void> {
+    const onStatus = (status: unknown): void => this.#onStreamedStatus(status as Status);
+    const log = { ...this.#api.eventLog(this.#service, signal), onStatus };
     try {
-      for await (const events of followEvents(this.#api.eventLog(this.#service, signal), await this.#firstEvent())) {
+      for await (const events of followEvents(log, await this.#firstEvent())) {
         if (signal.aborted) return;
         const known = this.#snapshot.events;
         // Ids that are smaller than before belong to a new event log.
         const isNewLog = (events[0]?.id ?? Infinity) <= (known.at(-1)?.id ?? 0);
         this.#update({ events: isNewLog ? events : [...known, ...events] });
-        void this.#fetchStatus();
+        this.refresh();
       }
     } catch (error) {
       if (signal.aborted) return;
       this.#fail(error);
       // `followEvents` reconnects by itself, so what failed was the request for the starting point.
-      setTimeout(() => void (signal.aborted || this.#follow(signal)), IDLE_POLL_MS);
+      const pauseMs = computePauseMs(performance.now() - startedMs, BUSY_POLL_MS, MAX_POLL_MS);
+      setTimeout(() => void (signal.aborted || this.#follow(signal, startedMs)), pauseMs);
     }
   }
 
@@ -180,7 +239,7 @@ export class LiveDataservice {
   }
 
   #fail(error: unknown): void {
-    if (error instanceof Refused && ["unauthorized", "forbidden"].includes(error.code)) {
+    if (isTokenRefused(error)) {
       this.stop();
       this.#onRefused(error.message);
     } else this.#update({ errorText: describeApiError(error) });

@@ -2,6 +2,7 @@
 import { render, useEffect, useMemo, useState } from "hono/jsx/dom";
 import { forgetAccess, saveAccess, loadAccess, mayCommand, type Access } from "./access.ts";
 import { createApi, describeApiError, Refused, type Api } from "./api.ts";
+import { keepFresh } from "./refresh.ts";
 import { Dataservice } from "./views/dataservice.tsx";
 import { SignIn } from "./views/sign-in.tsx";
 import { Overview } from "./views/overview.tsx";
@@ -54,7 +55,7 @@ function SignedIn({ access, signOut }: { access: Access; signOut: (reason: strin
             There is no dataservice yet: <code>rex create</code> makes one.
           </p>
         ) : service === null ? (
-          names && <Overview api={api} names={names} />
+          names && <Overview api={api} names={names} signOut={signOut} />
         ) : (
           <Dataservice
             key={service}
@@ -70,7 +71,7 @@ function SignedIn({ access, signOut }: { access: Access; signOut: (reason: strin
   );
 }
 
-const RETRY_MS = 2_000;
+const RETRY_PAUSES = { minMs: 2_000, maxMs: 60_000 };
 
 /** Loads the names of all dataservices. `api` is null if the visitor's token covers only one. */
 function useDataservices(
@@ -81,20 +82,20 @@ function useDataservices(
   const [errorText, setErrorText] = useState<string | null>(null);
   useEffect(() => {
     if (api === null) return undefined;
-    let timer: ReturnType<typeof setTimeout> | undefined;
+    const done = new AbortController();
     const load = async (): Promise<void> => {
       try {
         const found = (await api.dataservices()).dataservices.map(({ name }) => name);
+        done.abort();
         setErrorText(null);
         setNames(found);
       } catch (error) {
         if (error instanceof Refused && !error.isRetryable) return signOut(error.message);
         setErrorText(describeApiError(error));
-        timer = setTimeout(() => void load(), RETRY_MS);
       }
     };
-    void load();
-    return () => clearTimeout(timer);
+    keepFresh(load, { ...RETRY_PAUSES, signal: done.signal });
+    return () => done.abort();
   }, [api]);
   return { names, errorText };
 }

@@ -37,6 +37,8 @@ class GrowingLog implements EventLog {
     this.events.push(event((this.events.at(-1)?.id ?? 0) + 1));
   };
 
+  nowMs = () => 0;
+
   isTransient = (error: unknown) => error instanceof Broken;
 }
 
@@ -46,7 +48,7 @@ async function follow(log: EventLog, after: number, count: number): Promise<numb
     ids.push(...events.map(({ id }) => id));
     if (ids.length >= count) break;
   }
-  return ids;
+  return ids.slice(0, count);
 }
 
 it("loses and repeats nothing when streams are cut, end or are refused", async () => {
@@ -55,10 +57,53 @@ it("loses and repeats nothing when streams are cut, end or are refused", async (
   expect(await follow(log, 0, 9)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9]);
 });
 
-it("asks page by page while nothing happens, so that the coordinator can sleep", async () => {
+const DAY_MS = 86_400_000;
+
+/** Follows a log in which nothing happens for a day, and returns the requests. Each stream lasts for `streamMs`. */
+async function listRequestsOfDay(streamMs: number, isUp = true): Promise<string[]> {
+  let nowMs = 0;
+  const asked: string[] = [];
+  const ask = (what: string): void => {
+    if (nowMs >= DAY_MS) throw new Error("the day is over");
+    asked.push(what);
+  };
+  const log: EventLog = {
+    page: async () => {
+      ask("page");
+      if (!isUp) throw new Broken();
+      return { events: [], last: 3 };
+    },
+    async *stream() {
+      ask("stream");
+      yield "retry: 1000\n\n";
+      nowMs += streamMs;
+    },
+    pause: async (ms) => void (nowMs += ms),
+    nowMs: () => nowMs,
+    isTransient: (error) => error instanceof Broken,
+  };
+  await expect(follow(log, 3, 1)).rejects.toThrow("the day is over");
+  return asked;
+}
+
+it("opens one stream a minute while nothing happens, and asks for nothing else", async () => {
+  expect(await listRequestsOfDay(60_000)).toEqual(Array.from({ length: 1_440 }, () => "stream"));
+});
+
+it.each([
+  ["streams end at once", true],
+  ["the coordinator fails", false],
+])("asks about once a minute while %s", async (_, isUp) => {
+  const { length } = await listRequestsOfDay(0, isUp);
+  expect(length).toBeGreaterThan(1_440);
+  expect(length).toBeLessThan(1_600);
+});
+
+it("returns to the stream with the first page that arrives", async () => {
   const log = new GrowingLog();
-  expect(await follow(log, 3, 1)).toEqual([4]);
-  expect(log.asked).toEqual(["stream 3", "page 3", "page 3"]);
+  log.streams = ["refused"];
+  expect(await follow(log, 3, 2)).toEqual([4, 5]);
+  expect(log.asked.slice(0, 3)).toEqual(["stream 3", "page 3", "stream 4"]);
 });
 
 it("begins again when the log does", async () => {

@@ -7,25 +7,40 @@ import { RECOVERED } from "../cli/statuses.ts";
 
 const event = (id: number): EventLine => ({ id, wallMs: id, kind: "policy-changed", data: {} });
 
-/** A coordinator without a network: its streams end at once, as they do when nothing happens. */
+/** A coordinator without a network: its streams end at once, unless `hasStreams` is set. */
+let hasStreams = false;
 let log: EventLine[] = [];
 let asked: string[] = [];
 let refusal: Response | null = null;
 /** How much its clock is ahead of the page's. */
 let aheadMs = 0;
 
+const currentStatus = () => ({ ...RECOVERED, wallMs: Date.now() + aheadMs });
+
+/** A quiet minute of the stream. */
+function streamStatuses(): ReadableStream<Uint8Array> {
+  let left = 30;
+  return new ReadableStream({
+    pull: async (controller) => {
+      await new Promise((resolve) => setTimeout(resolve, 2_000));
+      controller.enqueue(new TextEncoder().encode(`event: status\ndata: ${JSON.stringify(currentStatus())}\n\n`));
+      if ((left -= 1) === 0) controller.close();
+    },
+  });
+}
+
 function answer(url: string): Response {
   asked.push(url);
   if (refusal) return refusal.clone();
-  if (url.includes("/events/stream")) return new Response("retry: 1000\n\n");
+  if (url.includes("/events/stream")) return new Response(hasStreams ? streamStatuses() : "retry: 1000\n\n");
   if (url.endsWith("/samples")) return Response.json({ samples: [] });
-  if (!url.includes("/events")) return Response.json({ ...RECOVERED, wallMs: Date.now() + aheadMs });
+  if (!url.includes("/events")) return Response.json(currentStatus());
   const after = Number(new URL(url, "http://coordinator").searchParams.get("after"));
   return Response.json({ events: log.filter(({ id }) => id > after), last: log.at(-1)?.id ?? 0 });
 }
 
 beforeEach(() => {
-  [log, asked, refusal, aheadMs] = [[event(1), event(2)], [], null, 0];
+  [log, asked, refusal, aheadMs, hasStreams] = [[event(1), event(2)], [], null, 0, false];
   vi.useFakeTimers();
   vi.stubGlobal("location", { pathname: "/" });
   vi.stubGlobal("fetch", async (url: string) => answer(url));
@@ -71,6 +86,60 @@ it("asks for nothing while nobody looks", async () => {
   expect(asked.length).toBe(before);
 });
 
+const HOUR_MS = 3_600_000;
+
+function unavailable(): Response {
+  return Response.json({ code: "coordinator-unavailable", detail: "try again", retryable: true }, { status: 503 });
+}
+
+async function countRequestsOfHour(): Promise<number> {
+  const before = asked.length;
+  await vi.advanceTimersByTimeAsync(HOUR_MS);
+  return asked.length - before;
+}
+
+it("makes one request a minute at rest, and its status and charts stay current", async () => {
+  hasStreams = true;
+  const { shown } = open();
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(await countRequestsOfHour()).toBe(60);
+  expect(shown()).toMatchObject({ errorText: null, isDelayed: false });
+  expect(shown().receivedWallMs).toBeGreaterThanOrEqual(Date.now() - 2_000);
+  expect(shown().samples.length).toBeGreaterThan(500);
+});
+
+it("backs off while the coordinator fails, and is live again within a minute of its return", async () => {
+  const { shown } = open();
+  await vi.advanceTimersByTimeAsync(3_000);
+  refusal = unavailable();
+  expect(await countRequestsOfHour()).toBeLessThan(240);
+  expect(await countRequestsOfHour()).toBe(120);
+  [refusal, hasStreams] = [null, true];
+  await vi.advanceTimersByTimeAsync(63_000);
+  expect(shown()).toMatchObject({ errorText: null, isDelayed: false });
+});
+
+it("says that it asks rarely if no stream gets through, and asks at once when the visitor acts", async () => {
+  const { live, shown } = open();
+  await countRequestsOfHour();
+  expect(await countRequestsOfHour()).toBeLessThan(190);
+  expect(shown()).toMatchObject({ errorText: null, isDelayed: true });
+  live.refresh();
+  await vi.advanceTimersByTimeAsync(0);
+  expect(shown()).toMatchObject({ receivedWallMs: Date.now(), isDelayed: false });
+});
+
+it("does not pass an old status off as current while a request hangs", async () => {
+  const { live, shown } = open();
+  await vi.advanceTimersByTimeAsync(3_000);
+  live.stop();
+  await vi.advanceTimersByTimeAsync(HOUR_MS);
+  vi.stubGlobal("fetch", () => new Promise(() => {}));
+  live.start();
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(shown().errorText).toBe("Waiting for the coordinator…");
+});
+
 it("shows nothing that arrives after the visitor has left", async () => {
   const { live, shown } = open();
   live.stop();
@@ -82,8 +151,8 @@ it("shows nothing that arrives after the visitor has left", async () => {
 it("keeps what it shows while the coordinator cannot answer, and gives up a token that is refused", async () => {
   const { shown, refused } = open();
   await vi.advanceTimersByTimeAsync(3_000);
-  refusal = Response.json({ code: "coordinator-unavailable", detail: "try again", retryable: true }, { status: 503 });
-  await vi.advanceTimersByTimeAsync(3_000);
+  refusal = unavailable();
+  await vi.advanceTimersByTimeAsync(5_000);
   expect(shown()).toMatchObject({ status: { dataservice: "alpha" }, errorText: "try again" });
   expect(refused).toEqual([]);
   refusal = Response.json({ code: "unauthorized", detail: "it was revoked", retryable: false }, { status: 401 });

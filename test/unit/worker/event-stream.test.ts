@@ -2,7 +2,7 @@
 import { runInDurableObject } from "cloudflare:test";
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { describe, expect, vi } from "vitest";
-import type { EventLine, Events, TokenCreated } from "#shared/protocol/api.ts";
+import { type EventLine, type Events, type Status, type TokenCreated, zStatus } from "#shared/protocol/api.ts";
 import { it } from "./fixtures.ts";
 import { ADMIN, ask, createService, isWhole, killPrimary, refusedWith, roundsUntil, stub } from "./service.ts";
 
@@ -13,6 +13,7 @@ const HEARTBEAT_MS = 15_000;
 /** An open stream and what has come of it. */
 class Reader {
   readonly events: EventLine[] = [];
+  readonly statuses: Status[] = [];
   comments = 0;
   /** How it came to its end; null while it is open. */
   end: "complete" | "broken" | null = null;
@@ -39,7 +40,10 @@ class Reader {
   async #read(): Promise<void> {
     const decoder = new TextDecoder();
     const parser = createParser({
-      onEvent: (message) => this.events.push(eventOf(message)),
+      onEvent: (message) =>
+        message.event === "status"
+          ? this.statuses.push(zStatus.parse(JSON.parse(message.data)))
+          : this.events.push(eventOf(message)),
       onComment: () => (this.comments += 1),
     });
     try {
@@ -136,6 +140,23 @@ describe("a stream of events", () => {
     await createToken();
     await expect.poll(() => next.events.map(({ kind }) => kind)).toEqual(["token-created"]);
     await Promise.all([...readers.slice(1), next].map((reader) => reader.close()));
+  });
+
+  // Spec: TOKEN-1
+  it("brings the status every 2 s if it is asked to, until its token is revoked", async () => {
+    await createService();
+    const { id, token } = await createToken();
+    vi.useFakeTimers({ toFake: ["Date", "setTimeout", "clearTimeout"] });
+    const reader = new Reader(await ask(`${STREAM}?status=true&accepts=true`, { token }));
+    await vi.waitFor(() => expect(reader.events.at(-1)?.kind).toBe("token-created"));
+    for (let count = 1; count <= 2; count += 1) {
+      await runInDurableObject(stub(), () => vi.advanceTimersByTimeAsync(2_000));
+      await vi.waitFor(() => expect(reader.statuses).toHaveLength(count));
+    }
+    expect(reader.statuses[1]).toMatchObject({ dataservice: "alpha", accepts: expect.any(Array) });
+    await ask(`/v1/dataservices/alpha/tokens/${id}`, { method: "DELETE" });
+    await vi.waitFor(() => expect(reader.end).toBe("complete"));
+    expect(reader.statuses).toHaveLength(2);
   });
 
   it("has heartbeats, and ends when nothing happens for a minute", async () => {

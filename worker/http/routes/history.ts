@@ -119,7 +119,19 @@ const streamEvents = createRoute({
   security: SECURITY,
   request: {
     params: zPath,
-    query: z.object({ after: zEventId.default(0).describe("only events with a greater id") }),
+    query: z.object({
+      after: zEventId.default(0).describe("only events with a greater id"),
+      status: z
+        .enum(["true", "false"])
+        .optional()
+        .describe(
+          "after every 2 seconds without an event, send the dataservice's status as a message of the type `status`",
+        ),
+      accepts: z
+        .enum(["true", "false"])
+        .optional()
+        .describe("in that status, also list the commands that would work now"),
+    }),
     headers: z.object({ "last-event-id": zEventId.optional().describe("the same; it wins over `after`") }),
   },
   responses: {
@@ -132,7 +144,9 @@ export function serveEventStream(app: OpenAPIHono<App>): void {
   app.openapi(streamEvents, async (c) => {
     const { s } = c.req.valid("param");
     const after = c.req.valid("header")["last-event-id"] ?? c.req.valid("query").after;
-    const events = unwrap(await coordinator(c, s).eventStream(c.var.caller, after));
+    const { status, accepts } = c.req.valid("query");
+    const withStatus = status === "true" ? { withAccepts: accepts === "true" } : undefined;
+    const events = unwrap(await coordinator(c, s).eventStream(c.var.caller, after, withStatus));
     return c.body(events, 200, {
       "Content-Type": "text/event-stream",
       "Cache-Control": "no-store",

@@ -1,10 +1,12 @@
 /** The dialog that asks for confirmation before a command is sent, and then shows its progress. */
 import { useEffect, useRef, useState } from "hono/jsx/dom";
+import { computePauseMs } from "#shared/domain/pauses.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Refused, type Api } from "../api.ts";
 import type { PageAction } from "../actions.ts";
 
-const POLL_INTERVAL_MS = 200;
+const MIN_POLL_MS = 200;
+const MAX_POLL_MS = 10_000;
 const UNANSWERED = "The coordinator did not answer. It may still have run the command: check before you repeat it.";
 const OUTDATED = "The dataservice has changed, or its coordinator does not answer. Close this, and look again.";
 
@@ -36,8 +38,11 @@ export function Confirmation({ action, isOutdated, api, service, close }: Confir
     try {
       let current = await api.command(service, action.command);
       setOperation(current);
+      const startedMs = performance.now();
       while (current.state === "running" && isOpen.current) {
-        await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+        const pauseMs = computePauseMs(performance.now() - startedMs, MIN_POLL_MS, MAX_POLL_MS);
+        await new Promise((resolve) => setTimeout(resolve, document.hidden ? MIN_POLL_MS : pauseMs));
+        if (document.hidden) continue;
         // A failed poll is ignored, because the operation continues whether or not the coordinator responds right now.
         current = await api.operation(service, current.op).catch(() => current);
         setOperation(current);

@@ -1,12 +1,11 @@
 /** The page of one dataservice: its state, and the commands that are possible. */
-import { useLayoutEffect, useRef, useState } from "hono/jsx/dom";
+import { useState } from "hono/jsx/dom";
 import { getLogUnit } from "#shared/domain/position.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
 import type { Api } from "../api.ts";
-import { EMPTY_SNAPSHOT, LiveDataservice, type Snapshot } from "../live.ts";
 import { lossLines } from "../losses.ts";
 import { isStillOffered, type PageAction } from "../actions.ts";
-import { useResource } from "../resource.ts";
+import { useLiveDataservice, useResource } from "../resource.ts";
 import { Charts } from "./charts.tsx";
 import { Commands } from "./commands.tsx";
 import { Confirmation } from "./confirmation.tsx";
@@ -32,21 +31,8 @@ interface DataserviceProps {
 }
 
 export function Dataservice({ api, service, route, mayCommand, signOut }: DataserviceProps) {
-  const [snapshot, setSnapshot] = useState<Snapshot>(EMPTY_SNAPSHOT);
+  const { snapshot, loadOlder } = useLiveDataservice(api, service, signOut);
   const [action, setAction] = useState<PageAction | null>(null);
-  const live = useRef<LiveDataservice | null>(null);
-  useLayoutEffect(() => {
-    const current = new LiveDataservice({ api, service }, { changed: setSnapshot, refused: signOut });
-    live.current = current;
-    const follow = (): void => (document.hidden ? current.stop() : current.start());
-    follow();
-    document.addEventListener("visibilitychange", follow);
-    return () => {
-      document.removeEventListener("visibilitychange", follow);
-      current.stop();
-    };
-  }, [api, service]);
-
   const { status, events, hasOlder, samples, errorText } = snapshot;
   const source = { api, service, eventId: events.at(-1)?.id ?? 0 };
   const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === route[0]) ?? [];
@@ -96,11 +82,7 @@ export function Dataservice({ api, service, route, mayCommand, signOut }: Datase
           <CutForecast status={status} />
           {onAction && !status.watch ? <Commands status={status} onAction={onAction} /> : null}
           <Charts source={source} hour={samples} members={members} unit={getLogUnit(engine)} />
-          <Events
-            events={events}
-            members={members}
-            loadOlder={hasOlder ? () => void live.current?.loadOlder() : null}
-          />
+          <Events events={events} members={members} loadOlder={hasOlder ? loadOlder : null} />
         </div>
       )}
       {action ? (

@@ -8,11 +8,13 @@ import { useEffect } from "hono/jsx/dom";
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Snapshot } from "../live.ts";
+import { formatClock } from "../format.ts";
 import { computeWriteVerdict, type WriteVerdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
 import { formatWatchNotice } from "#shared/protocol/watch.ts";
 
-export function Headline({ snapshot: { errorText, receivedWallMs }, status }: { snapshot: Snapshot; status: Status }) {
+export function Headline({ snapshot, status }: { snapshot: Snapshot; status: Status }) {
+  const { errorText, receivedWallMs, isDelayed } = snapshot;
   const isStale = errorText !== null && receivedWallMs !== null;
   const { tone, headline }: WriteVerdict = isStale
     ? { tone: "busy", headline: errorText }
@@ -28,10 +30,10 @@ export function Headline({ snapshot: { errorText, receivedWallMs }, status }: { 
         {headline}
       </p>
       {status.watch && !isStale ? <p>{formatWatchNotice(status).replaceAll("`", "\u0022")}</p> : null}
-      {isStale ? (
+      {receivedWallMs !== null && (isStale || isDelayed) ? (
         <p>
-          What you see is {formatDurationInAnyUnit(Math.max(0, Date.now() - receivedWallMs))} old. A healthy primary
-          continues writing meanwhile.
+          What you see is from {formatClock(receivedWallMs)}.{" "}
+          {isStale ? "A healthy primary continues writing meanwhile." : "Live updates do not arrive: click to refresh."}
         </p>
       ) : null}
     </div>
