@@ -25,7 +25,7 @@ test("sessions that bypass the connectors are named, with the remedy", () => {
     { address: "10.0.0.5", users: "app,report", count: 3, total: 12 },
   ];
   expect(renderLines(CutForecast({ status: statusWith({ directSessions }) }))).toEqual([
-    "Sessions that a switch would cut",
+    "Sessions in a switch or a failover",
     "A switch would leave clients of db1 on a replica, because they bypass the connectors: " +
       "1 session on the Unix socket (user=cron); at least 3 of 12 sessions from 10.0.0.5 (user=app,report).",
     "Clients that write must connect to a connector's port. Use 127.0.0.1, because localhost can mean the server's socket.",
