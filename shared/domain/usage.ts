@@ -33,10 +33,10 @@ const RATES = {
   poll: { workerRequests: 1, objectRequests: 1, rowsRead: 1 },
   renewal: { rowsRead: 1, rowsWritten: 1 },
   /** A scrape of all dataservices, the samples for the charts, and the moves of the alarm. */
-  minute: { workerRequests: 1, objectRequests: 2, rowsRead: 10, rowsWritten: 3 },
-  heartbeat: { rowsRead: 3 },
+  minute: { workerRequests: 1, objectRequests: 2, rowsRead: 15, rowsWritten: 3 },
+  heartbeat: { rowsRead: 4 },
   /** A minute of a standby coordinator's comparisons. */
-  standby: { workerRequests: 78, objectRequests: 78, rowsRead: 500 },
+  standby: { workerRequests: 77, objectRequests: 77, rowsRead: 320 },
 } satisfies Record<string, Partial<DailyUse>>;
 
 export interface Workload {
