@@ -294,10 +294,12 @@ async function send(settings: ClientSettings, signal: AbortSignal, request: ApiR
   const route = getConfiguredRoute(settings);
   const { url } = route;
   const deadline = AbortSignal.timeout(settings.requestTimeoutMs);
+  // Hosts that poll rarely need longer to confirm a change than the coordinator waits by default.
+  const prefer = `wait=${Math.floor((settings.requestTimeoutMs * 0.75) / 1_000)}`;
   try {
     const response = await fetchFromActive(settings, route, request.path, {
       method: request.method,
-      headers: buildHeaders(settings.token, request),
+      headers: { ...buildHeaders(settings.token, request), ...(request.method !== "GET" && { prefer }) },
       body: request.body === undefined ? null : JSON.stringify(request.body),
       redirect: "error",
       signal: AbortSignal.any([signal, deadline]),

@@ -16,9 +16,9 @@ type FailoverCommand = Extract<CommandRequest, { command: "failover" }>;
 
 /**
  * How long to retry while the coordinator waits for proof that the old primary has stopped writing. It is longer than a
- * lease under the timing preset `distant`.
+ * lease under every timing.
  */
-const PROOF_TIMEOUT_MS = 15_000;
+const PROOF_TIMEOUT_MS = 25_000;
 const RETRY_INTERVAL_MS = 1_000;
 
 export async function failOver(session: Session, command: FailoverCommand): Promise<void> {

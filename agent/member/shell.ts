@@ -2,6 +2,7 @@
  * Runs the agent's shell on a real host, by connecting it to the clocks, timers, disk, server, coordinator and peers.
  * `shared/core/shell/` decides in which order they are used, and the simulator runs that same code.
  */
+import type { OnPollEnd } from "#shared/core/shell/ports.ts";
 import { type RoutePorts, Routes } from "#shared/core/shell/routes.ts";
 import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
@@ -24,7 +25,7 @@ import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
 import type { ManagerWatch } from "./watch/other-manager.ts";
-import type { PollOutcome } from "./coordinator/failures.ts";
+import { isErrorResponse, type PollOutcome } from "./coordinator/failures.ts";
 import { contain, crash } from "../process/faults.ts";
 
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
@@ -158,13 +159,13 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     first,
   );
   const routes = createRoutes(ports, shell);
-  const handleOutcome = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
+  const handleOutcome = (poll: Poll, outcome: PollOutcome, then: OnPollEnd): void => {
     if (shell.isStopped) return;
     contain("the handling of a reply", () => ports.onPollOutcome(outcome));
     service?.handlePollOutcome(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
       routes.requestRoutesFromPeers();
-      return then(null);
+      return then(null, isErrorResponse(outcome));
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);

@@ -34,7 +34,7 @@ export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
     collectMs: 1_000,
   },
   // Four agents stay within Cloudflare's free plan. The timeouts grow with the poll interval, to keep the tolerance.
-  economy: { ...DEFAULT, ttlMs: 17_000, pollMs: 6_000, silentMs: 20_000, suspicionMs: 17_000 },
+  economy: { ...DEFAULT, ttlMs: 17_000, pollMs: 6_000, silentMs: 22_000, suspicionMs: 17_000 },
 };
 
 /** The defaults up to version 0.4.0, which dataservices of those versions keep. */

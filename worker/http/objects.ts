@@ -12,6 +12,13 @@ import type { App } from "./env.ts";
  * confirmations (4 s), and short enough for clients with a timeout of 5 s.
  */
 export const CONFIRMATION_WAIT_MS = 4_500;
+/** A client can allow more, for hosts that poll rarely, with the header `Prefer: wait=SECONDS` of RFC 7240. */
+const MAX_CONFIRMATION_WAIT_MS = 30_000;
+
+function readConfirmationWaitMs({ req }: Context<App>): number {
+  const seconds = Number(/\bwait=(\d+)/i.exec(req.header("Prefer") ?? "")?.[1] ?? 0);
+  return Math.min(MAX_CONFIRMATION_WAIT_MS, Math.max(CONFIRMATION_WAIT_MS, seconds * 1_000));
+}
 
 /**
  * Returns the stub of a dataservice's Durable Object. Platform retries are off, because a retry would deliver an old
@@ -37,7 +44,7 @@ export async function makeChange<K extends ChangeName>(
   name: K,
   ...args: Parameters<Coordinator[K]>
 ): Promise<ReturnType<Coordinator[K]>> {
-  const request = { name, args, keyed: await readIdempotencyKey(c), waitMs: CONFIRMATION_WAIT_MS };
+  const request = { name, args, keyed: await readIdempotencyKey(c), waitMs: readConfirmationWaitMs(c) };
   // The RPC types of a stub cannot express `unknown`.
   const object = stub as unknown as Pick<Coordinator, "change">;
   const { answer, unconfirmed } = await object.change(c.var.caller, request);

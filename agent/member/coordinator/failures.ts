@@ -103,6 +103,12 @@ export const UNREACHABLE = {
 
 export type UnreachableCause = keyof typeof UNREACHABLE;
 
+/** Whether the poll got as far as the coordinator or the platform in front of it, which responded with an error. */
+export function isErrorResponse(outcome: PollOutcome): boolean {
+  if (outcome.kind !== "unreachable") return outcome.kind === "problem";
+  return outcome.cause === "status" || outcome.cause === "account-limit";
+}
+
 /** Maps system and Node error codes to causes. Certificate and HTTP errors are matched by prefix instead. */
 const CAUSES: Record<string, UnreachableCause> = {
   ENOTFOUND: "name-unknown",

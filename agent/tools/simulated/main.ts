@@ -7,15 +7,15 @@ import { randomUUID } from "node:crypto";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, freshLive, NO_LEASE_FIREWALL, type MemberStep } from "#shared/core/member/state.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
-import type { ShellPorts } from "#shared/core/shell/ports.ts";
+import type { OnPollEnd, ShellPorts } from "#shared/core/shell/ports.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { CheckObservations, SimulatedAgents, StartAgents, TimedPoll } from "#shared/domain/coordinator-check.ts";
-import type { Poll, Reply } from "#shared/domain/messages.ts";
+import type { Poll } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { CoordinatorClient } from "../../member/coordinator/client.ts";
-import { UNREACHABLE, type PollOutcome } from "../../member/coordinator/failures.ts";
+import { isErrorResponse, UNREACHABLE, type PollOutcome } from "../../member/coordinator/failures.ts";
 import { SimulatedServer } from "./server.ts";
 
 type Options = Parameters<StartAgents>[0];
@@ -82,7 +82,7 @@ class Agents implements SimulatedAgents {
       cancelCopy: () => {},
       setFirewall: (_, then) => void setImmediate(() => then({ ok: true })),
       describeHost: () => ({ connector: null, peer: null }),
-      poll: (poll, _, then) => void this.#poll(host, poll).then(then),
+      poll: (poll, _, then) => void this.#poll(host, poll).then((ended) => then(...ended)),
       letsClientsThrough: () => false,
       nudge: (hosts) => this.#deliver(hosts, (shell) => shell.pollForPeer()),
       askPromises: (of, request, onPromise) =>
@@ -102,10 +102,10 @@ class Agents implements SimulatedAgents {
     });
   }
 
-  async #poll({ name, server, client }: SimulatedHost, poll: Poll): Promise<Reply | null> {
+  async #poll({ name, server, client }: SimulatedHost, poll: Poll): Promise<Parameters<OnPollEnd>> {
     const sentMs = performance.now();
     const outcome = await client.poll(poll);
-    if (server.isLost) return null;
+    if (server.isLost) return [null];
     const reply = outcome.kind === "reply" ? outcome.reply : null;
     this.observed.polls.push({
       member: name,
@@ -115,7 +115,7 @@ class Agents implements SimulatedAgents {
       leaseEpoch: reply?.lease?.epoch ?? null,
       failure: describeFailure(outcome),
     });
-    return reply;
+    return [reply, isErrorResponse(outcome)];
   }
 
   /**

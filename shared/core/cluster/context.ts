@@ -51,6 +51,7 @@ export function identity(ctx: StepContext, host: HostName): Identity {
  */
 export function emit(ctx: StepContext, event: LogEvent, op?: number): void {
   ctx.events.push(event);
+  ctx.live = { ...ctx.live, eventAt: ctx.live.at };
   if (op === undefined) return;
   ctx.effects.push({ kind: "transcript", op: ctx.durable.operation?.op ?? op, entry: event });
 }

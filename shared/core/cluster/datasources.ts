@@ -2,6 +2,7 @@
  * Derives the members' states (ONLINE, FAILED and so on) from their reports and their silence. No report undoes an
  * operator's decision (Spec: G4).
  */
+import { DEFAULT_SETTINGS } from "../../domain/settings.ts";
 import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -77,7 +78,13 @@ export function lastMemberPollAt({ live }: ClusterState): number {
 
 /** Whether no member has polled for several poll intervals. The coordinator itself may then be cut off. */
 export function isNoMemberReporting(state: ClusterState): boolean {
-  return state.live.at - Math.max(0, lastMemberPollAt(state)) > recentMs(state);
+  const { durable, live } = state;
+  const lastAt = Math.max(0, lastMemberPollAt(state));
+  const { pollMs, pollTimeoutMs } = durable.settings;
+  if (pollMs <= DEFAULT_SETTINGS.pollMs) return live.at - lastAt > recentMs(state);
+  // A second long interval would pass only after members have been taken for silent. A lost poll is repeated sooner.
+  const last = Object.values(live.hosts).find(({ handledAt, poll }) => poll.server && handledAt === lastAt);
+  return live.at - lastAt > (last?.reply?.nextPollMs ?? pollMs) + DEFAULT_SETTINGS.pollMs + 2 * pollTimeoutMs;
 }
 
 /**
@@ -291,13 +298,14 @@ function isReplacedByPlan({ durable: { operation, plan } }: StepContext, name: M
 
 /**
  * Whether a member may become ONLINE again without an operator. That requires the policy AUTOMATIC. A member that an
- * operator has taken offline first stays OFFLINE for one poll interval, and until the connectors have confirmed that
+ * operator has taken offline first stays OFFLINE for a second at most, and until the connectors have confirmed that
  * state. Spec: STATE-3
  */
 function mayReturnByItself(ctx: StepContext, { state, sinceWallMs }: MemberRecord): boolean {
   const { durable, live } = ctx;
   if (durable.policy !== "automatic" || isOfflineUnconfirmed(ctx)) return false;
-  if (state === "offline") return live.wallMs - sinceWallMs >= durable.settings.pollMs || live.wallMs < sinceWallMs;
+  const stayMs = Math.min(durable.settings.pollMs, DEFAULT_SETTINGS.pollMs);
+  if (state === "offline") return live.wallMs - sinceWallMs >= stayMs || live.wallMs < sinceWallMs;
   return state === "failed";
 }
 

@@ -758,6 +758,8 @@ export interface LiveState {
   leaseAt: number;
   /** When the current phase began, or when its timeout was last restarted. */
   phaseAt: number;
+  /** When a step last logged an event. */
+  eventAt: number;
   /** When this instance first saw the current plan. `stepAt` is the same for its current step. */
   planAt: number;
   stepAt: number;
@@ -1110,6 +1112,7 @@ export function newLiveState(generation: number, wallMs: number, random = 0): Li
     wallMs,
     leaseAt: 0,
     phaseAt: 0,
+    eventAt: 0,
     planAt: 0,
     stepAt: 0,
     progressMark: 0,

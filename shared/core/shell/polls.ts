@@ -3,12 +3,14 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import { isInRecovery, type Reply } from "../../domain/messages.ts";
+import { leaseRemainingMs } from "../member/lease.ts";
 import { buildMemberPoll, buildRouterPoll } from "../member/poll.ts";
 import { isCoordinatorOverdue } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
 import type { Observations } from "./observations.ts";
 import { ConfigOrders } from "./config.ts";
 import { ReachProbes } from "./reach.ts";
+import { computeRetryMs } from "./retries.ts";
 import type { ShellHandle, ShellPorts } from "./ports.ts";
 
 /**
@@ -23,12 +25,7 @@ const OBSERVATION = { freshMs: 20, timeoutMs: 50 };
 const OBSERVATION_AFTER_NUDGE = { freshMs: 60, timeoutMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
-/**
- * The delay after an unanswered poll. It is short while a lease runs, or while the connector forwards traffic, because
- * the lease and the routes expire unless a reply renews them.
- */
-const URGENT_RETRY_MS = 100;
-const IDLE_RETRY_MS = 1_000;
+const RECENT_MS = 30_000;
 
 /** Why a poll is sent. */
 interface PollReason {
@@ -48,6 +45,11 @@ export class Polls {
   #seq = 0;
   /** The time of sending the first poll that the active coordinator has not answered; null once it replies again. */
   #unansweredSince: Clocks | null = null;
+  /** The time of sending the first of the latest polls that got no reply, and of those that got no response at all. */
+  #failingSinceMs: number | null = null;
+  #silentSinceMs: number | null = null;
+  /** The longest interval that a recent reply has named, and when. Shorter ones were meant for an operation. */
+  #restingInterval: { ms: number; sinceMs: number } | null = null;
   #isPolling = false;
   #mustPollAgain = false;
   #cancelNext: () => void = () => {};
@@ -149,9 +151,11 @@ export class Polls {
     const report = hasServer
       ? { ...buildMemberPoll(state, inputs), ...this.#reach.report, ...this.#config.report }
       : buildRouterPoll(state, inputs);
-    const onEnd = (reply: Reply | null): void => {
+    const onEnd = (reply: Reply | null, isRefused = false): void => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
+      this.#failingSinceMs = reply ? null : (this.#failingSinceMs ?? sent.monoMs);
+      this.#silentSinceMs = reply || isRefused ? null : (this.#silentSinceMs ?? sent.monoMs);
       this.#updateUnansweredSince(reply, sent);
       if (reply) this.#recordReply(reply, sent, reason);
       else this.#reason.hasNews ||= reason.hasNews;
@@ -166,6 +170,7 @@ export class Polls {
    */
   #recordLateReply(reply: Reply, sent: Clocks, reason: PollReason): void {
     if (this.#member.isStopped || reply.answersSeq <= this.#member.state.live.answeredSeq) return;
+    this.#failingSinceMs = this.#silentSinceMs = null;
     this.#updateUnansweredSince(reply, sent);
     this.#recordReply(reply, sent, reason);
   }
@@ -175,6 +180,9 @@ export class Polls {
   }
 
   #recordReply(reply: Reply, sent: Clocks, { hasNews, isNudged }: PollReason): void {
+    const resting = this.#restingInterval;
+    if (!resting || reply.nextPollMs >= resting.ms || sent.monoMs - resting.sinceMs > RECENT_MS)
+      this.#restingInterval = { ms: reply.nextPollMs, sinceMs: sent.monoMs };
     // A much shorter poll interval means that an operation has begun, so the other hosts are nudged. An agent that was
     // nudged itself does not pass that on.
     const hasIntervalDropped = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isNudged;
@@ -189,8 +197,22 @@ export class Polls {
     // Handling the reply may have started the next poll already.
     if (isStopped || this.#isPolling) return;
     if (this.#mustPollAgain && isAnswered) return this.pollSoon();
-    const isOpen = state.phase.kind === "open" || state.phase.kind === "opening";
-    const retryMs = isOpen || this.#ports.letsClientsThrough() ? URGENT_RETRY_MS : IDLE_RETRY_MS;
-    this.#cancelNext = this.#ports.after(isAnswered ? state.live.nextPollMs : retryMs, () => this.pollSoon());
+    const delayMs = isAnswered ? state.live.nextPollMs : this.#computeRetryMs();
+    this.#cancelNext = this.#ports.after(delayMs, () => this.pollSoon());
+  }
+
+  #computeRetryMs(): number {
+    const [{ phase, durable, live }, clocks] = [this.#member.state, this.#ports.clocks()];
+    const isOpen = phase.kind === "open" || phase.kind === "opening";
+    // In MAINTENANCE the lease does not expire.
+    const lease = durable.policy === "maintenance" ? null : durable.lease;
+    const leaseMs = lease ? leaseRemainingMs(lease, live.bootId, clocks) : Infinity;
+    return computeRetryMs({
+      failingMs: clocks.monoMs - (this.#failingSinceMs ?? clocks.monoMs),
+      silentMs: this.#silentSinceMs === null ? null : clocks.monoMs - this.#silentSinceMs,
+      nextPollMs: this.#restingInterval?.ms ?? null,
+      leaseMs: isOpen ? leaseMs : null,
+      letsClientsThrough: this.#ports.letsClientsThrough(),
+    });
   }
 }

@@ -44,6 +44,8 @@ export type AskPromises = (
   onRefusal: (by: string, refusal: string) => void,
 ) => void;
 
+export type OnPollEnd = (reply: Reply | null, isRefused?: boolean) => void;
+
 /** No function here calls its `then` synchronously. */
 export interface ShellPorts {
   /** The member's state machine. The simulator substitutes faulty ones. */
@@ -92,10 +94,10 @@ export interface ShellPorts {
   };
   /**
    * Sends a poll. If it has `unansweredMs` it goes to every known coordinator, and with `isAlone` also through peers.
-   * `then` gets the first reply, or null after the timeout. A later reply goes to `onLate`, if it arrives within
-   * `LATE_REPLY_TIMEOUT_MS` of sending.
+   * `then` gets the first reply, or null after the timeout or an error. `isRefused` says that the error came as an HTTP
+   * response. A later reply goes to `onLate`, if it arrives within `LATE_REPLY_TIMEOUT_MS` of sending.
    */
-  poll: (poll: Poll, isAlone: boolean, then: (reply: Reply | null) => void, onLate: (reply: Reply) => void) => void;
+  poll: (poll: Poll, isAlone: boolean, then: OnPollEnd, onLate: (reply: Reply) => void) => void;
   /** Whether the connector is forwarding traffic under a route that expires unless a reply renews it. */
   letsClientsThrough: () => boolean;
   /** Nudges the agents of these hosts to poll at once. */

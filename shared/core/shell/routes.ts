@@ -8,6 +8,9 @@ import { RENEWAL_MS } from "../../domain/short-lease.ts";
 import type { ReadOnlyRoute, ReadWriteRoute } from "../connector/route-rules.ts";
 import type { AgentShell } from "./shell.ts";
 
+/** How often peers are asked while routes run, and after they have expired. Polls may be too rare to keep them alive. */
+const ASK_AGAIN_MS = { running: 200, expired: 1_000 };
+
 export interface RoutePorts {
   clocks: () => Clocks;
   hasConnector: () => boolean;
@@ -28,6 +31,7 @@ export class Routes {
   /** The primary according to the newest read-write route. */
   #primary: string | null = null;
   #isRequestingRoute = false;
+  #cancelNextRequest: () => void = () => {};
   /**
    * The coordinator's newest list of replicas, when it was last renewed, and since when each replica has failed to
    * confirm it.
@@ -46,6 +50,7 @@ export class Routes {
 
   /** Handles the routes in the reply to a poll that was sent at `sent`. */
   handleRoutes(routes: readonly Route[], sent: Clocks): void {
+    this.#cancelNextRequest();
     this.#applyRoutes(routes, sent);
     for (const route of routes) {
       if (route.service === "read-only") this.#readers = { route, sentBootMs: sent.bootMs, missedSince: new Map() };
@@ -66,12 +71,16 @@ export class Routes {
   }
 
   /**
-   * Requests the read-write route from the primary's own agent, while the coordinator gives none. Spec: NET-2, NET-3
+   * Keeps requesting the read-write route from the primary's own agent, until the coordinator gives one. Spec: NET-2, NET-3
    */
   requestRoutesFromPeers(): void {
     const { storedPrimary, hasConnector, clocks, askRoute } = this.#ports;
     const member = this.#primary ?? storedPrimary();
-    if (member === null || this.#isRequestingRoute || !hasConnector()) return;
+    if (member === null || !hasConnector() || this.#shell.isStopped) return;
+    this.#cancelNextRequest();
+    const delayMs = this.letsClientsThrough ? ASK_AGAIN_MS.running : ASK_AGAIN_MS.expired;
+    this.#cancelNextRequest = this.#shell.after(delayMs, () => this.requestRoutesFromPeers());
+    if (this.#isRequestingRoute) return;
     // No route is requested from a host that an operator has removed, or whose last token was revoked. Spec: TOKEN-5
     if (this.#shell.state.live.barred.includes(member)) return;
     this.#isRequestingRoute = true;

@@ -98,6 +98,10 @@ export class AgentShell implements ShellHandle {
     this.#polls.pollForPeer();
   }
 
+  after(ms: number, then: () => void): () => void {
+    return this.#ports.after(ms, then);
+  }
+
   /** Makes the state machine check its deadlines now, even if no timer has fired. */
   checkDeadlines(): void {
     this.handle({ kind: "tick", clocks: this.#ports.clocks() });

@@ -165,7 +165,7 @@ test("what is wrong is said before anything is created", { timeout: LONG_MS }, a
     ["", accessTo(undefined, "not-the-administrators-token"), /\(unauthorized\)/],
     ["", accessTo(undefined, token), /\(forbidden\)\n.*administrator's token/],
     [" --like gamma", accessTo(), /\(unknown-dataservice\)\n {2}check --like/],
-    [" --timing quick", accessTo(), /give one of fast, medium, default, distant/],
+    [" --timing quick", accessTo(), /give one of fast, medium, default, distant, economy/],
     [" --port 1", accessTo(), /check takes no --port/],
   ];
   for (const [words, access, error] of cases) {

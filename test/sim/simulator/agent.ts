@@ -401,13 +401,13 @@ export class Agent {
     const { coordinator, network, checkers, scenario } = this.#ports;
     const { name, clock, releasedProtocol } = this.#host;
     let isOver = false;
-    const settle = (reply: Reply | null): void => {
+    const settle = (reply: Reply | null, isRefused = false): void => {
       isOver = true;
       cancel();
-      this.#hear(poll, reply, then);
+      this.#hear(poll, reply, (heard) => then(heard, isRefused));
     };
     const hear = (reply: Reply | null): void => {
-      if (!isOver) return settle(reply);
+      if (!isOver) return settle(reply, reply === null);
       if (!reply || releasedProtocol) return;
       const isAwaited = clock.read().monoMs - poll.clocks.monoMs < LATE_REPLY_TIMEOUT_MS;
       if (isAwaited && poll.seq > (this.state?.live.answeredSeq ?? 0)) this.#hear(poll, reply, onLate);

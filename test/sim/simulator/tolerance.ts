@@ -26,8 +26,13 @@ const COURSES = {
   "timely-failovers": timelyFailover,
 } satisfies Record<Course, (ports: DisturbedPorts) => void>;
 
+const ECONOMY = { ...DEFAULT_SETTINGS, ...TIMINGS.economy };
+
 export const TOLERANCE_WORLDS: Record<string, Partial<Scenario>> = Object.fromEntries(
-  keysOf(COURSES).map((course) => [course, { course }]),
+  keysOf(COURSES).flatMap((course) => [
+    [course, { course }],
+    [`${course}-economy`, { course, settings: ECONOMY }],
+  ]),
 );
 
 /** The dataservice of a seed in these worlds. */
@@ -174,7 +179,8 @@ function longOutage(ports: DisturbedPorts): void {
     if (isFailing) each.failsUntilMs = endMs;
     else each.crash(forMs);
   }
-  pass(ports, 10_000);
+  // Promises grow from the moment that a poll fails. Spec: ALONE-8
+  pass(ports, 9_000 + Math.max(1_000, ports.scenario.settings.pollMs));
   while (world.nowMs < endMs - 5_000 && !ports.checkers.violation) {
     if (random.chance(0.3) || world.nowMs > endMs - 65_000) disturb(ports);
     else takeAway(ports, random.pick([60_000, random.between(1_000, 60_000)]));
@@ -215,6 +221,11 @@ function timelyFailover(ports: DisturbedPorts): void {
   if (!isReplaced()) checkers.fail("L1", `${kind}: no server accepts writes after ${withinMs.toFixed()} ms`);
 }
 
+/** By how much longer a silent host is waited for than under the default timing. */
+function extraWaitMs({ settings }: Scenario): number {
+  return settings.ttlMs - DEFAULT_SETTINGS.ttlMs;
+}
+
 /** Each returns how soon a server must accept writes again. */
 const FAILURES = {
   "server-killed": (_, { server }) => {
@@ -231,7 +242,7 @@ const FAILURES = {
   "server-and-agent-killed": ({ scenario }, host) => {
     host.crashAgent(Infinity);
     host.server.kill();
-    return scenario.durability === "sync" ? 5_000 : 15_000;
+    return (scenario.durability === "sync" ? 5_000 : 15_000) + extraWaitMs(scenario);
   },
   "host-silent": (ports, host) => {
     // The long promises of an outage are returned after it.
@@ -241,13 +252,14 @@ const FAILURES = {
     }
     DISTURBANCES["host-cut-off"](ports, host, Infinity);
     host.powerOff(Infinity);
-    return 15_000;
+    return 15_000 + extraWaitMs(ports.scenario);
   },
   "host-rebooted": (ports, host) => {
     const forMs = ports.random.between(500, 5_000);
     DISTURBANCES["host-cut-off"](ports, host, forMs);
     host.powerOff(forMs);
-    return forMs + START_MS + 3_000;
+    // Until the earlier boot has missed two polls, the new one may be a copy of the host. Spec: ID-13
+    return forMs + START_MS + 3_000 + 2.5 * (ports.scenario.settings.pollMs - DEFAULT_SETTINGS.pollMs);
   },
 } satisfies Record<string, (ports: DisturbedPorts, primary: Host) => number>;
 

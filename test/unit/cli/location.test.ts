@@ -1,4 +1,4 @@
-/** `--location`, against a coordinator whose answers the test writes. */
+/** `--location` and `--timing`, against a coordinator whose answers the test writes. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -40,6 +40,13 @@ test.each([
   const { said, asked } = await typed("create", "alpha", "--members", "a,b", "--primary", "a", "--location", place);
   expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ location: place });
   expect(said.includes(`WARNING: --location ${place}`)).toBe(isWarned);
+});
+
+test("create --timing sends that timing's settings, and refuses an unknown name before any request", async () => {
+  const create = ["create", "alpha", "--members", "a,b", "--primary", "a", "--timing"];
+  const { asked } = await typed(...create, "Economy");
+  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ settings: { pollMs: 6_000, ttlMs: 17_000 } });
+  expect(await typed(...create, "cheap")).toEqual({ asked: [], said: expect.stringContaining("distant, economy") });
 });
 
 test.each([[["--move"]], [["--force"]], [[]]])("restore %j gives it in the first request for a name", async (flags) => {

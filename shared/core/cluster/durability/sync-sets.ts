@@ -309,11 +309,14 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
  * lease and exits.
  */
 function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): number {
-  const { suspicionMs, ttlMs } = state.durable.settings;
+  const { suspicionMs, ttlMs, pollMs } = state.durable.settings;
   // If the primary's port refuses connections, the wait is shorter. The shorter wait also applies once the suspicion
   // has begun, because frozen replicas no longer try the port.
-  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isPortRefusing(state, primary)))
-    return Math.max(silentSince(state, primary), restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
+  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isPortRefusing(state, primary))) {
+    // An agent that polls rarely is not silent before its poll is due: a packet filter may be what refuses.
+    const sinceAt = silentSince(state, primary) + Math.max(0, pollMs - TIMINGS.medium.pollMs);
+    return Math.max(sinceAt, restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
+  }
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
   return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
 }

@@ -9,7 +9,7 @@ import { isSilent, activePrimary, streamsFrom } from "../datasources.ts";
 import { shouldFollowEarly } from "../failover/early-follow.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { isSavingSessions, unpreparedHosts } from "../operations/moving-sessions.ts";
-import { isAwaited } from "./poll-interval.ts";
+import { isAwaited, isSleepingTooLong } from "./poll-interval.ts";
 import type { WritersRoute, LiveHost } from "../state.ts";
 import type { StepContext } from "../context.ts";
 import { owesConfirmation } from "../confirmations.ts";
@@ -25,6 +25,7 @@ export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: Wri
     .filter(
       ([name, host]) =>
         holdsUpOperation(ctx, host) ||
+        isSleepingTooLong(ctx, host) ||
         unprepared.includes(name) ||
         hasRouteChanged(host.writersRoute, writersRoute) ||
         isAwaitedAcknowledger(ctx, name) ||

@@ -9,12 +9,13 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { DEFAULT_SETTINGS } from "../../../domain/settings.ts";
 import { isShortLease, isTolerantLease, RENEWAL_MS, SHORT_LEASE_POLL_MS } from "../../../domain/short-lease.ts";
 import { nextDeadlineAt } from "./deadlines.ts";
-import { isDeciding } from "../identity/installation.ts";
+import { isDeciding, isStandby } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import type { ClusterState, SwitchPlan } from "../state.ts";
+import type { ClusterState, LiveHost, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
 import { areSessionsLeaving, isSavingSessions, remainingMoveMs } from "../operations/moving-sessions.ts";
 import { mustWaitForProfile } from "../operations/alike-target.ts";
@@ -42,11 +43,30 @@ const FOUNDING_WATCH_MS = 30_000;
 const MAX_AWAITED_POLLS = 500;
 const MAX_OTHER_POLLS = 400;
 
+/**
+ * An event often sets off several steps, each of which needs a poll: a replica comes ONLINE, joins the sync set, and so
+ * on. So agents that poll rarely at rest use the default interval for a while.
+ */
+const UNSETTLED_FOR_MS = 6_000;
+const UNSETTLED_POLL_MS = DEFAULT_SETTINGS.pollMs;
+
+/** A standby is polled only in an outage, and takes over only on recent polls of all members. */
+function isUnsettled(state: ClusterState, host: HostName): boolean {
+  // The primary slows down first, so that the others hear of its last early renewal.
+  const forMs = UNSETTLED_FOR_MS - (host === state.lease?.member ? 2 * UNSETTLED_POLL_MS : 0);
+  return state.live.at - state.live.eventAt < forMs || isStandby(state);
+}
+
+/** Whether a host would sleep through the steps that follow an event, unless it is nudged. */
+export function isSleepingTooLong(state: ClusterState, { poll, reply, handledAt }: LiveHost): boolean {
+  return isUnsettled(state, poll.host) && handledAt + (reply?.nextPollMs ?? 0) > state.live.at + UNSETTLED_POLL_MS;
+}
+
 /** Milliseconds until the sender of `poll` must poll again, at the latest at the next deadline. Spec: POLL-7 */
 export function computeNextPollMs(state: ClusterState, poll: Poll): number {
   const { settings, members, identities } = state.durable;
   const { pollInOperationMs } = settings;
-  const pollMs = restingPollMs(state);
+  const pollMs = Math.min(restingPollMs(state), isUnsettled(state, poll.host) ? UNSETTLED_POLL_MS : Infinity);
   if (!isDeciding(state)) return pollMs;
   if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedIntervalMs(members, MAX_AWAITED_POLLS));
   const deadline = nextDeadlineAt(state);
@@ -66,10 +86,14 @@ export function computeNextPollMs(state: ClusterState, poll: Poll): number {
  * their first reply after the renewal, so a late reply would delay a failover. Spec: LEASE-7
  */
 function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { host, server }: Poll): number {
-  if (!lease || !server || !isTolerantLease(settings.ttlMs)) return Infinity;
+  if (!lease || !isTolerantLease(settings.ttlMs)) return Infinity;
+  // A route ends with the lease. A router that polls rarely, and just before a renewal, would tolerate much less.
+  if (!server && settings.pollMs <= RENEWAL_MS) return Infinity;
   const dueAt = live.leaseAt + Math.max(settings.pollMs, RENEWAL_MS);
   if (host === lease.member) return dueAt > live.at ? Math.ceil(dueAt - live.at) : Infinity;
-  return live.at < dueAt + 2 * WITNESS_LAG_MS ? Math.ceil(Math.max(0, dueAt - live.at)) + WITNESS_LAG_MS : Infinity;
+  if (live.at < dueAt + 2 * WITNESS_LAG_MS) return Math.ceil(Math.max(0, dueAt - live.at)) + WITNESS_LAG_MS;
+  // The renewal is late, and connectors must hear of it before their routes expire.
+  return live.at < live.leaseAt + lease.ttlMs ? UNSETTLED_POLL_MS : Infinity;
 }
 
 /** The poll interval at which these hosts together send `maxPollsPerSecond` polls a second. */
