@@ -1,7 +1,7 @@
 /**
  * Measures the sets of `set timing`. `distant` has 150 ms to its coordinator and back.
  *
- *   node test/tools/bench/timing.ts lost-host [--runs N] [--scenario freeze-primary]   the outage, by turns
+ *   node test/tools/bench/timing.ts lost-host [--runs N] [--scenario freeze-primary]   the outage, alternating; also kill-primary, switch
  *   node test/tools/bench/timing.ts busy [--minutes N] [--load N]                      needless failovers beside spinning processes
  *
  * `--only fast,default` chooses sets. `--sync` and `--no-firewall` change the dataservices.
@@ -22,6 +22,9 @@ import { buildAgent } from "../../support/harness/build-agent.ts";
 import { atDistance } from "./timing/distance.ts";
 
 const ROUND_TRIP_MS = 150;
+const SCENARIOS = ["crash-primary", "freeze-primary", "kill-primary", "switch"] as const;
+/** After any event, agents poll each second for a while. */
+const SETTLE_MS = 8_000;
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -73,13 +76,14 @@ async function start(timing: TimingName): Promise<RealCluster> {
 }
 
 async function measureLostHost(): Promise<void> {
-  const scenario = values.scenario === "freeze-primary" ? values.scenario : "crash-primary";
+  const scenario = SCENARIOS.find((each) => each === values.scenario);
+  if (!scenario) throw new Error(`--scenario is '${values.scenario}': give one of ${SCENARIOS.join(", ")}`);
   const outages = new Map(timings.map((timing): [TimingName, number[]] => [timing, []]));
   for (let run = 0; run < Number(values.runs); run += 1) {
     for (const [timing, times] of outages) {
       const cluster = await start(timing);
       // A coordinator suspects nobody before it has run for a lease.
-      if (values.sync) await pause(TIMINGS[timing].ttlMs);
+      await pause((values.sync ? TIMINGS[timing].ttlMs : SETTLE_MS) + Math.random() * TIMINGS[timing].pollMs);
       const { figures, timeline } = await runScenario(scenario, cluster);
       await cluster.end();
       console.error(JSON.stringify({ timing, ...figures, timeline }));

@@ -70,6 +70,8 @@ export interface Layout {
   sites?: boolean;
   /** For disturbances alone: without backups. */
   disturbances?: boolean;
+  /** Both tolerate the same disturbances. */
+  timing?: "default" | "economy";
   durability: Durability;
   firewall: boolean;
 }
@@ -137,6 +139,7 @@ export class Dataservice extends Installation {
       await mon2.type("rex coordinator setup --standby - --apply", await this.rex("coordinator backup - 2>/dev/null"));
       await this.rex("set auto_rejoin true");
       if (this.layout.durability === "sync") await this.rex("set durability sync 1");
+      if (this.layout.timing) await this.rex(`set timing ${this.layout.timing}`);
     } else {
       // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
       await makeProductionReady(this, { standby: "mon2", except: ["alerts", "sessions"] });

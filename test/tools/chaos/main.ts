@@ -67,6 +67,7 @@ const options = new Command("npm run chaos --")
       .default("sync"),
   )
   .option("--no-firewall", "with --disturbances: the members have no lease firewall")
+  .addOption(new Option("--timing <name>", "with --disturbances: as `set timing`").choices(["default", "economy"]))
   .option("--sources <checkout>", "make the packages of another version, after `npm ci` there", typedPath)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
   .option("--check <history>", "run nothing, and check the history.jsonl of an earlier run", typedPath)
@@ -93,6 +94,7 @@ try {
 
 async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]> {
   if (!rest.disturbances && !rest.firewall) throw new Error("--no-firewall needs --disturbances");
+  if (!rest.disturbances && rest.timing) throw new Error("--timing needs --disturbances");
   const missing = whyNoChaos() ?? (engine === "mysql" ? provide(engine) : null);
   if (missing !== null) throw new Error(`no test hosts: ${missing}`);
   const out = rest.out ?? mkdtempSync("/var/tmp/interrex-chaos-");

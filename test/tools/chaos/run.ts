@@ -7,7 +7,7 @@ import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { toleranceMs } from "#shared/domain/timing.ts";
+import { TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Incidents } from "#shared/protocol/incidents.ts";
 import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
@@ -187,9 +187,10 @@ export class Run {
     const { engine, hosts, members, at, layout } = this.#service;
     const primary = await this.#sessions.open(at.app1, members, { engine, hasConnector: true });
     const replica = random.pick(members.filter((host) => host !== primary));
-    const ms = Math.round(share * toleranceMs(DEFAULT_SETTINGS, layout.durability));
+    const timing = TIMINGS[layout.timing ?? "default"];
+    const ms = Math.round(share * toleranceMs(timing, layout.durability));
     // At any moment between two renewals.
-    await this.#pause(random.whole(0, DEFAULT_SETTINGS.pollMs));
+    await this.#pause(random.whole(0, timing.pollMs));
     const fromMs = this.#now;
     this.#note({ kind: "fault", atMs: fromMs, fault: kind, host: "the dataservice", graceMs: 0 });
     this.#say(`${kind} (${ms} ms; of a coordinator ${outageMs} ms; primary ${primary.name}, replica ${replica.name})`);
