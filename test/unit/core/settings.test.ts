@@ -81,12 +81,27 @@ describe("the poll interval", () => {
   test("grows only when the primary has the lease that it needs", () => {
     const cluster = healthy();
     set(cluster, SLOW);
+    // The change's own event would shorten the interval too.
+    cluster.state = { ...cluster.state, live: { ...cluster.state.live, eventAt: -Infinity } };
     expect(replyTo(cluster, "app1").nextPollMs).toBeLessThan((MEDIUM_SETTINGS.ttlMs * 2) / 3);
     expect(replyTo(cluster, "db1").lease?.ttlMs).toBe(20_000);
     pass(cluster, 100);
     // Counted from the grant.
     expect(replyTo(cluster, "db1").nextPollMs).toBe(5_900);
+    // A router polls just after the renewal.
     expect(replyTo(cluster, "app1").nextPollMs).toBe(6_000);
+  });
+
+  // Spec: POLL-7
+  test("is a second after an event, and while the lease's renewal is late", () => {
+    const cluster = healthy();
+    set(cluster, TIMINGS.economy);
+    live(cluster, 2_000);
+    expect(replyTo(cluster, "db2").nextPollMs).toBe(1_000);
+    live(cluster, 6_000);
+    expect(replyTo(cluster, "db2").nextPollMs).toBeGreaterThan(4_000);
+    pass(cluster, 7_000);
+    expect(replyTo(cluster, "app1").nextPollMs).toBe(1_000);
   });
 
   test("that was shortened lets nobody look silent who was told to wait longer, also after a restart", () => {
