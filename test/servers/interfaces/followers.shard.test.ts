@@ -49,16 +49,21 @@ interface Proxy {
   setFailing: (isFailing: boolean) => void;
 }
 
-async function startProxy({ onTestFinished }: TestContext): Promise<Proxy> {
+/** With `isOlder`, it stands for a coordinator whose streams do not bring the status. */
+async function startProxy({ onTestFinished }: TestContext, isOlder = false): Promise<Proxy> {
   const requests: string[] = [];
   let [isFailing, open] = [false, 0];
   const server = createServer((asked, response) => {
     const { method, url = "", headers } = asked;
     requests.push(url);
     if (isFailing) return void response.writeHead(503).end();
-    const onward = request(coordinator.url + url, { method, headers }, (answer) => {
-      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers));
-    });
+    const onward = request(
+      coordinator.url + (isOlder ? url.replace("status=true&", "") : url),
+      { method, headers },
+      (answer) => {
+        answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers));
+      },
+    );
     open += 1;
     onward.on("error", () => response.destroy());
     response.on("close", () => ((open -= 1), onward.destroy()));
@@ -136,7 +141,7 @@ test.skipIf(!hasBrowser)(
 
 describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS }, () => {
   beforeAll(async () => {
-    for (const name of ["events", "watch"]) await createDataservice(name);
+    for (const name of ["events", "watch", "older"]) await createDataservice(name);
   });
 
   test.skipIf(!hasBrowser)(
@@ -183,11 +188,26 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
     expect(await proxy.listRequests(12_000)).toEqual([]);
     const { length } = proxy.requests;
     await setHidden(visitor, false);
-    await until("each is requested", () => new Set(proxy.requests.slice(length)).size === 3);
+    await until("each is requested", () => new Set(proxy.requests.slice(length)).size === 4);
     expect(proxy.requests.filter(isStream)).toEqual([]);
     proxy.setFailing(true);
     await visitor.page.getByText("status 503").first().waitFor();
     expect(visitor.troubles).toEqual([]);
+  });
+
+  test("rex watch with an older coordinator: says that it asks rarely, and still shows events", async (context) => {
+    const proxy = await startProxy(context, true);
+    const child = spawn(process.execPath, [QUICK_REX, "--service", "older", "watch"], {
+      env: buildEnvironment(proxy.url),
+    });
+    context.onTestFinished(() => void child.kill("SIGKILL"));
+    let output = "";
+    for (const stream of [child.stdout, child.stderr])
+      stream.on("data", (chunk: Buffer) => (output += chunk.toString()));
+    await until("it says so", { deadlineMs: 180_000 }, () => output.includes("No live status arrives"));
+    await setPolicy("older", "manual");
+    await until("the change is shown", () => output.includes("MANUAL"));
+    expect(proxy.requests.length).toBeLessThan(40);
   });
 
   test.for([

@@ -270,6 +270,15 @@ describe("failover", () => {
     );
   });
 
+  it("asks less and less often while the coordinator fails, with requests that wait longer", async () => {
+    api.operation = [operation("running", [])];
+    api.override = (request) => (request.startsWith("GET") ? refuse("coordinator-unavailable", "down") : undefined);
+    expect((await run(["failover", "--yes", "--wait", "8"])).err).toContain("operation-still-running");
+    const waits = api.requests.flatMap((request) => /waitMs=(\d+)/.exec(request)?.[1] ?? []).map(Number);
+    expect(waits.length).toBeLessThan(50);
+    expect(Math.max(...waits)).toBeGreaterThan(400);
+  });
+
   it("leaves the operation to the coordinator when it is interrupted", async () => {
     api.operation = [operation("running", ["STARTED"])];
     api.override = (request) =>
