@@ -150,7 +150,7 @@ export function parseSetup(call: CommandCall): Record<string, string | number | 
       );
     parsed["isTakenOver"] = true;
   }
-  if (backups !== undefined) parsed["backups"] = parseStorage(backups, join !== undefined);
+  if (backups !== undefined) parsed["backups"] = parseStorage(backups);
   const ownSettings = optionText(call, "ownSettings");
   if (ownSettings !== undefined) parsed["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);
   if (typeof caFile === "string") parsed["caFile"] = resolve(caFile);
@@ -162,8 +162,7 @@ export function parseSetup(call: CommandCall): Record<string, string | number | 
   return { ...parsed, ...parseKeepSessions(call) };
 }
 
-function parseStorage(text: string, isJoining: boolean): string {
-  if (isJoining) throw failure("usage", "--backups is for a host that has joined", "run it afterwards, without --join");
+function parseStorage(text: string): string {
   if (text.startsWith("/") && !/\p{Cc}/u.test(text)) return resolve(text);
   throw failure("usage", `--backups is '${text}'`, "give the absolute path of a directory, such as /mnt/backups");
 }
@@ -243,9 +242,10 @@ export function parseServiceVerb({ operands: [subcommand, verb = "", ...extra] }
  */
 export function parseContainerCall(call: CommandCall): { words: object; command: string[] } | null {
   const [subcommand, ...command] = call.operands;
-  return subcommand === "container"
-    ? { words: parseSetup({ ...call, options: { join: "", ...call.options } }), command }
-    : null;
+  if (subcommand !== "container") return null;
+  if (call.options["backups"] !== undefined)
+    throw failure("usage", "--backups is for a container that has joined", "run `rex agent setup --backups` in it");
+  return { words: parseSetup({ ...call, options: { join: "", ...call.options } }), command };
 }
 
 export function parseRemove(call: CommandCall): void {

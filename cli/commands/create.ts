@@ -10,6 +10,9 @@ import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } fro
 import { parseLocation, LOCATIONS } from "./location.ts";
 import { optionText, parseName, parseNames, parseTiming } from "./operands.ts";
 
+/** The settings that `validate --production` asks for. */
+const PRODUCTION_SETTINGS = { autoRebuild: true, verifyBackupEveryMs: 7 * 86_400_000 };
+
 /** Creates a dataservice. */
 export const CREATE: CommandSpec = {
   ...COMMAND_DEFAULTS,
@@ -36,6 +39,10 @@ export const CREATE: CommandSpec = {
     {
       flags: "--timing <name>",
       summary: `as \`set timing\`: ${TIMING_NAMES.join(", ")}; Cloudflare's free plan needs economy`,
+    },
+    {
+      flags: "--production",
+      summary: "set auto_rebuild and verify_backup_every 7d; without --sync also sync 1, for two members with degrade",
     },
     { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members without an operator: `help settings`" },
     {
@@ -70,6 +77,10 @@ function parseCreate(call: CommandCall): CreateRequest {
     throw usageFailure("create wants one name, --members and --primary (or --watch)", formatUsage(CREATE));
   }
   const timing = parseTiming(call);
+  const settings = {
+    ...(timing && computeTimingChange(timing, DEFAULT_SETTINGS)),
+    ...(call.options["production"] === true && PRODUCTION_SETTINGS),
+  };
   const names = parseNames(members, "a name in --members");
   if (primary !== undefined && !names.includes(primary))
     throw failure("usage", `--primary is '${primary}'`, `give one of the members: ${names.join(", ")}`);
@@ -80,15 +91,19 @@ function parseCreate(call: CommandCall): CreateRequest {
     ...(watch && { watch }),
     routers: parseNames(optionText(call, "routers"), "a name in --routers"),
     ...parseDurability(call, names.length - 1),
-    ...(timing && { settings: computeTimingChange(timing, DEFAULT_SETTINGS) }),
+    ...(Object.keys(settings).length > 0 && { settings }),
     ...(call.options["restored"] === true ? { restored: true } : {}),
     ...(call.options["autoRejoin"] === true ? { autoRejoin: true } : {}),
   };
 }
 
-/** Selects synchronous durability if `--sync` is given. Invalid values are rejected before any request is sent. */
+/** Selects synchronous durability for `--sync` and `--production`. Invalid values are rejected before any request is sent. */
 function parseDurability(call: CommandCall, replicas: number): Pick<CreateRequest, "durability" | "sync"> {
-  const [text, given] = [optionText(call, "sync"), optionText(call, "loss")];
+  const isImplied = call.options["production"] === true && call.options["sync"] === undefined;
+  if (isImplied && replicas === 0) throw failure("usage", "--production needs a replica", "give two or more --members");
+  const text = isImplied ? "1" : optionText(call, "sync");
+  // With a single replica, `block` would turn its loss into an outage.
+  const given = optionText(call, "loss") ?? (isImplied && replicas === 1 ? "degrade" : undefined);
   if (text === undefined) {
     if (given === undefined) return {};
     throw failure("usage", "--loss needs --sync", "give --sync K as well, or leave it out");

@@ -12,6 +12,7 @@ import type { ConfigTable } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { agentFile, type Host, runAs } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
+import type { ChangesAndTasks } from "./services.ts";
 import { findServer, planSetup } from "./setup.ts";
 import { type Change, putFile, SetupError, hostPath } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
@@ -20,14 +21,20 @@ const RETENTION_DAYS = 14;
 
 /**
  * Plans three stages: first the storage and the backup tool, then the agent, whose checks need both, and last the
- * schedule. Changes nothing.
+ * schedule. With `--join`, these follow the preparation of the server. Changes nothing.
  */
 export async function planBackups(host: Host, options: SetupOptions, storage: string): Promise<Plan> {
   const configured = readConfigured(host);
-  const found = configured && (await findServer(host, options, configured));
-  if (!configured || !found || readState(configured)?.founded !== true || found.facts.role === "down")
-    throw new SetupError(["--backups is for a member that `rex ls` shows ONLINE: run it there, after `--join`"]);
-  const [name, before] = [String(configured.top["dataservice"]), configured.tables["server"] ?? {}];
+  const isJoining = options.join !== undefined;
+  const found = configured || isJoining ? await findServer(host, options, configured) : null;
+  if (!found || found.facts.role === "down" || !(isJoining || (configured && readState(configured)?.founded === true)))
+    throw new SetupError([
+      "--backups is for a member that `rex ls` shows ONLINE: run it there, or together with `--join`",
+    ]);
+  const [name, before] = [
+    String(configured?.top["dataservice"] ?? options.dataservice),
+    configured?.tables["server"] ?? {},
+  ];
   const tool = NATIVE_TOOL[found.server.engine];
   if ((before["backup_tool"] ?? tool) !== tool)
     throw new SetupError([
@@ -38,13 +45,17 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
   const keys: ConfigTable = isPostgres
     ? { backup_stanza: name }
     : { backup_directory: directory, backup_retention_ms: before["backup_retention_ms"] ?? `${RETENTION_DAYS}d` };
+  const planRestart = async (): Promise<ChangesAndTasks> =>
+    isPostgres ? archiveRestart(host, found) : { changes: [], tasks: [] };
+  // A joining server is restarted before its agent starts. Later, that would break a replica's copy or move the primary.
+  const early = configured ? null : await planRestart();
   const changes = [
-    ...(await storageChanges(host, found, { storage, directory })),
-    ...(isPostgres ? await arrangePgbackrest(host, found, { stanza: name, directory, days: RETENTION_DAYS }) : []),
+    ...(await planStorage(host, found, { storage, name })),
+    ...(early?.changes.map((change) => ({ ...change, details: [] })) ?? []),
   ];
-  const dueFile = join(String(configured.top["state_directory"] ?? host.state), DUE_FILE);
+  const dueFile = join(String(configured?.top["state_directory"] ?? host.state), DUE_FILE);
   const planSchedule = async (tasks: Task[]): Promise<Plan> => {
-    const restart = isPostgres ? await archiveRestart(host, found) : { changes: [], tasks: [] };
+    const restart = early ? { changes: [], tasks: early.tasks } : await planRestart();
     // The agent's check warns that `archive_mode` needs a restart. That warning is dropped if this plan already
     // restarts the server, or asks the operator to.
     const isRestarted = restart.changes.length + restart.tasks.length > 0;
@@ -61,11 +72,28 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
   const planAgent = async (): Promise<Plan> => {
     const plan = await planSetup(host, { ...options, serverKeys: { backup_tool: tool, ...keys } });
     const next = { what: "begin the backups", plan: () => planSchedule(plan.tasks) };
-    return { ...plan, found: [], changes: [...plan.changes, ...(await timerChanges(host))], next };
+    return {
+      ...plan,
+      found: isJoining ? plan.found : [],
+      changes: [...plan.changes, ...(await timerChanges(host))],
+      next,
+    };
   };
   const what = `name the tool in agent.toml, restart the agent${isPostgres ? " and an idle server" : ""}, and enable ${BACKUP_TIMER}`;
   const intro = `Backups of ${name} and their archive go to ${directory}, by ${tool}.`;
   return changes.length > 0 ? { found: [intro], changes, tasks: [], next: { what, plan: planAgent } } : planAgent();
+}
+
+/** Plans the dataservice's directory on the storage, and the tool's configuration. Throws if either is impossible. */
+export async function planStorage(
+  host: Host,
+  found: FoundServer,
+  { storage, name }: { storage: string; name: string },
+): Promise<Change[]> {
+  const directory = join(storage, name);
+  const changes = await storageChanges(host, found, { storage, directory });
+  if (found.server.engine !== "postgres") return changes;
+  return [...changes, ...(await arrangePgbackrest(host, found, { stanza: name, directory, days: RETENTION_DAYS }))];
 }
 
 /**

@@ -12,6 +12,7 @@ import { Deadline } from "../../os/deadline.ts";
 import { computeLowSpaceLimit } from "../../os/disks.ts";
 import { measureDirectory } from "../../os/files.ts";
 import { planAdoption } from "./adopt.ts";
+import { planBackups, planStorage } from "./backups.ts";
 import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
@@ -75,6 +76,8 @@ export async function planJoin(host: Host, cliOptions: SetupOptions, text: strin
   const configured = readConfigured(host);
   const view = await context.fetchView();
   Object.assign(options, getInheritedOptions(view, cliOptions));
+  if (options.backups !== undefined && (!view.isMember || view.watched === true))
+    throw new SetupError(["--backups is not for a router, or a member that is only watched: leave it out"]);
   // A host that has joined before only gets the coordinator's address and the token from the new join line.
   if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, options);
   await assertNameIsFree(host, view);
@@ -125,11 +128,18 @@ export async function beforeSetup(
 ): Promise<Plan> {
   const { tasks = [] } = first;
   const next = async (): Promise<Plan> => {
-    const plan = await planSetup(host, typeof options === "function" ? await options() : options);
-    return { ...plan, tasks: [...tasks, ...plan.tasks] };
+    const given = typeof options === "function" ? await options() : options;
+    const { backups } = given;
+    return addTasks(tasks, await (backups === undefined ? planSetup(host, given) : planBackups(host, given, backups)));
   };
   if (first.changes.length === 0) return next();
   return { ...first, tasks, next: { what: "set up this host's agent, and start it", plan: next } };
+}
+
+/** Adds the tasks to every stage, because only those of the last one are shown. */
+function addTasks(tasks: Plan["tasks"], { next, ...plan }: Plan): Plan {
+  const later = next && { ...next, plan: async () => addTasks(tasks, await next.plan()) };
+  return { ...plan, tasks: [...tasks, ...plan.tasks], ...(later && { next: later }) };
 }
 
 async function planRouter(host: Host, { options, files, fetchView }: JoinContext, first: HostView): Promise<Plan> {
@@ -198,6 +208,9 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   const values = () => buildConfigValues(host, fullOptions, { found, configured: null });
   // This throws if the operator must supply `--address`, so it comes before any change.
   values();
+  // So does this, if the storage is not mounted or the backup tool is missing.
+  if (options.backups !== undefined)
+    await planStorage(host, found, { storage: options.backups, name: String(options.dataservice) });
   const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
   const assertReady = (): void => software.assertNoOtherManager?.(found, arranged.checks ?? []);
   if (isCopied && !hasPrimary(view))
@@ -216,7 +229,7 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
     ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
   ];
   const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
-    ({ requirement }) => requirement !== "stanza" || stanza.length === 0,
+    ({ requirement }) => requirement !== "stanza" || (stanza.length === 0 && options.backups === undefined),
   );
   return beforeSetup(host, { found: seen, changes, tasks, assertReady }, async () => {
     const isCloned =

@@ -15,7 +15,8 @@ import { SetupError } from "../../os/file-changes.ts";
 /** The exit status is 0 if the plan was applied or shown, and 1 if something prevents it. */
 export function setupMain(options: SetupOptions, runOptions: RunPlanOptions, host: Host = ownHost()): Promise<number> {
   const { join, backups } = options;
-  if (backups !== undefined) return runPlan(host, runOptions, () => planBackups(host, options, backups));
+  if (backups !== undefined && join === undefined)
+    return runPlan(host, runOptions, () => planBackups(host, options, backups));
   if (options.isTakenOver === true) return runPlan(host, runOptions, () => planTakeOver(host, options));
   if (join === undefined) return runPlan(host, runOptions, () => planSetup(host, options));
   // Offer to apply the plan at once, so that the operator need not paste the join line a second time.

@@ -1,4 +1,4 @@
-/** `--location` and `--timing`, against a coordinator whose answers the test writes. */
+/** `--location` and other options of `create`, against a coordinator whose answers the test writes. */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -47,6 +47,21 @@ test("create --timing sends that timing's settings, and refuses an unknown name 
   const { asked } = await typed(...create, "Economy");
   expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ settings: { pollMs: 6_000, ttlMs: 17_000 } });
   expect(await typed(...create, "cheap")).toEqual({ asked: [], said: expect.stringContaining("distant, economy") });
+});
+
+test.each([
+  ["a,b", [], { k: 1, onLoss: "degrade" }],
+  ["a,b,c", [], { k: 1, onLoss: "block" }],
+  ["a,b", ["--sync", "1"], { k: 1, onLoss: "block" }],
+  ["a,b", ["--loss", "block"], { k: 1, onLoss: "block" }],
+])("create --production with %s and %j keeps the timing, and waits for %j", async (members, flags, sync) => {
+  const options = ["--members", members, "--primary", "a", "--production", "--timing", "economy", ...flags];
+  const { asked } = await typed("create", "alpha", ...options);
+  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({
+    durability: "sync",
+    sync,
+    settings: { autoRebuild: true, verifyBackupEveryMs: 604_800_000, pollMs: expect.any(Number) },
+  });
 });
 
 test.each([[["--move"]], [["--force"]], [[]]])("restore %j gives it in the first request for a name", async (flags) => {

@@ -66,6 +66,7 @@ describe("what is typed wrongly", () => {
     ],
     [["create", "beta", "--members", "db1,db2", "--primary", "db1", "--loss", "block"], "usage", /--sync K/],
     [["create", "beta", "--members", "db1", "--primary", "db1", "--location", "mars"], "usage", /weur/],
+    [["create", "beta", "--members", "db1", "--primary", "db1", "--production"], "usage", /two or more/],
     [["create", "be ta", "--members", "db1", "--primary", "db1"], "usage", /lower-case/],
     [["ls", "--service", "../admin"], "usage", /lower-case/],
     [["ls", "--url", "ftp://x"], "invalid-configuration", /https:/],
