@@ -138,11 +138,10 @@ function describeVariables(url = "URL", file: string | null = null): string[] {
 
 /** wrangler does not tell which plan the account has, so the advice must fit the free one. */
 function printNextSteps(preparations: string[]): void {
-  const create =
-    "cli/rex.mjs create alpha --members db1,db2 --primary db1 --sync 1 --loss degrade --timing economy --join";
+  const create = "cli/rex.mjs create alpha --members db1,db2 --primary db1 --production --timing economy --join";
   say("\nTo create a dataservice, type this in the checkout, with the names of your hosts:");
   for (const line of [...preparations, create]) say(`  ${line}`);
-  say("The free plan needs `--timing economy`. docs/install/cloudflare.md has the remaining steps.");
+  say("The free plan needs `--timing economy`. docs/install/pair.md has the remaining steps.");
 }
 
 /**

@@ -1,73 +1,53 @@
-/** docs/install/cloudflare.md, from a fresh checkout to the removal: two members, `wrangler dev`, and nothing else. */
+/**
+ * docs/install/pair.md and docs/install/cloudflare.md, from a fresh checkout to the removal: two members, `wrangler dev`,
+ * and nothing else.
+ */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
+import { computeTimingChange } from "#shared/domain/timing.ts";
+import { type HostName, whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
+import { startReceiver } from "../../support/harness/hosts/production.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Company } from "./company.ts";
 import { Desk, DESK_ADDRESS } from "./desk.ts";
+import { Pair } from "./pair.ts";
 
-const PAGE = "install/cloudflare.md";
+const page = "install/cloudflare.md";
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
 const INSERT = `PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -c 'CREATE TABLE IF NOT EXISTS u (); INSERT INTO u DEFAULT VALUES'`;
+const ECONOMY = { ...DEFAULT_SETTINGS, ...computeTimingChange("economy", DEFAULT_SETTINGS) };
+const LOCAL_URL = `http://${DESK_ADDRESS}:8787`;
 
-/** All that is typed otherwise than the page has it, because it needs an account. */
-const WITHOUT_ACCOUNT: [RegExp, string][] = [
-  [/^npm run deploy$/, "$& -- --dry-run"],
-  [/^npx wrangler delete/, "$& --dry-run"],
-  [/https:\/\/interrex\.example\.workers\.dev/, `http://${DESK_ADDRESS}:8787`],
-];
-
-class TwoMembers extends Company {
+/** `wrangler dev` takes the place of the deployed Worker, and the desk has no ssh. */
+class PairOnCloudflare extends Pair {
   readonly desk = new Desk(this.hosts);
 
-  constructor() {
-    super("postgres", { only: ["db1", "db2"] });
-    this.application = "db2";
-  }
-
-  /** Types a section of the page, on one host after the other. */
-  async typePage(heading: string, between = async (): Promise<void> => {}): Promise<string> {
-    let output = "";
-    for (const [index, { hosts, commands }] of readSectionBlocks(PAGE, heading).entries()) {
-      if (index > 0) await between();
-      for (const host of hosts)
-        for (const command of commands) {
-          const line = WITHOUT_ACCOUNT.reduce((text, [from, to]) => text.replace(from, to), command);
-          const said = await this.#type(host, line);
-          if (line.startsWith("rex create")) this.lines = said;
-          output += said;
-        }
+  protected override async typeAtDesk(line: string): Promise<string> {
+    // `powerOn` has built the packages from the same sources.
+    if (line === "npm run package") return this.desk.type("npm ci");
+    const target = /^scp .* root@(\w+):$/.exec(line)?.[1] as HostName | undefined;
+    if (target) return this.at[target].type("ln -s /share/*.deb .");
+    if (line !== "npm run deploy") return this.desk.type(line.replace(/^npx wrangler delete/, "$& --dry-run"));
+    const output = await this.desk.deploy();
+    if (!this.desk.isServing) {
+      // The tests' receiver of webhooks has a private address.
+      await this.desk.type("echo ALLOW_INSECURE_WEBHOOKS=true >> ~/interrex.env");
+      await this.desk.type(`export REX_URL=${LOCAL_URL}`);
+      await this.startCoordinator();
     }
     return output;
   }
 
-  async #type(host: string, line: string): Promise<string> {
-    const machine = this.hosts.all.find(({ name }) => name === host);
-    if (!machine) return this.desk.type(line);
-    if (!line.includes("rex coordinator check")) return machine.type(line, this.findJoinLine(host));
+  protected override async typeOnMember(host: HostName, line: string): Promise<string> {
+    if (!line.includes("rex coordinator check")) return super.typeOnMember(host, line);
+    const token = await this.desk.type("sed -n 's/^ADMIN_TOKEN=//p' ~/interrex.env");
     // Whether the latencies fit depends on how busy this machine is.
-    return (await machine.run(line, await this.desk.type("printenv REX_TOKEN"))).output;
+    return (await this.at[host].run(line.replace("https://interrex.example.workers.dev", LOCAL_URL), token)).output;
   }
 
   startCoordinator(): Promise<void> {
-    return this.desk.serve(readSectionBlocks(PAGE, "Try it")[0]?.commands[0] ?? "");
-  }
-
-  override rex(words: string): Promise<string> {
-    return this.desk.type(`rex ${words}`);
-  }
-
-  override evidence(): Promise<string> {
-    return this.rex("-e 'ls; operations' 2>&1").catch(String);
-  }
-
-  async untilPrimary(name: string): Promise<void> {
-    await until(`${name} is the primary`, POLL_LIMITS, async () => {
-      const { primary, operation } = await this.status();
-      return (primary === name && !operation) || notYet(`it is ${primary}`);
-    });
+    return this.desk.serve(readSectionBlocks(page, "Try it")[0]?.commands[0] ?? "");
   }
 
   /** db1 is the primary again, as after the page's first failover. */
@@ -80,7 +60,8 @@ class TwoMembers extends Company {
 }
 
 describe("two members, with the coordinator on wrangler dev", { timeout: 900_000 }, () => {
-  let two: TwoMembers;
+  let two: PairOnCloudflare;
+  let stopReceiver: (() => void) | undefined;
 
   beforeEach(({ onTestFailed }) =>
     onTestFailed(async () => void process.stdout.write(`${await two.evidence()}\n${await two.journals()}`)),
@@ -89,43 +70,40 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
   beforeAll(async () => {
     const why = whyNoHosts();
     if (why !== null) throw new Error(`no test hosts: ${why}`);
-    two = new TwoMembers();
+    two = new PairOnCloudflare([]);
+    stopReceiver = startReceiver(two);
     await Promise.all([two.desk.checkOut(), two.powerOn()]);
   }, 1_200_000);
 
   afterAll(async () => {
-    await two?.desk.stopServing();
+    stopReceiver?.();
+    await two?.desk.remove();
     await two?.remove();
   });
 
-  test("are installed as the page says", async () => {
-    await two.desk.type("npm ci");
-    await two.desk.type(
-      "printf 'ADMIN_TOKEN=%s\\nSECRET=%s\\n' $(openssl rand -hex 32) $(openssl rand -hex 32) > ~/interrex.env",
-    );
-    expect(await two.typePage("1.")).toMatch(/env\.COORDINATOR[^]*--dry-run: exiting/);
-    await two.startCoordinator();
-    await two.typePage("2.");
-    const said = await two.typePage("3.");
-    expect(said).not.toContain("Left to you");
-    expect(said).toMatch(/From this host the coordinator (fits|does NOT fit)/);
+  test("are ready for production after 13 commands", async () => {
+    await two.typePage("1.");
+    expect(await two.typePage("2. The")).toContain("--production --timing economy");
+    expect(await two.typePage("3.")).not.toContain("Left to you");
+    await two.typePage("5.");
+    expect(two.commandCount).toBe(13);
+    expect(await two.typePage("Check it", { page })).toMatch(/From this host the coordinator (fits|does NOT fit)/);
     expect((await two.settled()).primary.name).toBe("db1");
-    expect(await two.typePage("4.")).toContain(two.at.db1.address);
+    expect(await two.typePage("Connect")).toContain(two.at.db1.address);
     await two.startWriting();
   });
 
   test("fail over when the server is killed, and have the former primary back", async () => {
-    await two.losesNothing("two members, kill -9, recover, switch", () =>
-      two.typePage("5.", async () => {
-        await two.untilPrimary("db2");
-        await two.losesNothing("two members, alone", async () => {});
-      }),
-    );
+    await two.failOver();
     expect((await two.settled()).primary.name).toBe("db1");
     expect(await two.moves()).toEqual(["failover succeeded", "switch succeeded"]);
+    // The next tests look at the time in which only one member is in service.
+    await two.rex("set auto_rebuild false");
   });
 
   test("fail over when the primary's host is lost", async () => {
+    // The line that the page has added to pg_hba.conf may still be in the page cache.
+    await two.at.db1.type("sync -f /etc");
     await two.losesNothing("two members, power off", async () => {
       await two.at.db1.powerOff();
       await two.untilPrimary("db2");
@@ -155,11 +133,11 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
   test("write on while the coordinator is away for an upgrade, and stop when the replica is cut off too", async () => {
     const before = await two.moves();
     const { db1, db2 } = two.at;
-    await two.typePage("Upgrade");
+    expect(await two.typePage("Upgrade", { page })).toContain("Its secrets are unchanged");
     const pid = await db1.type("pgrep -ox postgres");
     await two.losesNothing("two members, coordinator away for two leases", async () => {
       await two.desk.stopServing();
-      await db2.type(`while ((SECONDS <= ${(2 * DEFAULT_SETTINGS.ttlMs) / 1_000})); do ${INSERT}; sleep 0.5; done`);
+      await db2.type(`while ((SECONDS <= ${(2 * ECONOMY.ttlMs) / 1_000})); do ${INSERT}; sleep 0.5; done`);
     });
     expect(await db1.type("pgrep -ox postgres")).toBe(pid);
 
@@ -173,7 +151,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
   });
 
   test("are plain servers after the removal", async () => {
-    await two.typePage("Remove it");
+    await two.typePage("Remove it", { page });
     await two.desk.stopServing();
     expect(await two.at.db1.type(INSERT.replace("6432", "5432"))).toContain("INSERT 0 1");
   });

@@ -1,12 +1,13 @@
 /**
- * The operator's own computer of docs/install/cloudflare.md, with a fresh checkout. Its commands run in the network namespace of the
- * hosts' bridge, which has no way out: nothing reaches Cloudflare.
+ * The operator's own computer of docs/install/pair.md, with a fresh checkout. Its commands run in the network namespace of the
+ * hosts' bridge, which has no way out, or against a mock of Cloudflare's API: nothing reaches Cloudflare.
  */
 import { execFile } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { OwnedChild } from "../../support/harness/child.ts";
+import { CloudflareApi } from "../../support/harness/cloudflare-api.ts";
 import type { Hosts } from "../../support/harness/hosts/hosts.ts";
 import { ip } from "../../support/harness/hosts/machine.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
@@ -24,6 +25,8 @@ export class Desk {
   readonly #environment: NodeJS.ProcessEnv;
   /** The lines that later commands of the same shell depend on. */
   readonly #shell = ["shopt -s expand_aliases"];
+  readonly #api = new CloudflareApi();
+  readonly #apiVariables = this.#api.start();
   #server: OwnedChild | null = null;
 
   constructor({ share, network }: Hosts) {
@@ -70,6 +73,21 @@ export class Desk {
       throw new Error(`${error.message}\n${error.stdout}`);
     });
     return stdout;
+  }
+
+  /** Types `npm run deploy`, outside of the namespace, because the mock listens there. */
+  async deploy(): Promise<string> {
+    const env = { ...this.#environment, ...(await this.#apiVariables) };
+    return (await run("npm", ["run", "deploy"], { cwd: this.#checkout, env, timeout: COMMAND_MS })).stdout;
+  }
+
+  get isServing(): boolean {
+    return this.#server !== null;
+  }
+
+  async remove(): Promise<void> {
+    this.#api.stop();
+    await this.stopServing();
   }
 
   /** Types a line that starts `wrangler dev`, and leaves it running. */

@@ -81,7 +81,7 @@ export class Network {
   /** Gives the bridge itself an address, which no fault cuts off. Returns its network namespace. */
   addAddress(address: string): string {
     ip("-n", this.#site.name, "link", "set", "br0", "address", "02:77:00:00:00:01");
-    ip("-n", this.#site.name, "address", "add", `${address}/24`, "dev", "br0");
+    ip("-n", this.#site.name, "address", "replace", `${address}/24`, "dev", "br0");
     return this.#site.name;
   }
 
