@@ -71,26 +71,36 @@ export function createMacs(secret: string): Macs {
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
   const seeded = (purpose: Purpose, dataservice: string, seed: string | undefined): string =>
     mac(purpose, seed === undefined ? [dataservice] : [dataservice, seed]);
+  // Each poll needs these three, and they rarely change.
+  const signVoucher = rememberLast((dataservice: string, text: string) => mac("version", [dataservice, text]) + text);
+  const verifyVoucher = rememberLast((dataservice: string, signed: string) => {
+    const text = signed.slice(MAC_DIGITS);
+    return equalInConstantTime(signed, signVoucher(dataservice, text)) ? parseVoucher(text) : null;
+  });
+  const peerKey = rememberLast((dataservice: string, seed?: string) => seeded("peer-channel", dataservice, seed));
   return {
     label: (seed) => mac("label", [seed]),
     token: (publicPart) => mac("token", [publicPart]).slice(0, 24),
     monitor: (adminToken) => mac("token", ["monitor", adminToken]),
-    voucher: (dataservice, voucher) => {
-      const text = serializeVoucher(voucher);
-      return mac("version", [dataservice, text]) + text;
-    },
-    verifyVoucher: (dataservice, signed) => {
-      const text = signed.slice(MAC_DIGITS);
-      const isOurs = equalInConstantTime(signed.slice(0, MAC_DIGITS), mac("version", [dataservice, text]));
-      return isOurs ? parseVoucher(text) : null;
-    },
+    voucher: (dataservice, voucher) => signVoucher(dataservice, serializeVoucher(voucher)),
+    verifyVoucher,
     // MySQL limits a replica's password to 32 characters.
     replicationPassword: (dataservice, seed) => seeded("replication", dataservice, seed).slice(0, 32),
     authoritySeed: (dataservice, seed) => seeded("connector-ca", dataservice, seed),
     leaseEnded: (dataservice, epoch) => mac("lease-ended", [dataservice, epoch]),
     installation: (dataservice, number) => mac("installation", [dataservice, number]),
     copy: (dataservice) => mac("copy", [dataservice]),
-    peerKey: (dataservice, seed) => seeded("peer-channel", dataservice, seed),
+    peerKey,
+  };
+}
+
+/** Returns a function that calls `compute` only if its arguments differ from those of the last call. */
+function rememberLast<Args extends unknown[], T>(compute: (...args: Args) => T): (...args: Args) => T {
+  let last: { args: Args; value: T } | null = null;
+  return (...args) => {
+    const isSame = last?.args.length === args.length && last.args.every((each, index) => each === args[index]);
+    if (!last || !isSame) last = { args, value: compute(...args) };
+    return last.value;
   };
 }
 

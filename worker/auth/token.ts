@@ -77,9 +77,9 @@ export function identifyCaller(header: string | undefined, adminTokens: readonly
   return token && { kind: "token", token };
 }
 
-/** Whether the presented token is the one that was stored with this hash. */
+/** Whether the presented token is the one that was stored with this hash. Comparing hashes reveals nothing of a token. */
 export function isSameToken(storedSha256: string, presented: PresentedToken): boolean {
-  return equalInConstantTime(storedSha256, presented.sha256);
+  return storedSha256 === presented.sha256;
 }
 
 /**

@@ -6,8 +6,8 @@ import type { Context, MiddlewareHandler } from "hono";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { createMacs, type Macs } from "../auth/mac.ts";
 import { MONITOR_READ_ONLY_MESSAGE } from "../auth/rights.ts";
-import { identifyCaller, type Caller } from "../auth/token.ts";
-import { findSecretProblem, type App } from "./env.ts";
+import { identifyCaller, parseBearerToken, type Caller } from "../auth/token.ts";
+import { findSecretProblem, type App, type Env } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
 import { getAdminTokens } from "./own-secrets.ts";
 
@@ -28,7 +28,7 @@ export const authenticate: MiddlewareHandler<App> = async (c, next) => {
 function identify(c: Context<App>): Caller {
   const missing = findSecretProblem(c.env);
   if (missing !== null) throw new HttpProblem("coordinator-unavailable", missing);
-  const caller = identifyCaller(c.req.header("Authorization"), getAdminTokens(c.env), getCachedMacs(c.env.SECRET));
+  const caller = identifyCached(c.req.header("Authorization") ?? "", c.env);
   if (!caller) {
     throw new HttpProblem(
       "unauthorized",
@@ -38,12 +38,33 @@ function identify(c: Context<App>): Caller {
   return c.req.header(DECIDING_HEADER) === undefined ? caller : { ...caller, wantsDeciding: true };
 }
 
-/** Cached between requests, because deriving the keys takes time. */
-let cachedMacs: { secret: string; macs: Macs } | null = null;
+/** Only tokens with a genuine MAC are cached, so this limit is reached only after very many rotations. */
+const MAX_CACHED_AGENTS = 20_000;
+
+/**
+ * Cached between requests, because deriving the keys and verifying a token take time. `agents` says only whose token a
+ * text is. The object still decides at each request whether that token is valid.
+ */
+let cached: { secret: string; macs: Macs; agents: Map<string, Caller> } | null = null;
+
+function getCache(secret: string): NonNullable<typeof cached> {
+  if (cached?.secret !== secret) cached = { secret, macs: createMacs(secret), agents: new Map() };
+  return cached;
+}
 
 export function getCachedMacs(secret: string): Macs {
-  if (cachedMacs?.secret !== secret) cachedMacs = { secret, macs: createMacs(secret) };
-  return cachedMacs.macs;
+  return getCache(secret).macs;
+}
+
+function identifyCached(header: string, env: Env): Caller | null {
+  const { macs, agents } = getCache(env.SECRET);
+  const text = parseBearerToken(header) ?? "";
+  const known = agents.get(text);
+  if (known) return known;
+  const caller = identifyCaller(header, getAdminTokens(env), macs);
+  if (agents.size >= MAX_CACHED_AGENTS) agents.clear();
+  if (caller?.kind === "token" && caller.token.kind === "agent") agents.set(text, caller);
+  return caller;
 }
 
 /** A token is valid only for its own dataservice. Spec: TOKEN-1 */

@@ -22,13 +22,16 @@ export function refuseInput(
 
 async function refuse(
   target: string,
-  { issues }: z.ZodError,
+  error: z.ZodError,
   { c, explain }: { c: Context; explain: (body: unknown) => HttpProblem | null },
 ): Promise<never> {
   const input = await readInput(target, c);
-  const [issue] = issues;
-  const detail = issue ? describeIssue(issue, input) : "the request is not of the documented shape";
+  const detail = describeInvalidInput(error, input);
   throw (target === "json" ? explain(input) : null) ?? new HttpProblem("invalid-request", detail);
+}
+
+export function describeInvalidInput({ issues: [issue] }: z.ZodError, input: unknown): string {
+  return issue ? describeIssue(issue, input) : "the request is not of the documented shape";
 }
 
 async function readInput(target: string, c: Context): Promise<unknown> {

@@ -17,7 +17,7 @@ import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
 import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import type { JobRun, ListedJobKind, ListedJobRequest } from "#shared/domain/jobs.ts";
-import type { Poll, Reply } from "#shared/domain/messages.ts";
+import type { Poll } from "#shared/domain/messages.ts";
 import type {
   Create,
   Created,
@@ -260,8 +260,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return made;
   }
 
-  /** Handles an agent's poll. */
-  poll(caller: Caller, poll: Poll, userAgent = ""): RpcResult<Reply> {
+  /** Handles an agent's poll, which the Worker has validated. Poll and reply are JSON, which RPC copies faster than objects. */
+  poll(caller: Caller, json: string, userAgent = ""): RpcResult<string> {
+    const poll = JSON.parse(json) as Poll;
     const found = this.#authorize(caller, "poll");
     if (!found.ok) return explainRefusal(found, this.#dataservice?.state, poll);
     const refused = this.#rights.refuseHost(caller, poll.host);
@@ -278,10 +279,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     this.#observe(state);
     this.#versions.record(poll, userAgent);
     const secrets = this.#rotations.handlePoll(found.value, caller, poll);
-    return {
-      ok: true,
-      value: toAgentProtocol({ ...signReply(this.#macs, poll.dataservice, answer.reply), ...secrets }),
-    };
+    const reply = toAgentProtocol({ ...signReply(this.#macs, poll.dataservice, answer.reply), ...secrets });
+    return { ok: true, value: JSON.stringify(reply) };
   }
 
   /** Takes samples for the charts, and sends heartbeats. A failure in either must not fail the poll. */

@@ -5,6 +5,8 @@
 import { Agent, request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Poll } from "#shared/domain/messages.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { computeTimingChange, type TimingName, TIMINGS } from "#shared/domain/timing.ts";
 import type { Client } from "../../../../cli/client.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
 import { endStream, ScriptedMember } from "../../../unit/worker/members.ts";
@@ -24,6 +26,7 @@ export interface Line {
   onError: (why: string) => void;
   /** Agents poll so many times as often as they are asked to. */
   speed?: number;
+  timing?: TimingName;
 }
 
 interface SimulatedAgent {
@@ -49,7 +52,7 @@ export class LoadedDataservice {
   static async start(name: string, line: Line): Promise<LoadedDataservice> {
     const service = new LoadedDataservice(name, line);
     const members = MEMBERS.map((member) => ({ name: member }));
-    const settings = { budget: 1_000 };
+    const settings = { ...computeTimingChange(line.timing ?? "default", DEFAULT_SETTINGS), budget: 1_000 };
     const { tokens } = await line.client.create({ name, members, primary: "db1", settings });
     service.#agents = tokens.map(({ host, token }) => {
       const member = new ScriptedMember(host, token);
@@ -71,8 +74,10 @@ export class LoadedDataservice {
 
   /** Waits until it has a primary, and every member is ONLINE at the pace of rest. */
   async untilAtRest(): Promise<void> {
+    const restingMs = TIMINGS[this.#line.timing ?? "default"].pollMs;
     await until(`${this.name} at rest`, { deadlineMs: DEADLINE_MS, everyMs: 200 }, async () => {
-      if (this.#agents.some(({ pollMs }) => pollMs < 500)) return notYet("its agents still poll fast");
+      if (this.#agents.some(({ pollMs }) => pollMs < Math.min(500, restingMs)))
+        return notYet("its agents still poll fast");
       const { primary, datasources } = await this.#line.client.status(this.name);
       const isWhole = primary !== null && datasources.every(({ state }) => state === "online");
       return isWhole || notYet(JSON.stringify(datasources.map(({ state }) => state)));
