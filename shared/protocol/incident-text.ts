@@ -46,7 +46,7 @@ export function buildIncidentSections({
   return all.filter(([, lines]) => lines.length > 0);
 }
 
-export function formatAvailability({ availability, incidents }: Incidents): string {
+export function formatAvailability({ availability, incidents, resolutionMs }: Incidents): string {
   if (!availability) return "Incidents are recorded once Interrex manages a primary.";
   const { percent, fromWallMs, plannedMs, unplannedMs, unobservedMs } = availability;
   const unobservedNote =
@@ -56,6 +56,9 @@ export function formatAvailability({ availability, incidents }: Incidents): stri
   const upperBounds = incidents.filter(({ isAtMost, toWallMs }) => isAtMost && (toWallMs ?? Infinity) > fromWallMs);
   const format = (ms: number, isPlanned: boolean): string =>
     `${upperBounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${formatDurationInTwoUnits(ms)}`;
-  const share = `${upperBounds.length > 0 && unobservedMs === 0 ? "at least " : ""}${percent} %`;
-  return `Available for writes since ${formatUtcDateTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${unobservedNote}`;
+  const resolutionNote = resolutionMs
+    ? ` The agents poll rarely, so pauses of up to ${formatDurationInTwoUnits(resolutionMs)} can be missing or too short.`
+    : "";
+  const share = `${upperBounds.length > 0 && unobservedMs === 0 && !resolutionMs ? "at least " : ""}${percent} %`;
+  return `Available for writes since ${formatUtcDateTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${unobservedNote}${resolutionNote}`;
 }

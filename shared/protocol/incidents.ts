@@ -54,6 +54,8 @@ export const zIncidents = z.strictObject({
     .nullable(),
   /** The times that make up `unobservedMs`, the oldest first. */
   unobserved: z.array(zSpan),
+  /** Present if agents poll rarely. A pause in writes up to this long can fall between two polls, and be missing. */
+  resolutionMs: z.number().optional(),
   /** The newest first. */
   incidents: z.array(zIncidentLine),
 });

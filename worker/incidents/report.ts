@@ -1,6 +1,7 @@
 /** Turns the stored incidents into reports, for the API and for webhooks. */
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { withFullStop } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
 import type { ExitSign } from "#shared/domain/server-exit.ts";
@@ -89,6 +90,11 @@ export function listIncidents(table: IncidentTable, wallMs: number): Incidents {
     unobserved: gaps.filter(({ toWallMs }) => toWallMs > period.fromWallMs),
     incidents,
   };
+}
+
+/** A pause goes unnoticed if the log has grown both before and after the one poll that falls into it. */
+export function describeResolution(pollMs: number): Pick<Incidents, "resolutionMs"> {
+  return pollMs > DEFAULT_SETTINGS.pollMs ? { resolutionMs: 2 * pollMs } : {};
 }
 
 /**

@@ -113,7 +113,7 @@ import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { Rotations } from "./rotation.ts";
 import { onlyWatchedRefusal } from "#shared/core/cluster/watch/gate.ts";
 import { isWatched } from "#shared/core/cluster/watch/observed.ts";
-import { listIncidents, reportIncident } from "../incidents/report.ts";
+import { describeResolution, listIncidents, reportIncident } from "../incidents/report.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 
 export interface CoordinatorEnv {
@@ -571,9 +571,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   incidents(caller: Caller): RpcResult<Incidents> {
     const status = this.status(caller);
-    return status.ok
-      ? { ok: true, value: listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now()) }
-      : status;
+    if (!status.ok) return status;
+    const pollMs = this.#dataservice?.state.durable.settings.pollMs ?? 0;
+    const incidents = listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now());
+    return { ok: true, value: { ...incidents, ...describeResolution(pollMs) } };
   }
 
   /** Returns the report of incident `id`, or of the newest incident without `id`. */

@@ -23,9 +23,11 @@ const doubting = (from: number, text = "") =>
   told(10, 20, { loss: { verdict: "possible", window: span(from, 20), text } });
 const lost = WRITES.slice(85, 86);
 
-test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[] }]>([
+test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[]; resolutionMs?: number }]>([
   ["right within 2 s", /^$/, [told(11, 20)], {}],
   ["missing", /10000 ms are not listed/, [], {}],
+  ["missing, as it warns", /^$/, [], { resolutionMs: 12_000 }],
+  ["missing, beyond what it warns of", /10000 ms are not listed/, [], { resolutionMs: 8_000 }],
   ["too short", /3000 ms are not listed/, [told(13, 20)], {}],
   ["too short, beside what is not known", /3000 ms are not listed/, [told(13, 20)], { unobserved: [span(13, 20)] }],
   ["completed by what is not known", /^$/, [told(16, 20)], { unobserved: [span(5, 17)] }],
@@ -42,7 +44,8 @@ test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[] }]>
   ["right on when rows were lost", /^$/, [doubting(8)], { lost }],
   ["not corrected", /still says/, [doubting(8, "This report is corrected when db1 returns.")], {}],
 ])("a report that is %s", (_, verdict, incidents, more) => {
-  const report = { kind: "incidents", atMs: 30_000, incidents, unobserved: more.unobserved ?? [] } as const;
+  const { unobserved = [], resolutionMs } = more;
+  const report = { kind: "incidents", atMs: 30_000, incidents, unobserved, resolutionMs } as const;
   const end: Entry = { kind: "end", atMs: 30_000, online: ["db1"] };
   expect(wrongReports([...WRITES, report, end], more.lost ?? []).join()).toMatch(verdict);
 });

@@ -41,7 +41,12 @@ function describeErrors(errors: readonly LengthError[]): string[] {
 
 /** By how much each outage is reported too short, and each incident too long. In an outage no client writes, by any way. */
 export function lengthErrors(history: readonly Entry[]): { tooShort: LengthError[]; tooLong: LengthError[] } {
-  const { incidents = [], unobserved = [], atMs: askedMs = 0 } = entriesOf(history, "incidents")[0] ?? {};
+  const {
+    incidents = [],
+    unobserved = [],
+    resolutionMs = 0,
+    atMs: askedMs = 0,
+  } = entriesOf(history, "incidents")[0] ?? {};
   const writes = entriesOf(history, "write")
     .filter(({ atMs }) => atMs < askedMs)
     .toSorted((a, b) => a.wallMs - b.wallMs);
@@ -57,7 +62,8 @@ export function lengthErrors(history: readonly Entry[]): { tooShort: LengthError
       toMs: entriesOf(history, "repair").find((end) => end.fault === fault && end.atMs >= atMs)?.atMs ?? atMs,
     }));
   const tooShort = pauses
-    .filter((pause) => lengthOf(pause) > TOLERANCE_MS)
+    // The report itself says which pauses it can miss.
+    .filter((pause) => lengthOf(pause) > Math.max(TOLERANCE_MS, resolutionMs))
     .filter((pause) => !unseen.some(({ fromMs, toMs }) => pause.atMs < toMs && fromMs < pause.atMs + lengthOf(pause)))
     .map((pause) => {
       const ms = uncoveredMs(pause, [...incidents.map(spanOf), ...unobserved]);

@@ -148,7 +148,7 @@ export type Entry =
   /** Between episodes: all is well, and alarms have had their time to be resolved. */
   | { kind: "well"; atMs: number }
   /** Before the end. `unobserved`: the times of which the coordinator says that it knows nothing. */
-  | { kind: "incidents"; atMs: number; incidents: Reported[]; unobserved: Span[] }
+  | { kind: "incidents"; atMs: number; incidents: Reported[]; unobserved: Span[]; resolutionMs?: number | undefined }
   /** The clients stop writing. */
   | { kind: "end"; atMs: number; online: string[] }
   /** All rows of a server, after the end. */

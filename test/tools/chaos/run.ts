@@ -146,8 +146,10 @@ export class Run {
   /** Released versions have no reports, and a dataservice that has not healed may have no coordinator. */
   async #noteIncidents(): Promise<void> {
     if (this.#options.sources !== undefined || this.#status === null) return;
-    const { incidents, unobserved } = JSON.parse(await this.#service.rex("--json incidents")) as Incidents;
-    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved });
+    const { incidents, unobserved, resolutionMs } = JSON.parse(
+      await this.#service.rex("--json incidents"),
+    ) as Incidents;
+    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved, resolutionMs });
     for (const words of ["incidents", ...incidents.map(({ id }) => `incidents ${id}`).toReversed()])
       appendFileSync(join(this.#options.out, "incidents.txt"), `${await this.#service.rex(words)}\n`);
   }

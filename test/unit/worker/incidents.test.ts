@@ -7,6 +7,7 @@ import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn } from "#shared/domain/position.ts";
 import { formatAvailability } from "#shared/protocol/incident-text.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import { it } from "./fixtures.ts";
 import type { Send } from "./members.ts";
 import {
@@ -50,6 +51,15 @@ it("neither the bootstrap nor a late agent is an incident", async ({ service }) 
   expect(await list()).toMatchObject({ incidents: [], availability: { percent: 100, unobservedMs: 0 } });
   expect(await (await ask(`${ALPHA}/last-incident`)).json()).toEqual({ incident: null });
   await refusedWith(await ask(`${ALPHA}/incidents/1`), "not-found");
+});
+
+it("the list says which pauses rare polls can miss", async ({ service }) => {
+  await rest(service, 3);
+  expect(await list()).not.toHaveProperty("resolutionMs");
+  const changed = ask(`${ALPHA}/settings`, { method: "PATCH", body: TIMINGS.economy });
+  await rest(service, 3);
+  await changed;
+  expect(formatAvailability(await list())).toMatch(/pauses of up to 12(\.0)? s can be missing/);
 });
 
 it("a silent primary counts from its last poll, and its last writes are in doubt", async ({ service }) => {

@@ -3,6 +3,7 @@ import { evictDurableObject } from "cloudflare:test";
 import { describe, expect } from "vitest";
 import { zCreated, zSettingsInForce, type SettingsInForce, type TokenCreated } from "#shared/protocol/api.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import { it } from "./fixtures.ts";
 import {
   ask,
@@ -70,6 +71,17 @@ describe("settings", () => {
     void change({ stallMs: 20_000 }).then((given) => (answer = given));
     await roundsUntil(service, () => answer !== undefined, withoutOne);
     expect(answer?.headers.get("Interrex-Unconfirmed")).toBe("db3");
+  });
+
+  it("wait longer for hosts that poll rarely, if the client allows that", { timeout: 60_000 }, async () => {
+    const service = await foundedService();
+    let answer: Response | undefined;
+    const request = { method: "PATCH", body: TIMINGS.economy, headers: { Prefer: "wait=30" } };
+    void ask(SETTINGS, request).then((given) => (answer = given));
+    // Without the header, the response would come after 4.5 s.
+    await new Promise((resolve) => setTimeout(resolve, 5_000));
+    await roundsUntil(service, () => answer !== undefined);
+    expect([answer?.status, answer?.headers.get("Interrex-Unconfirmed")]).toEqual([200, null]);
   });
 
   it("wait for the same hosts when the request is repeated, also at another instance", async () => {
