@@ -72,7 +72,11 @@ export class Meter {
     if (scenario === "page" || scenario === "hidden") await this.#openPage(coordinator, scenario === "hidden");
     if (scenario === "follow") await this.#followEvents(coordinator, directory);
     if (scenario === "standby") await this.#startStandby(coordinator, directory);
-    if (scenario === "failing") await makeStorageFail(coordinator);
+    if (scenario === "failing") {
+      // The agents retry at the interval that they last had, so they must be at rest first.
+      await this.#pause(SETTLE_MS);
+      await makeStorageFail(coordinator);
+    }
     await this.#pause(scenario === "rest" ? SETTLE_MS : CLIENT_SETTLE_MS);
     const counted = await this.#count(coordinator);
     return { ...addScaled(null, counted, DAY_MS / counted.ms), coordinator };

@@ -10,7 +10,7 @@ const { data, port } = parseArgs({ options, allowPositionals: true }).values;
 const folder = process.env.INTERREX_METERED;
 
 mkdirSync(data, { recursive: true });
-const args = [`--socket-addr=http=127.0.0.1:${port}`, `--directory-path=objects=${data}`];
+const args = [`--socket-addr=http=127.0.0.1:${String(port)}`, `--directory-path=objects=${String(data)}`];
 const workerd = spawn(join(folder, "workerd"), ["serve", join(folder, "config.capnp"), ...args], { stdio: "inherit" });
 process.on("SIGTERM", () => workerd.kill("SIGKILL"));
 workerd.on("exit", (code) => process.exit(code ?? 0));
