@@ -23,6 +23,12 @@ const MIN_NODE_MAJOR = 22;
 /** This leaves time to log in with a browser. */
 const WRANGLER_TIMEOUT_MS = 900_000;
 const AGAIN = "run `npm run deploy` again";
+const HELP = `Usage: npm run deploy [-- --dry-run]
+
+Deploys the coordinator to your Cloudflare account, or upgrades it. Secrets that it lacks are made, and saved in
+~/NAME.env. An existing secret is never replaced. wrangler.toml has the Worker's name and routes.
+
+  --dry-run   build the Worker, but deploy nothing and make no secret`;
 
 const zDeployed = z.object({
   type: z.literal("deploy"),
@@ -39,6 +45,7 @@ class DeployError extends Error {
 }
 
 function main(args: string[]): void {
+  if (args.includes("--help")) return say(HELP);
   if (args.some((arg) => arg !== "--dry-run"))
     throw new DeployError("usage", "the only option is --dry-run", "set the Worker's name and routes in wrangler.toml");
   if (Number.parseInt(process.versions.node, 10) < MIN_NODE_MAJOR)

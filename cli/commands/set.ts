@@ -58,6 +58,7 @@ const SUBCOMMANDS = {
         TIMING_NAMES.map((name) => [name, describeTiming(name)]),
         { indent: "  ", minWidths: [9] },
       ),
+      "economy polls rarely, to fit Cloudflare's free plan.",
     ],
     example: "set timing fast",
   },
