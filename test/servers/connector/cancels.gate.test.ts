@@ -206,7 +206,7 @@ describe("PostgreSQL", () => {
     const [told, written] = [once(idle, "error"), outcome(writer.query(INSERT))];
     await untilWaiting("SyncRep");
     await end();
-    expect(await told).toMatchObject([{ code: "57P01", hint: expect.stringContaining("Nothing") }]);
+    expect(await told).toMatchObject([{ code: "57P01", hint: expect.stringContaining("was not executed") }]);
     expect(await written).toMatchObject({ code: "57P01", hint: UNKNOWN });
   });
 
