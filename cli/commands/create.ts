@@ -1,5 +1,6 @@
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { computeTimingChange, TIMING_NAMES } from "#shared/domain/timing.ts";
+import { DAY_MS } from "#shared/domain/tolerance.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { EXPIRES, printJoinHint, JOIN, prepareJoinLines } from "../join.ts";
 import { withProgress } from "../progress.ts";
@@ -11,7 +12,7 @@ import { parseLocation, LOCATIONS } from "./location.ts";
 import { optionText, parseName, parseNames, parseTiming } from "./operands.ts";
 
 /** The settings that `validate --production` asks for. */
-const PRODUCTION_SETTINGS = { autoRebuild: true, verifyBackupEveryMs: 7 * 86_400_000 };
+const PRODUCTION_SETTINGS = { autoRebuild: true, verifyBackupEveryMs: 7 * DAY_MS };
 
 /** Creates a dataservice. */
 export const CREATE: CommandSpec = {
