@@ -5,7 +5,7 @@ import { readPages, rulesIn } from "./rules.ts";
 import { readTags, type Tag } from "./tags.ts";
 
 const HELP = `npm run -s spec                       every rule, with the code that decides it and its tests
-npm run -s spec -- SYNC-1 ID-10       these rules, with their text
+npm run -s spec -- SYNC-1 ID-10       these rules, with their text, and the reasons that the code's comments give
 npm run -s spec -- --json [RULE...]   the same as JSON
 
 A comment with "Spec: SYNC-1" puts the function or the test below it into this index; in a file's header, the whole file.`;
@@ -32,7 +32,7 @@ function list(wanted: string[]): void {
   const placesOf = (id: string, isTest: boolean) =>
     tags
       .filter((tag) => tag.rule === id && tag.isTest === isTest)
-      .map(({ file, line, name }) => ({ file, line, name }));
+      .map(({ file, line, name, comment }) => ({ file, line, name, comment }));
   const chosen = rules
     .filter(({ id }) => wanted.length === 0 || wanted.includes(id))
     .map((rule) => ({ rule, code: placesOf(rule.id, false), tests: placesOf(rule.id, true) }));
@@ -43,7 +43,10 @@ function list(wanted: string[]): void {
   for (const { rule, code, tests } of chosen) {
     console.log(`${rule.id}. ${rule.title}  (${rule.file}:${rule.line})`);
     if (wanted.length > 0) console.log(`\n${rule.text}\n`);
-    for (const place of code) console.log(`  code   ${lineOf(place)}`);
+    for (const place of code) {
+      console.log(`  code   ${lineOf(place)}`);
+      if (wanted.length > 0) console.log(`${place.comment.replaceAll(/^(?=.)/gm, " ".repeat(11))}\n`);
+    }
     for (const place of tests) console.log(`  tests  ${lineOf(place)}`);
     console.log();
   }

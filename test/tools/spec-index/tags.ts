@@ -17,6 +17,8 @@ export interface Tag {
   line: number;
   /** The function, type or test; null for a whole file. */
   name: string | null;
+  /** The text of the comment, without comment marks. In the product it gives the reason for the rule. */
+  comment: string;
   isTest: boolean;
 }
 
@@ -29,9 +31,18 @@ export function tagsIn(file: string, source: string): Tag[] {
     [...comment.matchAll(TAG)].flatMap((tag) => {
       const name = nameBelow(source, index, index + comment.length);
       const line = lineAt(source, index + tag.index);
-      return (tag[1] ?? "").split(", ").map((rule) => ({ rule, file, line, name, isTest }));
+      return (tag[1] ?? "")
+        .split(", ")
+        .map((rule) => ({ rule, file, line, name, comment: stripMarks(comment), isTest }));
     }),
   );
+}
+
+function stripMarks(comment: string): string {
+  return comment
+    .replace(/\s*\*\/$/, "")
+    .replaceAll(/^[ \t]*(?:\/\*\*|\*|\/\/) ?/gm, "")
+    .trim();
 }
 
 export function readTags(root: string): Tag[] {
