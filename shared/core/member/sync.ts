@@ -47,7 +47,7 @@ export function startSyncTaskIfNeeded(ctx: StepContext): void {
 
 /**
  * Only members of a bootstrapped dataservice get a sync set. So receiving one bootstraps this member, as soon as its
- * server runs read-only.
+ * server runs read-only. Spec: SYNC-3
  */
 function bootstrapOnSyncSet(ctx: StepContext): void {
   const { report } = ctx.live.view;

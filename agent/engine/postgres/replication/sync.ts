@@ -12,7 +12,7 @@
  * case the streams are terminated, and reconnect at once with the new settings.
  *
  * A hung WAL sender reads no settings, so it is terminated and not waited for. If it ever runs again, it exits before
- * it can accept an acknowledgement for WAL that it had not yet sent.
+ * it can accept an acknowledgement for WAL that it had not yet sent. Spec: SYNC-3
  */
 import type { SyncSet } from "#shared/domain/messages.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";

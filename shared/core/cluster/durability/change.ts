@@ -32,7 +32,7 @@ import { type StepContext, emit, beginOperation, endOperation, nextOp } from "..
 
 /**
  * The timeout is long because a change includes a checkpoint, which is slow on a busy server. The agent allows its
- * server the same time for that checkpoint.
+ * server the same time for that checkpoint. Spec: SYNC-8
  */
 const CHANGE_TIMEOUT_MS = 120_000;
 
@@ -206,7 +206,7 @@ function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): vo
 /**
  * Checks whether `set` still names the replicas that should acknowledge. If not, assigns the primary a new set and
  * returns true. A replica is added only once its own server uses a sync set. If too few replicas are left, fails the
- * change and returns true, because clients would wait without getting any guarantee.
+ * change and returns true, because clients would wait without getting any guarantee. Spec: SYNC-8
  */
 function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);

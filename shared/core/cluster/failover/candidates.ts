@@ -109,7 +109,7 @@ export function whyIneligible(
   const isForcedTarget = phase.isForced === true && phase.target === name;
   const problem = findLogProblem(state, name);
   if (problem !== null && !isForcedTarget) return problem;
-  // Without its sync set, the new primary would acknowledge commits that no replica has.
+  // Without its sync set, the new primary would acknowledge commits that no replica has. Spec: SYNC-3
   if (durable.durability === "sync" && !usesAssignedSet(state, name) && !isForcedTarget) return "sync-unsettled";
   const ownEpoch = findOwnEpoch(state, name);
   if (durable.identities[name]?.isStray) return "not-on-lineage";

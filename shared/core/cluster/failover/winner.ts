@@ -204,7 +204,10 @@ function mayStillWriteUnmanaged(ctx: StepContext, { epoch, deposed, proof }: Col
   return !server || (server.report.state !== "stopped" && !isInRecovery(server.report));
 }
 
-/** Whether an operator has chosen to continue without replicas that may hold acknowledged commits. Spec: SYNC-7 */
+/**
+ * Whether an operator has chosen to continue without replicas that may hold acknowledged commits. The event
+ * `read-quorum-overridden` then names them. Spec: SYNC-7
+ */
 export function mayLoseCommits({ isForced, mayLose }: Collecting): boolean {
   return isForced || mayLose;
 }
