@@ -1,5 +1,6 @@
 /**
- * Counts the open sessions that a switch would cut, using only a small share of the connector's CPU time. Spec: KEEP-6
+ * Counts the open sessions that a switch would cut, using only a small share of the connector's CPU time. Sessions that
+ * are still logging in are not counted. Spec: KEEP-6
  */
 import { MAX_FORECAST_ENTRIES, type WouldCut } from "#shared/domain/cut-forecast.ts";
 

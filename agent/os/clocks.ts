@@ -15,7 +15,7 @@ export const bootNowMs = uptimeClock("/proc/uptime");
 /**
  * Creates a clock that reads a file like `/proc/uptime`. While the file is unreadable, as in a container whose lxcfs
  * has died, the clock keeps running but does not count suspend. It only throws if the file was never read. It never
- * goes backwards: the coordinator would then assume that two agents are running as this host. Spec: ID-10
+ * goes backwards: the coordinator would then assume that two agents are running as this host. Spec: ID-10, DOOR-2
  */
 export function uptimeClock(path: string): () => number {
   const text = Buffer.alloc(64);

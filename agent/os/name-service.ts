@@ -7,6 +7,9 @@
  * its thread for ten seconds or more, whatever the caller's timeout. If the lookup of the coordinator's name hung, four
  * polls would block all threads, and no peer or server could be resolved, even from /etc/hosts. The agent would also
  * have to wait for those threads before it could exit.
+ *
+ * An agent that starts while the name service hangs knows no address yet. The server's own connections, and the
+ * question to an old primary's server, use the system's resolver. Spec: NET-4
  */
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";

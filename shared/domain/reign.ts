@@ -120,7 +120,7 @@ function hasLeftLineage(
 /**
  * Whether a member's log may hold writes that it made as the primary of `ownEpoch`. A promotion starts the timeline
  * that is assigned to its reign, or a higher one. So a log that ends on a lower timeline holds no such writes, even if
- * the member attempted to open in that epoch.
+ * the member attempted to open in that epoch. Spec: CHOOSE-2
  */
 function mayHoldOwnWrites(reigns: readonly Reign[], { ownEpoch, position, isWhole = false }: MemberLog): boolean {
   if (ownEpoch === 0) return false;

@@ -141,7 +141,10 @@ export interface Keeper {
   buildCutError: (text: string) => Buffer;
   /**
    * Like `buildCutError`, for a session whose traffic is being relayed. Returns null if an error cannot follow the
-   * bytes that the client has received, or if it would mislead the client. Spec: DOOR-8
+   * bytes that the client has received, or if it would mislead the client.
+   *
+   * With an open request, PostgreSQL's clients are told that the outcome is unknown. Those of MariaDB and MySQL only
+   * lose their connection, because they would take an error for the request's failure. Spec: DOOR-8
    */
   buildMidstreamError: (text: string) => Buffer | null;
   /** Called when the client has disconnected. */

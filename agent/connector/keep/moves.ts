@@ -30,7 +30,8 @@ export interface Keeping {
 
 /**
  * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late.
- * They would also delay the agent's polls so long that the coordinator would consider the agent silent.
+ * They would also delay the agent's polls so long that the coordinator would consider the agent silent. The sessions
+ * that have been idle longest are saved first, and those whose clients wait are restored first. Spec: KEEP-2
  */
 export class SaveSlots {
   #free: number;

@@ -12,7 +12,10 @@ import { Cancels, type CancelDone } from "./cancels.ts";
 const ALIASES = { min: 0x70_00_00_00, max: 0x7f_ff_ff_ff };
 /** How many earlier ids are remembered in addition to `shownId`. */
 const MAX_FORMER_IDS = 16;
-/** How long ids stay known after a disconnect. A driver may close a connection first, and then cancel its statement. */
+/**
+ * How long ids stay known after a disconnect. A driver may close a connection first, and then cancel its statement.
+ * Spec: SIGNAL-1
+ */
 const LINGER_MS = 60_000;
 
 /** One session's ids. Only `SessionIds` may change `at`. */
@@ -46,7 +49,7 @@ export interface SessionLocation {
 export type IdResolution =
   /**
    * If `id` differs from the id that was named, the result is valid only if the server has no other session with the
-   * named id.
+   * named id. Spec: SIGNAL-1
    */
   | { kind: "session"; id: number }
   /** The text has at most 128 characters and no quotes, because it is embedded in SQL. */

@@ -8,7 +8,7 @@ import { reportFault } from "../../process/faults.ts";
 import type { CatalogOutcome } from "./keeper.ts";
 
 const SWEEP_EVERY_MS = 500;
-/** Snapshots are taken one at a time, for at most this share of the time. */
+/** Snapshots are taken one at a time, for at most this share of the time. Spec: KEEP-8 */
 const TIME_SHARE = 0.05;
 /** This much work may be done without a pause, so that a new pool is covered at once. */
 const BURST_MS = 2_000;

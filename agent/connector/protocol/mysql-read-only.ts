@@ -5,6 +5,7 @@
  * The login cannot carry settings. So the client's first command is held until the server has confirmed the connector's
  * SET SESSION TRANSACTION READ ONLY, and the same happens after each command that resets the session. The connector
  * must be able to read the packets for this, so it removes compression and end-to-end TLS from the server's greeting.
+ * Spec: READ-3
  */
 import { randomBytes } from "node:crypto";
 import { NOTHING } from "../bytes.ts";

@@ -30,7 +30,8 @@ export async function applyAtOnce(control: Control, onProgress: () => Promise<vo
     const status = await replicaStatus((sql) => runQuery(control, sql));
     const location = { file: columnText(status?.["Relay_Log_File"]), position: Number(status?.["Relay_Log_Pos"]) };
     await applyFrom(control, location).catch((error: unknown) => {
-      // A server with `GTID_ONLY` rejects a file position, so its delay has to be waited out.
+      // A server with `GTID_ONLY` rejects a file position, so its delay has to be waited out. It cannot take a dead
+      // primary's tail either. Spec: CHOOSE-8
       if (!isServerError(error)) throw error;
     });
   }

@@ -55,7 +55,7 @@ export class Monitoring {
     this.#polledBootMs = bootNowMs();
     this.#polls[outcome.kind] += 1;
     // `unauthorized` does not mark this host as barred, because a coordinator with a wrong secret returns that error to
-    // every host.
+    // every host. Spec: CHECK-2
     if (outcome.kind === "problem" && ["host-barred", "host-replaced"].includes(outcome.code)) this.#isBarred = true;
     if (outcome.kind !== "reply") return;
     this.#isBarred = false;

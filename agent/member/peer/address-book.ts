@@ -4,7 +4,7 @@
  *
  * Safety does not depend on this file. The list of members whose promises a primary needs is in its state file, and a
  * peer's response counts only with a MAC over the request. So a stale address costs only one failed request. A damaged
- * or missing file is ignored, and rewritten after the next reply.
+ * or missing file is ignored, and rewritten after the next reply. Spec: NET-3
  */
 import { join } from "node:path";
 import * as z from "zod";

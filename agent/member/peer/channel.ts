@@ -154,7 +154,7 @@ export class PeerChannel {
       carry,
       configuration: options.configuration,
     };
-    // Tries the previous port first, because peers keep using it until a coordinator tells them another.
+    // Tries the previous port first, because peers keep using it until a coordinator tells them another. Spec: NET-3
     const before = port === 0 ? (stored?.port ?? null) : null;
     const server = await (before === null
       ? listenToPeers({ host, port }, listening)

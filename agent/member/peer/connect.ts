@@ -34,7 +34,8 @@ export async function connectTo(peer: PeerTarget, options: PeerConnectOptions): 
 
 /**
  * Whether the peer's agent is too old for TLS. Only such an agent responds to `HELLO` with a signed 404. The request
- * contains nothing confidential, so it may be sent without TLS.
+ * contains nothing confidential, so it may be sent without TLS. It is asked for each connection, so an upgrade or
+ * downgrade is followed at once, even without the coordinator. Spec: PEER-4
  */
 export async function isTooOld(peer: PeerTarget, agent: Agent, signal?: AbortSignal): Promise<boolean> {
   const requestOptions = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };

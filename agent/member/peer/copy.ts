@@ -32,7 +32,7 @@ const HEARTBEAT_MS = 2_000;
 const KEEPALIVE_MS = 10_000;
 /**
  * How long the requester may go without reading before the copy is aborted. The backup that makes the copy blocks the
- * server's commits near its end, and other requesters are waiting.
+ * server's commits near its end, and other requesters are waiting. Spec: PEER-5
  */
 const STALL_TIMEOUT_MS = 20_000;
 

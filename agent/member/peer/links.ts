@@ -1,5 +1,6 @@
 /**
  * The keep-alive connections from an agent to its peers, so that no request during a failover waits for a handshake.
+ * Spec: PEER-4
  */
 import { Agent } from "node:http";
 import type { LookupFunction, Socket } from "node:net";
@@ -126,7 +127,7 @@ class PeerLink extends Agent {
     const isOld = await isTooOld(this.#peer, this).catch(() => null);
     if (isOld !== null) this.#pauseMs = FIRST_PAUSE_MS;
     // Connections without TLS are closed, unless the peer is still too old for TLS. Upgrading the peer normally ends
-    // them, but an attacker on the path could keep them open.
+    // them, but an attacker on the path could keep them open. Spec: PEER-4
     if (isOld !== true) for (const socket of this.#open) if (!(socket instanceof TLSSocket)) socket.destroy();
   }
 

@@ -1,4 +1,8 @@
-/** The listening side of the peer channel. An unauthenticated request learns nothing and changes nothing. */
+/**
+ * The listening side of the peer channel. An unauthenticated request learns nothing and changes nothing. Every wait for
+ * the other end is bounded. Otherwise a stranger could use up the connections, or keep an exiting agent alive until its
+ * lease expires and the guardian kills a healthy primary. Spec: PEER-3
+ */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
 import { TLSSocket } from "node:tls";

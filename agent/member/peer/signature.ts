@@ -2,6 +2,7 @@
  * Authenticates the peer channel with a MAC over all relevant fields, using the key that all agents of a dataservice
  * share. The MAC proves that an agent of this dataservice wrote the request for this receiver, and when by its own
  * clock. It does not prevent replays, so every request must be harmless when repeated, or carry its own number.
+ * Spec: PEER-1
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 

@@ -2,7 +2,8 @@
  * Relays a peer's poll to the coordinator that this agent polls itself, never to one that the request names. Bytes are
  * forwarded unchanged in both directions, for as long as one poll may take.
  *
- * So TLS runs from end to end. If the peer relayed the poll as a request, it would see the other member's token.
+ * So TLS runs from end to end. If the peer relayed the poll as a request, it would see the other member's token. With
+ * plain HTTP the peer can read it anyway, like every host on the direct path. Spec: ALONE-5
  */
 import type { LookupFunction, Socket } from "node:net";
 import { dial, type Destination } from "#shared/net/dial.ts";

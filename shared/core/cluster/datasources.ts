@@ -203,7 +203,8 @@ function observeMember(ctx: StepContext, name: MemberName): void {
 
 /**
  * Marks a silent member as FAILED. If the coordinator itself was unreachable a moment ago, the member may be healthy.
- * `isMissedInOutage` records that, so that readers can stay on the member. Spec: READ-1
+ * `isMissedInOutage` records that, so that readers can stay on the member. It stays on their list, and is not recovered
+ * automatically, until members have been heard again for `silentMs`. Spec: READ-1
  */
 function markSilent(ctx: StepContext, { name, state }: MemberRecord): void {
   setState(ctx, name, "failed", { kind: "manager-stopped" });
@@ -364,7 +365,11 @@ export function comparablePosition(
   return end < 0n ? position : { ...position, lsn: formatLsn(end) };
 }
 
-/** Whether a member's log is part of the history that leads to `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
+/**
+ * Whether a member's log is part of the history that leads to `epoch`, as far as is known. Length does not help a log
+ * that is not. Suppose db2 is elected while db3, which was passed over, has more log. If db3 were elected after db2's
+ * death, all of db2's writes would be lost. Spec: CHOOSE-2, FENCE-7
+ */
 export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch, { asIfWhole = false } = {}): boolean {
   const server = state.live.hosts[name]?.poll.server;
   if (!server?.position) return true;

@@ -73,7 +73,7 @@ function findBlocker(ctx: StepContext): ContinueRefusal | null {
   // or damaged data directory must not become the primary's either.
   if (releaseCause === "commanded" || durable.wroteOutsideReign || hasNoUsableData(ctx)) return "not-the-primary";
   // Every poll lists the epochs that were started without the coordinator, and a poll with more of them would be
-  // refused.
+  // refused. Spec: ALONE-9
   if ((durable.localReigns?.length ?? 0) >= MAX_LOCAL_REIGNS) return "too-many-epochs";
   // A server that does not use its sync set yet would acknowledge commits without waiting for a replica. Spec: SYNC-3
   const isSyncSetInUse = durable.syncSet.version === 0 || usesNewestSyncSet(ctx);
@@ -128,7 +128,7 @@ export function advanceContinuing(ctx: StepContext): void {
 
 /**
  * Starts a new epoch without the coordinator, with a lease that rests on the members' promises. Returns whether the
- * promotion has begun.
+ * promotion has begun. The members that promise need protocol version 5 for this. Spec: ALONE-9
  */
 function openLocalEpoch(ctx: StepContext, { epoch, since }: ContinueOrder): boolean {
   const { bootId, leaseFirewall, view } = ctx.live;
@@ -208,6 +208,10 @@ function endWaiver(ctx: StepContext, members: MemberName[]): void {
 
 function reportContinued(ctx: StepContext, epoch: number, isReopened: boolean): void {
   const { waived: without = [], syncSet } = ctx.durable;
+  /**
+   * The sync set stays, even with `degrade`, because the coordinator would go on believing that a replica has every
+   * commit. Spec: ALONE-9
+   */
   const commitsWait =
     syncSet.members.filter((stream) => !without.some((name) => isMemberStream(stream, name))).length < syncSet.k;
   ctx.live = { ...ctx.live, continuing: null };

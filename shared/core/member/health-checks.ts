@@ -92,7 +92,7 @@ export function checkReplica(
   const { datasource, answeredMsAgo } = coordinator;
   if (datasource && datasource.state !== "online") return fail(datasource.state, `${host} is ${datasource.state}`);
   // While the coordinator replies, a replica that is not streaming keeps serving readers, because there may be no
-  // primary at the moment. With neither replies nor a stream, nothing limits how stale its data becomes.
+  // primary at the moment. With neither replies nor a stream, nothing limits how stale its data becomes. Spec: CHECK-2
   const isCoordinatorReplying = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
   if (!isCoordinatorReplying && !isStreaming(state)) {
     return fail("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);

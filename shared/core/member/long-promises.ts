@@ -7,7 +7,8 @@
  * substitutes for the giver's missing responses when the primary extends that lease.
  *
  * The primary holds long promises only in memory. When the coordinator is back, it asks the primary to "return" them,
- * that is, to stop relying on them. It then tells each giver that this is done. Spec: ALONE-8
+ * that is, to stop relying on them. It then tells each giver that this is done. An agent that restarts loses the long
+ * promises that it held. Agents before protocol version 5 neither give nor get any. Spec: ALONE-8
  */
 import { type Clocks, clocksAfter, smallestElapsedMs } from "../../domain/clocks.ts";
 import type { Reply } from "../../domain/messages.ts";
@@ -24,7 +25,7 @@ export const MAX_EXTRA_MS = 180_000;
 const MIN_OUTAGE_MS = 2_000;
 /**
  * The primary counts only this fraction of the extra time, because a lease's margin does not cover the drift between
- * two clocks over minutes.
+ * two clocks over minutes. Spec: ALONE-8
  */
 const COUNTED_SHARE = 0.9;
 

@@ -9,7 +9,7 @@
  * request, by its slowest clock, for the whole time that a coordinator would wait for such a lease to expire. So the
  * primary always stops writing before the giver is free.
  *
- * A majority is not enough, because a returning coordinator may elect any member that it can reach.
+ * A majority is not enough, because a returning coordinator may elect any member that it can reach. Spec: ALONE-4
  */
 import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import type { PromiseRequest, Route } from "../../domain/messages.ts";
@@ -23,12 +23,13 @@ import { getHostIdentity, mayBeCopy, setDurable, type StepContext } from "./cont
 
 /**
  * A reply is overdue when it is late by this fraction of the lease. The same time passes between two requests for
- * promises.
+ * promises. Spec: ALONE-1
  */
 const OVERDUE_SHARE = 0.1;
 /**
  * Adjustments for a lease that is configured to outlast network disturbances. After one, such a lease has little time
- * left. So replies count as overdue sooner, and missing promises are requested more often.
+ * left. So replies count as overdue sooner, and missing promises are requested more often. Even so, a lease of more
+ * than 17 s can tolerate up to a tenth of its length less while the coordinator is away. Spec: ALONE-1, CALM-1
  */
 const TOLERANT = { soonerMs: 700, askAgainMs: 250 };
 /** Used instead of `OVERDUE_SHARE` until this process has had its first reply. */
@@ -52,7 +53,7 @@ function msUntilOverdue({ durable: { lease }, live }: Pick<MemberState, "durable
   // meanwhile.
   if (live.isUndecided) return 0;
   // A new process waits only briefly, because it polls at once, and most of its lease may have elapsed since the
-  // previous agent died.
+  // previous agent died. Spec: NET-3
   const timeoutMs =
     live.answeredSeq === 0 ? lease.ttlMs * FIRST_OVERDUE_SHARE : live.nextPollMs + overdueAfterMs(lease);
   return timeoutMs - largestElapsedMs(live.lastAnsweredAt, clocks);
@@ -161,7 +162,7 @@ export function recordPromise(
   // electorate protects nothing.
   if (phase.kind !== "open" || phase.epoch !== epoch || !listOtherElectors(ctx).includes(by)) return;
   // The lease's duration was raised after this promise was requested, so the promise would end while the primary still
-  // writes.
+  // writes. Spec: ALONE-4
   if (bindsMs < ctx.durable.promiseBindsMs) return;
   const known: ReceivedPromises = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
   const before = known.by[by];
@@ -329,7 +330,7 @@ function findPromiseRefusal(
 /**
  * The time left on a given promise, counted by the slowest clock. A wall clock that is set back could prolong the
  * promise without limit. So it also ends once the monotonic clock and the boot clock, which cannot be set, have both
- * counted twice its duration (`bindsMs`).
+ * counted twice its duration (`bindsMs`). Spec: ALONE-4
  */
 export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, currentBootId: string, clocks: Clocks): number {
   // After a reboot the elapsed time is unknown, so the whole promise is assumed to be left.

@@ -108,7 +108,7 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       break;
     case "not-promised":
       // A refusal is a reason to stop writing soon, so the member's earlier long promise is dropped. The exception is
-      // `maybe-a-copy`: a member that has rebooted answers that, but is still bound.
+      // `maybe-a-copy`: a member that has rebooted answers that, but is still bound. Spec: ALONE-8
       if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
       recordRefusalForContinue(ctx, event);
       break;
@@ -446,7 +446,7 @@ function recordElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): 
   if (electorateVersion > ctx.durable.electorate.version) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
     // Drop all long promises. The list also gets a new version when a member has lost its state and is listed again,
-    // and that member has forgotten its long promise.
+    // and that member has forgotten its long promise. Spec: ALONE-8
     forgetLongPromises(ctx, () => true);
   }
 }
@@ -543,6 +543,8 @@ function finishTask(ctx: StepContext, event: Extract<MemberEvent, { kind: "finis
 /**
  * Fences after a failed promotion, because the server may have become writable all the same. In AUTOMATIC it stays
  * stopped until the coordinator starts it, because the next candidate may first need to fetch the end of its log.
+ *
+ * Under the other policies, and before protocol version 5, it is started at once, and nothing can be fetched from it.
  * Spec: CHOOSE-10
  */
 function fenceFailedPromotion(ctx: StepContext, epoch: number): void {

@@ -1,7 +1,7 @@
 /**
  * Computes how long an agent waits after a poll that got no reply. Cloudflare bills each request, so a failing
  * coordinator must not get many more than a healthy one. But a host that was merely cut off must be heard again within
- * moments, or it would tolerate less. Spec: NET-1
+ * moments, or it would tolerate less. Spec: NET-1, ALONE-1
  */
 import { DEFAULT_SETTINGS } from "../../domain/settings.ts";
 import { SHORT_LEASE_POLL_MS } from "../../domain/short-lease.ts";

@@ -17,7 +17,7 @@ const MAX_DATABASES = 32;
 const CACHE_TTL_MS = 300_000;
 /**
  * How long the server's counters of DDL statements are cached, which is about as long as clients wait during a switch.
- * Programs created within this time may be missed.
+ * Programs created within this time may be missed. Spec: KEEP-7
  */
 const DDL_COUNTERS_TTL_MS = 5_000;
 

@@ -51,7 +51,7 @@ export async function queryCounters(queries: MysqlQueries, setsAtLogin: number):
   if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
   const count = (name: string): number => Number(counters.get(name) ?? 0);
   // Any session can reset all counters with FLUSH STATUS, including Bytes_received. If that is lower than what the
-  // connector has sent, the other counters cannot be trusted.
+  // connector has sent, the other counters cannot be trusted. Spec: KEEP-3
   if (count("Bytes_received") < tally.bytes)
     return { blocker: "hidden-state", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
   const hasUnseenSet = count("Com_set_option") > tally.sets + setsAtLogin;

@@ -2,7 +2,7 @@
  * Uses the password hash that MariaDB shows an account for itself in SHOW CREATE USER. Together with a
  * mysql_native_password auth response, the hash yields the SHA-1 that the next login needs, so the client does not have
  * to be asked for its password. The hash also lets the connector prove its TLS certificate to the client, as the server
- * does.
+ * does. Spec: TLS-3
  */
 import type { X509Certificate } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";

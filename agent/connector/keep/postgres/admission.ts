@@ -168,7 +168,7 @@ export class PostgresAdmission {
     if (!backendInfo || !canMove) return "not-supported";
     if (wantsPassword && filePassword === undefined && !password) return "no-password";
     // A hash from a pooler is stored under another key than a real password. It must not replace the password that
-    // other sessions use, because only a password stays valid when the salt or method changes.
+    // other sessions use, because only a password stays valid when the salt or method changes. Spec: TLS-3
     const account = `${startup.user}\0${startup.database}\0${Buffer.isBuffer(password) ? "password" : "hash"}`;
     const clientPassword = password && this.#clientPasswords.hold(account, { password, filePassword });
     // The client may have insisted on SCRAM so that a rogue server cannot learn the password. Later logins must then

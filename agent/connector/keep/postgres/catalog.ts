@@ -66,6 +66,10 @@ export class Catalog {
 const USE_NEUTRAL_SETTINGS = statement(`SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
   pg_catalog.set_config('statement_timeout', '0', true), pg_catalog.set_config('jit', 'off', true)`);
 
+/**
+ * The catalog is read again only if its row versions have changed. That check scans `pg_class` and `pg_trigger`, also
+ * for a session that is saved while clients are held. Spec: KEEP-7
+ */
 const buildVersionQuery = (table: string): string => `(SELECT (count(*), sum(xmin::text::int8))::text FROM ${table})`;
 const OWN_OBJECTS = ["proc", "rewrite", "policy", "attrdef", "constraint", "trigger"];
 /** Computes a value that changes whenever anything that is read below changes, and is far cheaper to query. */

@@ -45,7 +45,8 @@ const derived = new WeakMap<Buffer, SaltParameters & { keys: ScramKeys }>();
 
 /**
  * Derives the SCRAM keys from a password and a salt. `server` is the connection that sent the salt. If it closes while
- * this call waits in the queue, nothing is computed and the call rejects. Spec: TLS-4
+ * this call waits in the queue, nothing is computed and the call rejects. Keys are derived off the main thread, one at
+ * a time. Spec: TLS-4
  */
 export async function deriveKeys(
   password: Buffer,

@@ -1,6 +1,6 @@
 /**
  * Handles delayed replicas (`MASTER_DELAY`, `SOURCE_DELAY`). Clients are waiting while a replica is promoted, so it
- * applies its relay log without the delay. The delay is restored when it follows again.
+ * applies its relay log without the delay. The delay is restored when it follows again. Spec: CHOOSE-8
  */
 import { assertNotCancelled } from "../../refusal.ts";
 import { runQuery, type Control } from "../control.ts";

@@ -60,7 +60,7 @@ export class ManualChanges {
   /**
    * Waits while an administrator is working. Returns true if the replica then streams from `upstream` without the
    * agent's help. It does not wait if `upstream` is a new upstream, or while commits need this replica. Fails with
-   * `not-in-time`.
+   * `not-in-time`. Spec: CHOOSE-9
    */
   async waitForAdministrator(control: Control, upstream: Endpoint, primary: ConnectionTarget): Promise<boolean> {
     const { upstream: followed, awaited } = readMetadata(control.options.dataDirectory);

@@ -29,7 +29,7 @@ export async function readReplicationConnections(query: QueryFn, engine: EngineK
 
 /**
  * Whether either thread of a connection is running. A running named connection is dangerous: it can change the data at
- * any time, and the member's position does not include what it has received.
+ * any time, and the member's position does not include what it has received. Spec: FREEZE-2
  */
 export function isConnectionRunning(row: Row): boolean {
   return isReceiving(row) || row["Slave_SQL_Running"] !== "No";

@@ -1,7 +1,7 @@
 /**
  * Gives a replica the tail of a dead primary's binary log: the last transactions, which the replica has not received.
  * The tail overwrites a relay log file that is already applied, and the replica then applies it like any received
- * events.
+ * events. If the fetch is cancelled while MySQL applies the tail, the rest of it is lost. Spec: CHOOSE-10
  */
 import { closeSync, fsyncSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";

@@ -27,7 +27,9 @@ const COMMAND_TIMEOUT_MS = 2_000;
  * wrapper (see `restore-command.ts`), it is interrupted at once. Otherwise the setting is cleared in the configuration
  * files. The server rereads those only between two runs of the command, and PostgreSQL 13 keeps the old value even
  * then. `waitForReload` waits until every server process has reloaded the files. Fails with `restore-command-active`.
- * Spec: CHOOSE-8
+ *
+ * So a PostgreSQL 13 that somebody else has started refuses a freeze until its next start, and may read the archive in
+ * a promotion. Spec: CHOOSE-8, FREEZE-2
  */
 export async function stopRestoringFromArchive(
   control: Control,

@@ -8,7 +8,7 @@
  * The agent therefore starts the server with the command inside a wrapper. While the file `interrex.archive-shut`
  * exists in the data directory, the archive is blocked: the wrapper reports at once that the segment is missing. On
  * SIGUSR1 it abandons a running command. Only the server process has this setting; the operator's files keep the
- * original.
+ * original. Spec: FREEZE-2, CHOOSE-8
  */
 import { closeSync, constants, existsSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -180,7 +180,8 @@ export class Probe {
 
   /**
    * Whether the WAL receiver was streaming when the server last answered. In contrast, `receiver.streaming` of an
-   * observation is also true while the archive may still deliver WAL.
+   * observation is also true while the archive may still deliver WAL. That ends only when the server was seen to pause
+   * after asking the archive. Spec: FREEZE-1
    */
   get isStreaming(): boolean {
     return this.#isStreaming;

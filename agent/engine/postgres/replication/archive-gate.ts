@@ -24,7 +24,10 @@ import { isArchiveBlocked, unblockArchive } from "../archive/restore-command.ts"
 const POLL_EVERY_MS = 500;
 const QUERY_TIMEOUT_MS = 2_000;
 const REJECTION_WAIT_MS = 500;
-/** If a standby gets nothing from its upstream for this long, the archive is unblocked, whatever the cause. */
+/**
+ * If a standby gets nothing from its upstream for this long, the archive is unblocked, whatever the cause.
+ * Spec: CHOOSE-8
+ */
 const STANDSTILL_MS = 10_000;
 const SEGMENT_REMOVED = "58P01";
 

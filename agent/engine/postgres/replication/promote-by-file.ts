@@ -33,7 +33,11 @@ export async function standbyFromFiles({ options, deadline }: Control): Promise<
   };
 }
 
-/** Triggers the promotion. Throws the Refusal `promotion-not-triggered` if the server is not running. Spec: CHOOSE-8 */
+/**
+ * Triggers the promotion. Throws the Refusal `promotion-not-triggered` if the server is not running. Without a login no
+ * reader can be terminated, so such a promotion may wait for `max_standby_streaming_delay`, or fail. It can also take
+ * half a second longer, because the agent wakes a sleeping startup process only after a login. Spec: CHOOSE-8
+ */
 export function promoteByFile(dataDirectory: string): void {
   const postmaster = findRunningPostmaster(dataDirectory);
   if (!postmaster) throw new Refusal("promotion-not-triggered", "the server has ended");

@@ -114,7 +114,7 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
 
 /**
  * Queries the standby. If it cannot be queried, the facts come from its files, provided that it is known whether replay
- * is paused.
+ * is paused. Spec: CHOOSE-8
  */
 async function inspectStandby(
   control: Control,

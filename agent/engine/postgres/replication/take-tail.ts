@@ -6,7 +6,7 @@
  * An interruption has the same effect as a broken stream: the WAL ends with a partial record.
  *
  * `restore_command` is not used for this. It needs whole segments and a shell for each, and would leave a setting
- * behind that must be removed even after a crash. A freeze also requires that no such command is set.
+ * behind that must be removed even after a crash. A freeze also requires that no such command is set. Spec: CHOOSE-10
  */
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";

@@ -128,7 +128,10 @@ export class LogExtent {
     return { paddingBytes: bytes + headerBytes, ...(paddingEnd < at && { paddingEnd: formatLsn(BigInt(paddingEnd)) }) };
   }
 
-  /** Adds up the padding of the consecutive segments before `boundary`. Spec: CHOOSE-6 */
+  /**
+   * Adds up the padding of the consecutive segments before `boundary`. Padding beyond `MAX_SEGMENTS` or
+   * `MAX_BETWEEN_BYTES` counts as lost WAL. Spec: CHOOSE-6
+   */
   #sumPadding(end: Position, boundary: number, segmentBytes: number): Paddings {
     const last = boundary / segmentBytes - 1;
     let sum = { bytes: last < 0 ? 0 : this.#measure(end, boundary), betweenBytes: 0 };

@@ -1,7 +1,7 @@
 /**
  * The failover budget slows down repeated failovers. Each failover beyond the budget is delayed, twice as long as the
  * one before. Meanwhile the old primary's server is started, and is reopened if it comes up. The budget prevents no
- * failover.
+ * failover. It can use wall time, because no guarantee depends on it. Spec: CHOOSE-7
  */
 import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";

@@ -92,11 +92,12 @@ export function whyIneligible(
     (reign) => (reign.epoch === phase.epoch || reign.epoch === lastOpened) && reign.member === name,
   );
   // A SHUNNED member is not elected, except the old primary: it may be SHUNNED merely because its reign has ended. It
-  // has the most log, so it can be reopened.
+  // has the most log, so it can be reopened. Spec: CHOOSE-1
   if (record.state === "shunned" && !isOldPrimary) return "shunned";
   if (hasDuplicateAgent(state, name)) return "identity-forked";
   const host = live.hosts[name];
   // An agent that has seen higher epochs or operations than this coordinator knows would refuse the promotion.
+  // Spec: CHOOSE-1
   if (host && hasSeenNewerNumbers(durable, host.poll)) return "of-another-life";
   const server = host?.poll.server;
   if (!host || !server || isBarred(state, name)) return "no-report";
@@ -114,7 +115,7 @@ export function whyIneligible(
   const ownEpoch = findOwnEpoch(state, name);
   if (durable.identities[name]?.isStray) return "not-on-lineage";
   // The member may have been writable in an epoch that the coordinator never saw open. Its own writes then continue the
-  // last reign, and are no divergence.
+  // last reign, and are no divergence. Spec: CHOOSE-2
   if (listUnopenedEpochs(durable.reigns, phase.epoch).includes(ownEpoch)) return null;
   // An operator can force the election of a member whose log has diverged.
   if (isForcedTarget) return null;
@@ -164,13 +165,14 @@ function isWanted(
 }
 
 /**
- * Returns why an eligible member may still receive more log, or null if its position is final. Spec: FREEZE-1, CHOOSE-3
+ * Returns why an eligible member may still receive more log, or null if its position is final.
+ * Spec: FREEZE-1, CHOOSE-3
  */
 export function whyNotFinal(state: ClusterState, phase: Collecting, name: MemberName): Ineligible | null {
   const host = state.live.hosts[name];
   const receiver = host?.poll.server?.receiver;
   if (!host || !receiver) return "no-report";
-  // A host that has missed two polls may have died since, and would be elected in vain.
+  // A host that has missed two polls may have died since, and would be elected in vain. Spec: CHOOSE-3
   if (state.live.at - lastPollAt(state, name) > 2 * state.durable.settings.pollMs) return "silent";
   if (freezeMode(phase) === "explicit") {
     return receiver.state === "frozen" && receiver.op === phase.op ? null : "not-frozen";
@@ -190,7 +192,7 @@ function hasCandidateWithCompleteLog(state: ClusterState, phase: Collecting): bo
     (name) => hasCompleteLog(state, phase, name) && whyNotFinal(state, phase, name) === null,
   );
   // A candidate that no other member can connect to does not count, because the election may pass it over.
-  // Spec: REACH-2
+  // Spec: REACH-2, FREEZE-4
   return filterReachable(buildCandidates(state, complete, null)).length > 0;
 }
 
@@ -213,7 +215,9 @@ function wasProbedSinceReignEnd({ live }: ClusterState, name: MemberName): boole
 /**
  * Returns the member from which `name` must replicate before it can win. That is the most advanced other candidate, if
  * it has more log but cannot win itself: an operator has named `name` as the target, or the other's site may not have
- * the primary. Returns null if `name` lacks no log, or if it is not favoured by target or site. Spec: CHOOSE-5, SITE-2
+ * the primary. Returns null if `name` lacks no log, or if it is not favoured by target or site.
+ *
+ * A delayed replica waits out its delay while it catches up. Spec: CHOOSE-5, SITE-2
  */
 export function findCatchUpSource(state: ClusterState, phase: Collecting, name: MemberName): MemberName | null {
   const server = state.live.hosts[name]?.poll.server;
@@ -325,7 +329,10 @@ export function filterReachable(candidates: readonly Candidate[]): Candidate[] {
   return candidates.filter((candidate) => candidate.isUnreached !== true);
 }
 
-/** The rules that break a tie between candidates with the same log. `PREFERENCES` has their order. */
+/**
+ * The rules that break a tie between candidates with the same log. `PREFERENCES` has their order. A member that has
+ * failed to open comes late, because it would otherwise be tried for ever. Spec: CHOOSE-4
+ */
 export type Preference =
   | "unreached"
   | "has-failed"

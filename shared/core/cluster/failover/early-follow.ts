@@ -21,6 +21,6 @@ export function shouldFollowEarly(state: ClusterState, name: MemberName): boolea
   // On MariaDB and MySQL, applying the sync set creates the account that an acknowledging replica logs in with.
   if (!usesAssignedSet(state, phase.primary)) return false;
   // The successor must have applied all its log first: a MariaDB server refuses a replica that has applied more
-  // transactions than the server itself.
+  // transactions than the server itself. Spec: CHOOSE-12
   return syncTold[phase.primary]?.members.includes(name) === true && !hasUnappliedLog(successor);
 }

@@ -17,14 +17,14 @@ export function hasCompleteLog(state: ClusterState, phase: Collecting, name: Mem
   const server = host?.poll.server;
   if (end === null || !host || !server?.position) return false;
   // A host that died before the primary still shows as streaming. So a streaming replica must have polled since the
-  // reign ended.
+  // reign ended. Spec: FREEZE-4
   const isAlive = server.receiver.state !== "streaming" || host.handledAt >= state.live.phaseAt;
   return isAlive && coversPosition(server.position, end);
 }
 
 /**
  * Returns the end of the old primary's log, or null if that is not certain. It is certain if the agent saw the server
- * stop and has read its log, and nothing suggests that the log was once longer.
+ * stop and has read its log, and nothing suggests that the log was once longer. Spec: FREEZE-4
  */
 function finalPosition(state: ClusterState, { proof, epoch, deposed }: Collecting): Position | null {
   const { durable, live } = state;

@@ -50,7 +50,7 @@ export function recordSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, e
 /**
  * Records that the new epoch's primary has every commit of an earlier epoch. Only then may connectors move their saved
  * sessions to it. That is the epoch that has just ended if `hasAllCommits` is set, or the one that an undone switch has
- * left. Spec: KEEP-4
+ * left. The record is in memory only, so a coordinator that restarts lets no session move. Spec: KEEP-4
  */
 export function recordHandover(
   ctx: StepContext,

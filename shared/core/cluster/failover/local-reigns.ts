@@ -29,6 +29,8 @@ import { markForReclone } from "./restored-coordinator.ts";
  * Records what `rex agent continue` has done without the coordinator. The epochs that the agent started by itself are
  * added to the table of reigns. A member that the operator has excused from promising is removed from the electorate,
  * because the primary writes without its promise.
+ *
+ * A restored coordinator believes such epochs only with `restored --force` (ID-12). Spec: ALONE-9
  */
 export function recordLocalDecisions(ctx: StepContext, poll: Poll): void {
   const { host, localReigns, waived = [] } = poll;

@@ -1,7 +1,7 @@
 /**
  * After all members were down at once, as in a power loss, the first one that is back may lack acknowledged commits.
  * They may be on the disk of a host that is still booting. So the election waits up to `bootWaitMs` for members that
- * may have more log. An operator's `failover` ends the wait.
+ * may have more log. An operator's `failover` ends the wait. Spec: CHOOSE-11
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { whyIneligible, presentCandidates } from "./candidates.ts";
@@ -72,7 +72,7 @@ function isBooting(state: ClusterState): boolean {
 
 /**
  * Whether all members were down, and the old primary is back or still expected. The election then waits for its
- * position. A restarted coordinator gives it `failoverMs` to report.
+ * position. A restarted coordinator gives it `failoverMs` to report. Spec: CHOOSE-3
  */
 export function isOldPrimaryAwaited(state: ClusterState, ended: EndedReign): boolean {
   const why = whyIneligible(state, ended, ended.deposed);

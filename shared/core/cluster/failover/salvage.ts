@@ -2,6 +2,9 @@
  * A dead primary's log can have a tail: acknowledged commits that no replica has received. If its host is still up, the
  * likely winner fetches the tail from the old primary's agent before it is promoted. Clients cannot write meanwhile, so
  * the fetch is given up after `salvageMs` without progress.
+ *
+ * Even after a clean shutdown the replicas may lack the shutdown checkpoint. Once the winner has the tail, the old
+ * primary can follow it without a rebuild, because its log ends where the new reign forks. Spec: CHOOSE-10
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { toLogAmount, comparePositions, lsnDistance } from "../../../domain/position.ts";
@@ -73,7 +76,10 @@ function maySalvage({ durable }: ClusterState, { proof, isForced, salvage }: Col
   return proof === "released" && !isForced && salvage.kind === "none" && durable.settings.salvageMs > 0;
 }
 
-/** Whether the member that fetches the tail can no longer be elected. The next best candidate may then fetch it. */
+/**
+ * Whether the member that fetches the tail can no longer be elected. The next best candidate may then fetch it. If the
+ * member's whole host is lost, that takes `silentMs`. Spec: CHOOSE-10
+ */
 export function hasLostFetcher(state: ClusterState, phase: Collecting): boolean {
   const { salvage } = phase;
   if (salvage.kind !== "fetching" || isSlowToAnswer(state, salvage.winner)) return false;

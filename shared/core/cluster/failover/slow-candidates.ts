@@ -1,6 +1,7 @@
 /**
  * Distinguishes a slow candidate from a dead one. `collectMs` is short, so that a dead candidate does not delay the
  * failover. But on a busy host a live one needs longer to report its final position, and it may have the most log.
+ * Spec: CHOOSE-3
  */
 import { whyIneligible } from "./candidates.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
@@ -16,11 +17,11 @@ type Collecting = PhaseOf<"collecting">;
 
 /**
  * A candidate's silence means nothing until another one has polled this many times, because the coordinator itself may
- * be slow.
+ * be slow. Spec: CHOOSE-3
  */
 const MIN_POLLS = 3;
 
-/** The longest time for which an election waits for slow candidates. */
+/** The longest time for which an election waits for slow candidates. Spec: CHOOSE-3 */
 export function slowCandidateTimeoutMs(state: ClusterState): number {
   return Math.min(recentMs(state), state.durable.settings.failoverMs);
 }
@@ -74,7 +75,8 @@ function hasFailedToFreeze(state: ClusterState, { op }: Collecting, name: Member
 
 /**
  * How long the election waits for the candidates' positions. During a failover agents poll fast. After a time without a
- * primary, or before a restarted coordinator has heard them, they poll at their normal interval, and need one more poll.
+ * primary, or before a restarted coordinator has heard them, they poll at their normal interval, and need one more
+ * poll. Spec: CHOOSE-3
  */
 export function collectTimeoutMs(state: ClusterState, phase: Collecting): number {
   const { collectMs, pollMs, pollTimeoutMs } = state.durable.settings;

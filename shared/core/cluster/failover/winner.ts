@@ -110,8 +110,8 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
     ...(keepsAcknowledgedCommits(ctx, phase) && { isUnacknowledged: true as const }),
   };
   if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
-  // An automatic failover may lose only so much log. With synchronous replication no limit applies, because no client was
-  // told that the missing log had committed.
+  // An automatic failover may lose only so much log. With synchronous replication no limit applies, because no client
+  // was told that the missing log had committed. Spec: CHOOSE-6
   const isLimited = !phase.byOperator && !isProtected(ctx);
   if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
     return abortElection(ctx, phase, "loss-exceeds-limit", [winner.member]);
@@ -132,7 +132,9 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
 /**
  * Whether it is certain that the winner has every commit that was acknowledged in the epoch that has ended. This is
  * stricter than `recordLoss`: a session that moves hides a loss from its client, while a cut only costs a reconnect.
- * Spec: KEEP-4
+ *
+ * One loss goes unnoticed: somebody turns off the wait for replicas, and the primary's host is lost before its agent
+ * reports that. Spec: KEEP-4
  */
 function isKnownToLoseNothing(ctx: StepContext, phase: Collecting, best: Candidate, candidates: Candidate[]): boolean {
   const { epoch, deposed } = phase;

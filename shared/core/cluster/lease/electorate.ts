@@ -7,7 +7,7 @@
  *
  * A removal takes effect at once, because a primary with the older, longer list only asks for more promises. An added
  * member can be elected only after the primary has confirmed the new list. Until then the primary may be writing
- * without that member's promise.
+ * without that member's promise. Spec: ALONE-6
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -49,7 +49,7 @@ export function updateElectorate(ctx: StepContext): void {
 
 /**
  * A reported version that is further ahead than this is ignored. Otherwise one false report could use up all version
- * numbers.
+ * numbers. Spec: ALONE-6
  */
 const MAX_FORGOTTEN = 1_000_000;
 
@@ -137,7 +137,7 @@ function recordConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reign
   if (poll.electorateVersion < electorate.version) return;
   ctx.durable = { ...ctx.durable, electorate: { ...electorate, unconfirmed: [] } };
   // Until now the primary may have been writing on the promises of the shorter list. So the wait for its lease's end
-  // starts again.
+  // starts again. Spec: ALONE-6
   if (ctx.lease?.epoch === epoch) restartExpiryWait(ctx, ctx.lease);
 }
 

@@ -37,7 +37,7 @@ export function mustWaitForPromises(ctx: StepContext, epoch: Epoch): boolean {
 /**
  * Whether a member has a running promise for a reign that this coordinator does not know. A restored coordinator may
  * have forgotten that reign, and its primary may be writing on such promises. Nobody is elected until they end, or
- * until that primary reports. Logs that once.
+ * until that primary reports. Logs that once. Spec: ALONE-4
  */
 export function mustWaitForForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
   const members = Object.keys(ctx.durable.members).filter((name) => hasPromiseToUnknownReign(ctx, name));
@@ -117,6 +117,9 @@ function isHeldBy({ host, machine, place }: Poll, { holder, long }: PromiseRepor
  * Returns the proof that really applies. If epoch e never opened, its release says nothing about the primary of epoch
  * e-1, which may still be writing on promises. Unless that primary has released its epoch too, the weaker proof that
  * started e is returned.
+ *
+ * For example, db1 writes on promises, and db2 is elected after `expired` and refuses. If the next command carried
+ * `released`, db3's promise would not stand against it, and there would be two writers. Spec: ALONE-4
  */
 export function effectiveProof({ durable }: Pick<ClusterState, "durable">, epoch: Epoch, proof: EndProof): EndProof {
   if (proof !== "released") return proof;

@@ -1,6 +1,7 @@
 /**
  * The part of a switch that concerns connectors with `keep_sessions`. The switch waits while they save and restore
  * their sessions, and reports how many were moved or cut. A failover does not wait for them, and reports later.
+ * Spec: KEEP-2, KEEP-4
  */
 import { type SessionMoves, sumCuts } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
@@ -18,7 +19,7 @@ export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {
 
 /**
  * The hosts whose connectors use `keep_sessions` and have not prepared their sessions for this switch. A host is
- * included until it counts as silent, because its connector keeps serving while its agent restarts.
+ * included until it counts as silent, because its connector keeps serving while its agent restarts. Spec: KEEP-7
  */
 export function unpreparedHosts(state: ClusterState): HostName[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
@@ -33,6 +34,10 @@ export function unpreparedHosts(state: ClusterState): HostName[] {
 export function buildSessionPreparation(state: ClusterState, protocol: number): { prepareFor?: SessionPreparation } {
   const { plan, settings } = state.durable;
   if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
+  /**
+   * The transactions of readers on the target get `drainMs` to end before anybody is held. With `noKill`, or for a host
+   * that shuts down, they get that time during the hold instead. Spec: KEEP-7
+   */
   const readers = !plan.noKill && !isStoppedByHost(state, plan.primary) && { readersMs: settings.drainMs };
   return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target, ...readers } } : {};
 }
@@ -70,7 +75,7 @@ export function extendWhileSaving(ctx: StepContext): void {
   const saved = listSessionMoves(ctx, ctx.durable.epoch).reduce((sum, { parked, moved }) => sum + parked + moved, 0);
   if (saved < ctx.live.progressMark + MIN_PROGRESS || !areSessionsLeaving(ctx)) return;
   // After half of `switchMs` the timeout is no longer extended and the remaining sessions are cut, so that no connector
-  // can make the switch time out.
+  // can make the switch time out. Spec: KEEP-2
   if (ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs / 2) return;
   ctx.live = { ...ctx.live, progressMark: saved, stepAt: ctx.live.at };
 }

@@ -276,7 +276,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 function advanceSavingSessions(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (unpreparedHosts(ctx).length > 0 && waited < extraWaitMs(plan.step)) return;
   // After a longer wait the primary must prepare again, because a transaction may have become long and the checkpoint
-  // old.
+  // old. Spec: KEEP-7
   if ((waited < LONG_TRANSACTION_MS || isStoppedByHost(ctx, plan.primary)) && isTargetNear(ctx, plan))
     beginHold(ctx, plan);
   else beginStage(ctx, plan);

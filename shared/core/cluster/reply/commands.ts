@@ -368,7 +368,7 @@ function followsAlready(
 ): boolean {
   const { receiver, health } = server;
   // A server keeps reporting a stream from a vanished address until its own timeout, so the agent's connection test
-  // takes precedence over that report.
+  // takes precedence over that report. Spec: CHOOSE-9
   if (health.unreached && !sameEndpoint(health.unreached, upstream)) return false;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;

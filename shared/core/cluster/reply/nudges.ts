@@ -1,7 +1,7 @@
 /**
  * Selects the hosts that an agent nudges (tells to poll now) after its own poll has advanced an operation. These are
  * the hosts that the operation waits for, and those that must fetch something that clients wait for. All others poll as
- * usual, because their polls would only take CPU time from these hosts.
+ * usual, because their polls would only take CPU time from these hosts. Spec: PEER-1
  */
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";

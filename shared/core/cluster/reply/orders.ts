@@ -119,7 +119,7 @@ export function isReadable(
   // Readers' locks could delay the log that the winner must apply before its promotion (Spec: CHOOSE-10).
   if (phase.kind === "collecting" && phase.salvage.kind === "fetching" && phase.salvage.winner === name) return false;
   if (role !== "replica" || (state !== "online" && !isMissedInOutage) || isPromoted) return false;
-  // A bulk load can make a replica miss a probe, which must not disconnect its readers.
+  // A bulk load can make a replica miss a probe, which must not disconnect its readers. Spec: READ-1
   if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report) && !isSlowToAnswer(ctx, name)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // A replica that gives wrong results serves no readers, even if it is the last one. Spec: DEFECT-4

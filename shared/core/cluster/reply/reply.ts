@@ -268,7 +268,11 @@ function endedEpoch(ctx: StepContext, poll: Poll): number | null {
 /**
  * The route for writers, which tells connectors for how long they may send writes to the primary. It never outlasts the
  * primary's lease, or a connector could send writes to the old primary after a successor has opened. Null leaves the
- * connector's present route as it is. Spec: SWITCH-2, ALONE-1, DOOR-1
+ * connector's present route as it is.
+ *
+ * An operator's assertion does not wait for it, so a successor can then open up to 2 s (with the defaults) before a
+ * route has expired. A connector that hears the coordinator ends the old sessions with its next poll.
+ * Spec: SWITCH-2, ALONE-1, DOOR-1
  */
 function readWriteRoute(ctx: StepContext): Route | null {
   const { durable } = ctx;
@@ -286,7 +290,7 @@ function readWriteRoute(ctx: StepContext): Route | null {
   // them.
   if (validMs === null) return null;
   // The lease is over by the coordinator's count, but the primary may still write on promises. Connectors then get
-  // their route from the primary's own agent.
+  // their route from the primary's own agent. Spec: DOOR-6
   if (validMs <= 0 && !hold && isHolderOpen(ctx, phase.primary)) return null;
   if (!endpoint || validMs <= 0) return closed;
   return { service: "read-write", epoch, target: { member: phase.primary, ...endpoint }, hold, validMs };
@@ -294,7 +298,7 @@ function readWriteRoute(ctx: StepContext): Route | null {
 
 /**
  * Whether somebody is stopping the primary's server. It refuses new sessions then, so connectors make clients wait for
- * its successor.
+ * its successor. Spec: DOOR-1
  */
 function isStopping({ live }: StepContext, phase: Phase): boolean {
   const troubles = phase.kind === "reigning" ? (live.hosts[phase.primary]?.poll.server?.health.troubles ?? []) : [];
@@ -360,6 +364,7 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
 /**
  * Whether a replica that serves readers has not been heard yet, and the coordinator has not listened long enough to
  * call it silent. No read-only route is sent then, because one without that replica would disconnect its readers.
+ * Spec: READ-1
  */
 function isReaderUnheard(ctx: StepContext): boolean {
   const { durable, live } = ctx;
