@@ -1,7 +1,8 @@
 /**
  * The server versions that the tests have run on. The agent's warning, `npm run test:versions` and the table in
  * docs/reference/versions.md all come from this list. A version that is not listed is accepted or refused by its
- * features. Spec: FOUND-7
+ * features. Only setup and `--check` do that for MariaDB and MySQL: the agent itself refuses neither for its version.
+ * Spec: FOUND-7
  */
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";

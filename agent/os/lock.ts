@@ -121,7 +121,11 @@ function writePid(file: number): void {
   }
 }
 
-/** Takes the lock of a data directory. The lock does not cover another directory that later replaces it. Spec: ID-7 */
+/**
+ * Takes the lock of a data directory. The lock does not cover another directory that later replaces it. So a clone is
+ * locked before it takes that place, and a directory that an operator puts there is locked at the agent's next start.
+ * Any account that may read the directory, such as one of its group, can hold this lock. Spec: ID-7
+ */
 export function lockData(directory: string): boolean {
   const file = lock(directory, constants.O_DIRECTORY | constants.O_RDONLY);
   if (file !== null) dataLocks.push(file);

@@ -1,5 +1,6 @@
 /**
- * Confines an unexpected error to the session or task in which it occurred, so that the process survives. Spec: PROC-1
+ * Confines an unexpected error to the session or task in which it occurred, so that the process survives. A periodic
+ * task that has ended in this way begins again only with the next agent. Spec: PROC-1
  */
 import { redactPasswords } from "#shared/domain/secret-text.ts";
 

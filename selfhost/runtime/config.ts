@@ -110,7 +110,11 @@ export class CannotStart extends Error {
 /**
  * Returns a digest of this machine and the objects' folder, which tells this coordinator from a copy that runs
  * elsewhere. It includes the MAC addresses. A cloned machine has the same machine id and files as its original, but
- * needs different MAC addresses to run alongside it. Spec: ONE-1
+ * needs different MAC addresses to run alongside it.
+ *
+ * A container sees neither the machine's id nor its network devices. So the image sets `REX_MACHINE_ID` to the kernel's
+ * boot id and the volume's device, and a new container with the same volume has the same place. A reboot of that
+ * machine, like a new network card, gives a new place although nothing was copied. Spec: ONE-1
  */
 export function computePlace(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];

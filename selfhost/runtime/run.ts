@@ -148,7 +148,8 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
 }
 
 /**
- * Starts workerd, checks its health, and starts the TLS proxy if there is one. Only then does it print the address.
+ * Starts workerd, checks its health, and starts the TLS proxy if there is one. Only then does it print the address. If
+ * a file cannot be written, as on a full disk, it stops workerd again, and leaves each file complete or absent.
  * Spec: ID-8
  */
 async function start(

@@ -1,6 +1,6 @@
 /**
  * `rex coordinator remove`: stops this host's coordinator, and deletes its state, including its secret and the key of
- * its CA. Spec: FOUND-12
+ * its CA. It is refused while an agent still reports. Spec: FOUND-12
  */
 import { existsSync, lstatSync, readdirSync, realpathSync, rmSync } from "node:fs";
 import { join } from "node:path";

@@ -89,7 +89,7 @@ function compareValues(pair: ProfilePair): Difference[] {
   });
 }
 
-/** Rates a pair of differing values. Returns null if the difference is to be ignored. */
+/** Rates a pair of differing values. Returns null if the difference is to be ignored. Spec: ALIKE-2 */
 function rateDifference(
   pair: ProfilePair,
   name: string,

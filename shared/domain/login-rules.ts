@@ -23,7 +23,7 @@ export interface RejectedLogin {
 /**
  * A class of logins. Role membership, patterns and host names cannot be resolved here, so each of them matches only the
  * same text. `all` stands for any name that no rule mentions. `address` is a name, or a network in the form that
- * `networkToBits` returns.
+ * `networkToBits` returns. Spec: ALIKE-2
  */
 interface LoginClass {
   transport: string;

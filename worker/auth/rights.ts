@@ -61,7 +61,10 @@ export class Rights {
     return refuse("forbidden", `token ${caller.token.id} is of kind '${stored.kind}', which has no right to ${right}`);
   }
 
-  /** An agent may act only for its own host. Spec: ID-1, TOKEN-3 */
+  /**
+   * An agent may act only for its own host. Otherwise one leaked token could release every primary's reign.
+   * Spec: ID-1, TOKEN-3
+   */
   refuseHost(caller: Caller, host: string): Refused | null {
     if (caller.kind === "admin") return null;
     if (caller.kind === "monitor") return refuse("forbidden", MONITOR_READ_ONLY_MESSAGE);

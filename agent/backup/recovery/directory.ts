@@ -1,6 +1,6 @@
 /**
  * The directory of a recovery. Until the recovery has succeeded, a marker file says that it is unfinished, and names
- * the process that is working there.
+ * the process that is working there. The next recovery there removes what a killed process has left. Spec: BACKUP-6
  */
 import { realpathSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -1,6 +1,6 @@
 /**
  * Hands listening sockets to a new connector process without closing them. They come from systemd or from the previous
- * connector. Spec: PROC-4
+ * connector. If `host` has changed, the ports are closed and opened again instead. Spec: PROC-4
  */
 import { once } from "node:events";
 import { existsSync } from "node:fs";

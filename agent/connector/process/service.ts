@@ -1,6 +1,10 @@
 /**
  * The lifecycle of a connector process: it takes over the ports, follows the agent's messages, drains after an upgrade,
- * and exits. Spec: PROC-3, PROC-4
+ * and exits.
+ *
+ * It outlives a restart or a crash of its agent, but ends when systemd stops the agent's unit, or the agent gets
+ * SIGINT. Beside an agent without root it has that agent's account, and so could read the agent's files.
+ * Spec: PROC-3, PROC-4
  */
 import { createServer, type Socket } from "node:net";
 import { dropRoot } from "../../os/account.ts";

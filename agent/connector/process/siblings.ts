@@ -1,6 +1,9 @@
 /**
  * Links the connector processes of this host while an old one drains. A driver cancels a statement over a new
- * connection, which reaches the newest process, so each process must know the others' sessions. Spec: PROC-4
+ * connection, which reaches the newest process, so each process must know the others' sessions.
+ *
+ * A `KILL QUERY` that could end a commit's wait is sent only after all processes have noted it, and is refused if one
+ * does not respond. On PostgreSQL, a cancel from another process is detected only by the server's warning. Spec: PROC-4
  */
 import { withTimeout } from "../../os/deadline.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";

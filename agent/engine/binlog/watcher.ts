@@ -1,4 +1,7 @@
-/** Watches a MariaDB or MySQL server that somebody else manages. */
+/**
+ * Watches a MariaDB or MySQL server that somebody else manages. It tries no commit, and logs in with no account of the
+ * operator's that it was not given. Spec: FOUND-13
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { SpaceWatch } from "../space.ts";
 import { BEFORE_BOOTSTRAP } from "../conditions.ts";

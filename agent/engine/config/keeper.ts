@@ -1,7 +1,10 @@
 /**
  * Stores the current version of the `rex config` settings (the document) in the state directory, and derives the
  * server's configuration files from it. If a crash, a copy or a rewind changes those files, they are corrected before
- * the next start, or within seconds on a running server. Spec: APPLY-1
+ * the next start, or within seconds on a running server.
+ *
+ * A change is recorded as unfinished before its first write, so that the previous document is put back after a crash. A
+ * fence, a freeze, a promotion or a start cancels a trial or a change, and never waits for it. Spec: APPLY-1
  */
 import { join } from "node:path";
 import {

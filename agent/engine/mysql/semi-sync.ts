@@ -114,7 +114,7 @@ async function haveCommitsEnded(control: Control, timeoutMs: number): Promise<bo
  * A commit keeps waiting after its session is killed, so the agent then acts as a replica and acknowledges it. The
  * order makes that safe. The log position is read first, so every waiting commit before it shows up in `gtid_owned`
  * afterwards. `KILL` has closed each of those sockets by the time it returns, and only then is the position
- * acknowledged.
+ * acknowledged. Spec: REBUILD-7
  */
 async function abandonCommits(
   control: Pick<Control, "connection" | "deadline" | "withExtraConnection">,

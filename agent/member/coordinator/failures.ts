@@ -3,6 +3,7 @@
  *
  * None of them says anything about a reign: the lease runs until it expires, while the agent asks for promises and
  * polls again. They are distinguished only for operators. Each is logged once per outage, with what to check.
+ * Spec: NET-1
  */
 import type { Logger } from "pino";
 import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";

@@ -4,7 +4,11 @@ import { existsSync, realpathSync, statSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { readMacAddresses } from "#shared/net/hardware.ts";
 
-/** Returns a digest of this machine and the state directory, or undefined if a clone could have the same digest. */
+/**
+ * Returns a digest of this machine and the state directory, or undefined if a clone could have the same digest. An
+ * application container has no digest. If it restarts within one boot, its location is the same and its release counts.
+ * After a reboot of its machine it may be a copy. Spec: ID-16
+ */
 export function readMachine(stateDirectory: string): string | undefined {
   const cards = readMacAddresses().filter(isUnique);
   // A system container has only virtual network cards. Docker's MAC addresses do not count, because it derives them

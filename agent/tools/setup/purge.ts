@@ -82,7 +82,7 @@ export function removeIfEmpty(directory: string): void {
 
 /**
  * Throws a SetupError if the other members still depend on this one, or might. Otherwise returns whether this is known
- * to be the last member with an agent. Never throws for a host that the coordinator no longer knows.
+ * to be the last member with an agent. Never throws for a host that the coordinator no longer knows. Spec: FOUND-12
  */
 export async function checkSafeToPurge(
   host: Host,

@@ -83,7 +83,8 @@ const REPORTED: ReadonlyMap<string, DefectKind> = new Map([
 
 /**
  * The defect for each requirement of the host check (`rex agent --check`). It applies if the host's last check has
- * failed that requirement.
+ * failed that requirement. That check can be hours old, or five minutes if it has failed. `validate` renews it.
+ * Spec: DEFECT-1
  */
 const CHECKED: ReadonlyMap<string, DefectKind> = new Map([
   ["streaming-to", NO_STREAMS],

@@ -145,7 +145,8 @@ export interface MemberDifference extends Difference {
 
 /**
  * Compares the member's last profile with the last primary's, and returns the differences, the worst first. Returns
- * null if they cannot be compared. Spec: ALIKE-2
+ * null if they cannot be compared. That is so, for example, in a coordinator that started after the primary had failed,
+ * because profiles are kept only in memory. Spec: ALIKE-2, ALIKE-4
  */
 export function differencesFor(state: ClusterState, name: MemberName): MemberDifference[] | null {
   const reference = lastPrimary(state);

@@ -3,6 +3,9 @@
  * So a replica's wrong address or closed port would show only after its promotion. The primary therefore probes each
  * replica now and then. The other members probe only when a decision depends on the result, because each attempt costs
  * the server a login.
+ *
+ * Hosts with only a connector do not probe, nor do agents before protocol version 4. Any server that answers at a
+ * member's address counts as that member's. Spec: REACH-1
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { ReachOrder } from "../../domain/messages.ts";

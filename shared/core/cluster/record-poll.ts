@@ -137,7 +137,9 @@ function isReadmittedWithOtherState(ctx: StepContext, poll: Poll): boolean {
  * Records the timeline of a member's log, and detects a log that only looks like part of the known history. If the
  * agent has lost its state, the log may be from a forgotten reign whose timeline number was reused. That is assumed if
  * the timeline belongs to another member's reign, and this member was never seen on it. Positions cannot tell the two
- * timelines apart, so the member is marked with `isStray`, and must be cloned again. Spec: ID-15
+ * timelines apart, so the member is marked with `isStray`, and must be cloned again. `pg_rewind` would see no
+ * difference either, and refuse. A replica that somebody moved to a new timeline while its agent was refused is marked
+ * too. Spec: ID-15
  */
 function recordMemberTimeline(ctx: StepContext, { host, server }: Poll): void {
   const timeline = server?.position?.timeline ?? 0;
@@ -151,7 +153,8 @@ function recordMemberTimeline(ctx: StepContext, { host, server }: Poll): void {
 
 /**
  * Accepts an agent that has lost its state, at an operator's request. The worst is assumed of what it has forgotten:
- * its log may have writes of every epoch that it was ever given.
+ * its log may have writes of every epoch that it was ever given. It may also have given a promise, so it leaves the
+ * electorate. Otherwise it could be opened beside a primary that still writes on that promise. Spec: ID-3
  */
 function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Poll): void {
   const own = ctx.durable.reigns.filter((reign) => reign.member === host).map((reign) => reign.epoch);

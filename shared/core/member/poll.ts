@@ -156,7 +156,7 @@ function buildCommonFields(
 
 /**
  * Drops the results of the host check, which can be many times larger than the rest of the poll. On a poor link they
- * could keep the poll from getting through, and the lease would expire.
+ * could keep the poll from getting through, and the lease would expire. Spec: JOB-1
  */
 function withoutCheck(jobs: JobRuns): JobRuns {
   const { check: _, ...others } = jobs;

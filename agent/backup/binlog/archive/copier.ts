@@ -153,7 +153,7 @@ export class Copier {
         return true;
       }
       // Detects a jump in the sequence numbers that may hide a missing transaction. A jump within this server's own
-      // reign is harmless, because a MariaDB primary may skip numbers.
+      // reign is harmless, because a MariaDB primary may skip numbers. Spec: BINLOG-3
       const isJump = next.position > state.position + 1 && (state.timeline !== reign || next.timeline !== reign);
       const after = isJump ? next.position - 1 : state.position;
       if (after >= want.last || next.timeline !== wanted) return decline("stopped");

@@ -1,6 +1,7 @@
 /**
  * Formats and parses the names of archived files. A name describes the file's content, so one directory listing gives
  * the whole history. Appended data becomes visible to readers only when the file is renamed to include it.
+ * Spec: BINLOG-1
  */
 
 /** An archived file, which holds consecutive transactions of one timeline. */

@@ -1,6 +1,6 @@
 /**
  * Finds damaged archive files while members still have the binary log to replace them. A damaged file is renamed to end
- * in `.damaged`.
+ * in `.damaged`. Spec: BINLOG-3
  */
 import { truncate } from "node:fs/promises";
 import type { Segment } from "./names.ts";

@@ -1,6 +1,7 @@
 /**
  * Tests new settings on a scratch server: a temporary, empty server that also gets the host's own options. Sizes and
- * paths are not tested here, but on the first replica that gets the change. Spec: APPLY-3
+ * paths are not tested here, but on the first replica that gets the change. The same applies to encryption keys, and to
+ * the variables of plugins that are installed only in the real data. Spec: APPLY-3
  */
 import { randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";

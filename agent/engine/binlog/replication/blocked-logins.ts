@@ -5,7 +5,9 @@
  *
  * A new primary therefore blocks such statements until its replicas are connected. If the deadlock arises later, after
  * a replica has disconnected, the agent terminates the sessions of the waiting commits. Their clients see no success.
- * The agent itself cannot log in during the deadlock, so it opens spare sessions in advance. Spec: SYNC-11
+ * The agent itself cannot log in during the deadlock, so it opens spare sessions in advance. An agent that starts
+ * during the deadlock has none. It reports that new connections hang (FENCE-8), and the primary is replaced or
+ * restarted (FENCE-2). Spec: SYNC-11
  */
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";

@@ -110,7 +110,8 @@ export function assertNoLockout(
 }
 
 /**
- * Lists the rules that may match the login, up to the first that certainly does. Null stands for the end of the file.
+ * Lists the rules that may match the login, up to the first that certainly does. Null stands for the end of the file. A
+ * rule with a host name or a pattern counts as one that may match. Spec: APPLY-4
  */
 function listCandidateRules(rules: readonly HbaRule[], login: HbaLogin): (HbaRule | null)[] {
   const found: (HbaRule | null)[] = [];

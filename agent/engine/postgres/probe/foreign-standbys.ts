@@ -135,7 +135,10 @@ export class ForeignStandbys {
   }
 }
 
-/** Returns how many acknowledgements a commit must wait for, so that at least `k` come from `members` themselves. */
+/**
+ * Returns how many acknowledgements a commit must wait for, so that at least `k` come from `members` themselves. If the
+ * set has no member to spare, commits therefore also wait for a slow foreign standby. Spec: SYNC-10
+ */
 export function countRequiredAcks(
   { k, members }: { k: number; members: readonly string[] },
   contested: readonly ContestedName[],

@@ -43,7 +43,7 @@ const MAX_SLOT_NAME = 63;
  * configuration, or empty.
  *
  * An active slot counts as a member's only if it is named after one. If a member streams through a slot with another
- * name, that member's agent drops the slot.
+ * name, that member's agent drops the slot. Spec: FOUND-14
  */
 export function classifySlots(
   all: readonly Slot[],

@@ -74,7 +74,8 @@ export function isBehindPrimary(state: ClusterState): boolean {
 
 /**
  * Makes the primary's document the current one. That is safe because the primary gets a document last, after it has
- * worked on a replica. Spec: CONFIG-6
+ * worked on a replica. What `config undo` would have brought back is lost. If the primary is replaced before this
+ * coordinator has heard it, its successor's document counts, even if that is older. Spec: CONFIG-6
  */
 export function adoptFromPrimary(ctx: StepContext): void {
   const member = activePrimary(ctx);

@@ -30,7 +30,7 @@ type ConfigRequest = Extract<OperatorRequest, { kind: ConfigChange["kind"] }>;
 
 /**
  * These commands are refused during a change. They would promote or restart a replica whose new document is not
- * verified yet, or start a second change.
+ * verified yet, or start a second change. Spec: CONFIG-4
  */
 const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "config",

@@ -6,6 +6,10 @@
  *
  * After a failure, the members whose turn had begun go through the same steps with the previous document, in reverse
  * order.
+ *
+ * With the primary last, a limit that may not be lower on a standby rises on the replicas first. But a value that harms
+ * only a server that accepts writes, or only under load, passes on the replicas. `config undo` takes it back.
+ * Spec: CONFIG-3
  */
 import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";

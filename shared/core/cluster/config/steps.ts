@@ -86,7 +86,11 @@ export function commitConfig(ctx: StepContext, change: ConfigChange): void {
 /**
  * Fails a change and starts to undo it. From now on, every reply tells its member to apply the previous document. The
  * remaining steps only restart and verify the members. If the change is already being undone, a further fault only
- * skips the member whose turn it is. Spec: CONFIG-4
+ * skips the member whose turn it is.
+ *
+ * The primary is not switched for the undo. A replica that wins a failover meanwhile is told to apply the previous
+ * document before its promotion. One whose server is being restarted is no candidate until it runs again.
+ * Spec: CONFIG-4
  */
 export function failConfigChange(ctx: StepContext, change: ConfigChange, { code, member, detail }: ConfigFault): void {
   const { op, step, reached } = change;

@@ -187,7 +187,8 @@ export function emitUnprotected(
 
 /**
  * Tracks for how long an open server has not answered its agent. Such a server may still serve clients, with settings
- * that nobody checks. The interval stops growing when the server is no longer open.
+ * that nobody checks. The interval stops growing when the server is no longer open. It is kept only in memory, so a
+ * coordinator that restarts forgets it. Spec: WATCH-4
  */
 export function trackUnresponsiveTime(
   known: LiveHost | undefined,

@@ -20,7 +20,10 @@ export type BootstrapStatus =
 
 /**
  * Decides from the members' reports whether the dataservice can be bootstrapped with the named primary.
- * Spec: FOUND-2, FOUND-10
+ *
+ * The adoption of a writable primary never expires. Suppose that it is refused because the server is down for a moment.
+ * If epoch 1 expired, another member would be promoted. The owner could then start the first server, which an agent
+ * only observes before the bootstrap, and there would be two writers. Spec: FOUND-2, FOUND-10, FOUND-3
  */
 export function evaluateBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapStatus {
   const names = Object.keys(state.durable.members);

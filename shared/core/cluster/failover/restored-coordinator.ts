@@ -256,7 +256,7 @@ function acceptClaims(ctx: StepContext, name: MemberName): void {
 
 /**
  * Whether this epoch number was given out twice, before and after the restore, and opened both times. Only the member
- * that the table of reigns names gets a lease.
+ * that the table of reigns names gets a lease. Spec: ID-9
  */
 function isOpenedByAnother({ durable }: StepContext, { attempted, host }: Poll): boolean {
   return durable.reigns.some(({ epoch, member: name, opened }) => epoch === attempted && opened && name !== host);
@@ -382,7 +382,10 @@ function markReignOpened(
 
 /**
  * Reconstructs the phase, the members' states, the policy and the counters from the reports. `waived` are the members
- * that have not reported, and that an operator has declared dead. Spec: ID-9, STANDBY-5
+ * that have not reported, and that an operator has declared dead.
+ *
+ * An automatic recovery that was under way begins again. Nobody knows any more whether a forgotten failover was
+ * lossless, so the rebuild of its old primary reports lost writes. Spec: ID-9, STANDBY-5
  */
 function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
   const { waived, mayStayAutomatic } = how;
@@ -496,7 +499,7 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
   const deposed = last?.host ?? getPhasePrimary(ctx);
   // An operator must choose the next primary if a member has not reported (it may have more log), if a log has
   // diverged, or if no member was writable in the newest epoch. That includes the case that no member was ever opened,
-  // because a server may then still be running unmanaged.
+  // because a server may then still be running unmanaged. Spec: ID-9, STANDBY-5
   const isOlder = !last || last.ownEpoch < epoch;
   const mustAsk = waived.length > 0 || isOlder || polls.some(({ host }) => identity(ctx, host).isStray);
   const code = mustAsk ? "coordinator-restored" : "not-automatic";

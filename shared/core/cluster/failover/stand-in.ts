@@ -22,7 +22,8 @@ export function findBestReachable(
 /**
  * Returns `best`, or a reachable candidate instead if `best` is unreachable. The replacement is made only if the
  * election could also succeed with the host of `best` down. Log that only `best` has is then lost, because nobody can
- * fetch it. That never includes a synchronously acknowledged commit. Spec: REACH-2
+ * fetch it. That never includes a synchronously acknowledged commit. A member that is passed over with more log needs a
+ * rebuild. If `best` is elected, clients can write once its address is corrected. Spec: REACH-2
  */
 export function replaceIfUnreachable(
   state: ClusterState,

@@ -23,7 +23,7 @@ import { setAndConfirm } from "../confirmations.ts";
 
 /**
  * An installation number is a time in seconds, multiplied by this, plus a random value. So the later of two takeovers
- * has the higher number.
+ * has the higher number. Spec: ONE-1
  */
 const NUMBERS_PER_SECOND = 2 ** 20;
 /**
@@ -85,7 +85,7 @@ export function takeOver(
 /**
  * Lets `restore` run while a takeover waits for the members' confirmation. That is safe, because the members that the
  * operator declares dead in `restore` cannot be opened by another coordinator. It is refused while agents of an older
- * version poll: they have had no reply yet, and would be declared dead although they are running.
+ * version poll: they have had no reply yet, and would be declared dead although they are running. Spec: ONE-4
  */
 export function restoreDuringTakeover(ctx: StepContext, restore: () => ClusterResponse): ClusterResponse {
   const hasOldAgents = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
@@ -192,7 +192,7 @@ export function unconfirmedMembers(state: ClusterState): MemberName[] {
 /**
  * The members that another coordinator could open. While the primary holds its reign, the other coordinator can end it
  * only by timeout, and can then elect only from the electorate. After a release, any member can be elected. If this
- * state is outdated, the newest electorate may name members that it does not know.
+ * state is outdated, the newest electorate may name members that it does not know. Spec: ONE-3
  */
 export function electableElsewhere(state: ClusterState, hosts: Record<HostName, { poll: Poll }>): MemberName[] {
   const { phase, electorate, members } = state.durable;

@@ -7,6 +7,10 @@
  * acknowledged. Until the log reaches that far again, the member is not elected and counts for no read quorum. Even
  * afterwards its earlier acknowledgements do not count, because it may have acknowledged more after the last poll that
  * reported a position.
+ *
+ * For example, db2 alone acknowledges a commit, and its volume is then restored from a snapshot. When the primary dies,
+ * db2 would look like a replica that is slightly behind, and the commit would be lost. If every member was put back,
+ * nobody is elected, and an operator decides.
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { LogPoint, Poll } from "../../../domain/messages.ts";

@@ -111,7 +111,7 @@ export function deferToStandby(state: ClusterState, poll: Poll, at: number): Clu
 
 /**
  * Whether no member has polled recently. Routers are refused then, because a router that gets replies would never
- * follow the members to the standby.
+ * follow the members to the standby. Spec: STANDBY-3
  */
 function hearsNoMember({ durable: { members, settings }, live }: ClusterState, at: number): boolean {
   const lastMemberPollAt = Math.max(0, ...Object.keys(members).map((name) => live.hosts[name]?.handledAt ?? 0));
@@ -121,7 +121,7 @@ function hearsNoMember({ durable: { members, settings }, live }: ClusterState, a
 /**
  * Makes a coordinator that returns from an outage answer nobody for a moment, in case its standby is just taking over.
  * A reply would give a member a summary of newer state (a voucher) than the standby's copy has. The standby would then
- * have to recover as after a restore from a backup.
+ * have to recover as after a restore from a backup. Spec: STANDBY-3
  */
 function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at: number): ClusterState | null {
   const { durable, live } = state;

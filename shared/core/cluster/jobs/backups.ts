@@ -20,7 +20,7 @@ import {
 const SAME_ROUND_MS = 3_600_000;
 /**
  * A scheduled backup that was cancelled for a switch, a failover or work on its server is retried after this pause, up
- * to `MAX_TRIES` attempts in all.
+ * to `MAX_TRIES` attempts in all. Spec: BACKUP-2
  */
 const RETRY_MS = 30_000;
 const MAX_TRIES = 3;

@@ -199,7 +199,7 @@ export function wasCancelled({ code }: JobRecord): boolean {
 
 /**
  * Picks the member to run a job. In order, it prefers a member whose last job of this kind has not failed, a replica,
- * the `preferred` member, and the member that ran the last good job.
+ * the `preferred` member, and the member that ran the last good job. Spec: BACKUP-1, VERIFY-1
  */
 export function pickJobMember(state: ClusterState, spec: ListedJobSpec, primary: MemberName): MemberName | undefined {
   const { members, settings } = state.durable;

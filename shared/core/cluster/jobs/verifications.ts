@@ -21,7 +21,7 @@ import {
 
 /**
  * The pause after a verification that failed without a verdict on the backup. It quadruples with each further such
- * failure.
+ * failure. After a verdict, the next verification waits for a new backup, or for the interval. Spec: VERIFY-1
  */
 const RETRY_MS = 30_000;
 /**

@@ -74,7 +74,7 @@ export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
   return stopping.length > 0;
 }
 
-/** The target's defects that stop a switch that is not forced. */
+/** The target's defects that stop a switch that is not forced. Spec: DEFECT-3 */
 function findTargetBlockers(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
   // A setting that awaits a restart of the primary does not count, because the switch is that restart.
   const pending = settingsAwaitingRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());

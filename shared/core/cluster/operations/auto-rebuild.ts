@@ -71,7 +71,8 @@ export function buildAutomaticRebuild({ durable }: ClusterState, name: MemberNam
 
 /**
  * Whether a member must be told to cancel an automatic copy. While it copies, it cannot be elected or count for a read
- * quorum, and a copy from a host that has lost power would hang. Spec: REBUILD-3
+ * quorum, and a copy from a host that has lost power would hang. The copy is also cancelled when an operator excludes
+ * the member, or turns `autoRebuild` off. Spec: REBUILD-3
  */
 export function mustCancelCopy(state: ClusterState, name: MemberName): boolean {
   const { commands, members, settings, epoch } = state.durable;

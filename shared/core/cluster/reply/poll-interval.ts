@@ -6,6 +6,7 @@
  * needed next (nudges.ts). All others poll a little faster than at rest, in case a nudge is lost.
  *
  * `pollInOperationMs` is 20 ms by default. At 50 ms, waiting for the next poll was the largest idle part of a failover.
+ * Spec: POLL-7
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
