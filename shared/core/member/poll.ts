@@ -190,7 +190,7 @@ export function getReceiver({ durable, live }: Pick<MemberState, "durable" | "li
   if (streaming) return { state: "streaming", upstream: findUpstreamName(durable.upstream, configured) };
   if (configured) return { state: "ended", upstream: findUpstreamName(durable.upstream, configured) };
   // A freeze is reported only once it was carried out. Before that the server may still receive log, and the election
-  // would rely on a position that is not final.
+  // would rely on a position that is not final. Spec: FREEZE-2
   return live.frozenOp === null ? { state: "none" } : { state: "frozen", op: live.frozenOp };
 }
 
