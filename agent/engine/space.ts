@@ -10,7 +10,7 @@ import { problemReport, type Observation } from "./engine.ts";
 
 /**
  * How long `wasDiskFull` stays set after the disk was last full. MariaDB and MySQL retry a write that found no space
- * only once a minute.
+ * only once a minute. An agent that restarts forgets that a disk was full. Spec: FENCE-10
  */
 const RETRY_MS = 70_000;
 
@@ -29,7 +29,8 @@ interface Disk {
 }
 
 /**
- * Tracks how long a disk has been full, so that the coordinator can replace a primary that has no space left.
+ * Tracks how long a disk has been full, so that the coordinator can replace a primary that has no space left. That
+ * means less than 1 MiB free. A disk without a free inode is reported too, but ends a reign only by a stall.
  * Spec: FENCE-10
  */
 export class SpaceWatch {

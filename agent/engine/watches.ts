@@ -9,7 +9,8 @@ import { awakeMs } from "../os/awake-clock.ts";
 
 // `AcceptWatch` checks whether a primary still responds to new connections. The agent's own session is long-lived, and
 // keeps working without the process or thread that accepts new ones. So the agent connects periodically, and waits for
-// the server's first byte. Any byte will do: a server that is full or rejects the login has still responded.
+// the server's first byte. Any byte will do: a server that is full or rejects the login has still responded. A packet
+// filter in front of the TCP port is not noticed here, and replicas are not watched. Spec: FENCE-8
 
 /**
  * Opens a connection, and calls `onEnd` when the server has responded or the connection has failed. Returns a function
@@ -134,6 +135,10 @@ export class UpstreamWatch {
 
   /**
    * Adds to an observation how long the upstream has been unreachable, its address, and whether it refuses connections.
+   *
+   * That is reported only for an upstream that was reached before, so a port that is closed everywhere causes one
+   * failover at most. A refused login is an answer. A silent host is noticed when TCP keepalive ends the idle
+   * connection, after 11 s. Spec: FENCE-9
    */
   annotate(observation: Observation): Observation {
     if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;

@@ -4,7 +4,7 @@
  * database server.
  *
  * It starts nothing, and writes none of the agent's files. It also does not release the epoch (declare that the server
- * can no longer write in it). An agent does that when it finds the server dead.
+ * can no longer write in it). An agent does that when it finds the server dead. Spec: PROOF-2, GUARD-3
  */
 import { statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
@@ -34,17 +34,20 @@ import { listenAsGuardian } from "./socket.ts";
 
 /**
  * How often the clocks are read while a lease runs. One long timer would not do, because timers do not advance while
- * the machine is suspended.
+ * the machine is suspended. Spec: GUARD-2
  */
 const POLL_EVERY_MS = 250;
 /**
  * After its own start the guardian waits this long before it kills, because the agent may know of a lease extension
- * that is not on disk yet.
+ * that is not on disk yet. Spec: GUARD-2
  */
 const START_TIMEOUT_MS = 500;
 const RETRY_KILL_MS = 20;
 const HOUSEKEEPING_MS = 5_000;
-/** The guardian exits after this long without an agent and without a server. */
+/**
+ * The guardian exits after this long without an agent and without a server. It also exits when the state directory is
+ * gone, unless the server may still be writable. Spec: GUARD-4
+ */
 const IDLE_MS = 60_000;
 
 export interface GuardianOptions {
@@ -287,7 +290,7 @@ function readDirectoryId(directory: string): string | null {
 
 /**
  * Reads the lease state from the agent's files. Returns null if they are unreadable, and the caller then keeps the last
- * report.
+ * report. Spec: GUARD-2
  */
 export function readStoredLeaseView(stateDirectory: string): LeaseView | null {
   const state = readJson(join(stateDirectory, "state.json"));

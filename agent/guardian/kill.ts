@@ -38,7 +38,7 @@ export async function killAll(dataDirectory: string, shouldContinue: () => boole
   return areAllGone() ? killed.size : null;
 }
 
-/** Kills the processes. The postmaster is suspended first, so that it cannot fork new ones. */
+/** Kills the processes. The postmaster is suspended first, so that it cannot fork new ones. Spec: GUARD-1 */
 function killProcesses(pids: number[], postmaster: number | null): void {
   const isKnown = postmaster !== null && pids.includes(postmaster);
   if (isKnown) signal(postmaster, "SIGSTOP");

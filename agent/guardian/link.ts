@@ -63,7 +63,10 @@ export class GuardianLink {
     this.#connect();
   }
 
-  /** Resolves to true as soon as a guardian is connected, or to false after `timeoutMs`. */
+  /**
+   * Resolves to true as soon as a guardian is connected, or to false after `timeoutMs`. An agent that starts beside a
+   * writable server does not wait for this, because its lease is running. Spec: GUARD-4
+   */
   async waitUntilConnected(timeoutMs: number): Promise<boolean> {
     if (this.#isConnected) return true;
     return new Promise((resolve) => {

@@ -5,7 +5,7 @@
  */
 
 const TICK_MS = 250;
-/** A longer gap between ticks is taken for a pause, and counts as one tick. */
+/** A longer gap between ticks is taken for a pause, and counts as one tick. Spec: FENCE-11 */
 const MAX_GAP_MS = 1_000;
 
 /** When the clock was last read, or null unless pauses are being detected. */

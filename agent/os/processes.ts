@@ -1,6 +1,7 @@
 /**
  * Finds a server's processes by their working directory, which is the data directory. The parent process is no guide,
  * because the children of a dead PostgreSQL postmaster are adopted by init, and may still acknowledge writes.
+ * Spec: PROOF-2
  */
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import { basename, dirname } from "node:path";
@@ -149,7 +150,7 @@ function guessOwner(directory: string): number | null {
 /**
  * A process with the server's account and program name cannot be inspected. It may belong to the server, so the agent
  * must not claim that the server has stopped. This happens to an agent that runs as root in a container without
- * CAP_SYS_PTRACE.
+ * CAP_SYS_PTRACE. Such an agent does not even start. Spec: PROOF-2
  */
 export class CannotSeeProcesses extends Error {
   /** The process that cannot be inspected, or null if it is the data directory that cannot. */
@@ -209,7 +210,7 @@ function hasWorkingDirectory(pid: number, directory: DirectoryIdentity): boolean
 /**
  * Whether a process whose working directory cannot be read may be the server. It decides from what every account can
  * see: the process's owner, program name and mounts. A different mount namespace does not rule the process out:
- * systemd's PrivateTmp creates one, and a container can have the directory as a volume.
+ * systemd's PrivateTmp creates one, and a container can have the directory as a volume. Spec: PROOF-2
  */
 function looksLikeServer(pid: number, { owner, path }: DirectoryIdentity): boolean {
   try {

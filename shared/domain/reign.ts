@@ -152,13 +152,17 @@ export function listUnopenedEpochs(reigns: readonly Reign[], epoch: Epoch): Epoc
 /**
  * How far a reported timeline number may be above all numbers that the coordinator has assigned. Manual promotions
  * cannot explain a larger gap, so such a report is false. Trusting it would make every later promotion take far too
- * long, because a promotion needs one file for each timeline number that it skips.
+ * long, because a promotion needs one file for each timeline number that it skips. Spec: OPEN-9
  */
 export const TIMELINE_LEEWAY = 100;
 
 /**
  * Chooses the timeline for a new reign that continues `position`. It is above all assigned timelines, and also above
- * `seen` as far as `TIMELINE_LEEWAY` allows. Spec: OPEN-9
+ * `seen` as far as `TIMELINE_LEEWAY` allows.
+ *
+ * Two servers that are promoted from the same position could otherwise choose the same number, with identical history
+ * files. Suppose db1 opens unseen and db4 follows it, and then db3 is promoted. db4 would stream from db3, on top of
+ * records that db3 never had, and everything would look healthy. Spec: OPEN-9
  */
 export function nextTimeline(reigns: readonly Reign[], position: Position, seen = 0): number {
   const highestAssigned = Math.max(position.timeline, ...reigns.map((reign) => reign.timeline));

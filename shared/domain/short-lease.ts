@@ -13,14 +13,19 @@ export const MIN_LEASE_MS = 1_800;
 export const MIN_LONG_LEASE_MS = 3_000;
 /** The longest pause between two polls under a short lease. */
 export const SHORT_LEASE_POLL_MS = 200;
-/** A short lease is renewed when this much is left, so that the port stays open for at least another 0.65 s. */
+/**
+ * A short lease is renewed when this much is left, so that the port stays open for at least another 0.65 s.
+ * Spec: LEASE-7
+ */
 const SHORT_LEASE_THRESHOLD_MS = 1_650;
 
 export function isShortLease(ttlMs: number): boolean {
   return ttlMs >= MIN_LEASE_MS && ttlMs < MIN_LONG_LEASE_MS;
 }
 
-/** A lease of this length or more is meant to outlast disturbances, and is extended every `RENEWAL_MS`. */
+/**
+ * A lease of this length or more is meant to outlast disturbances, and is extended every `RENEWAL_MS`. Spec: LEASE-7
+ */
 const MIN_TOLERANT_LEASE_MS = 12_000;
 export const RENEWAL_MS = 1_000;
 /** A poll that arrives this much too early still renews the lease. */

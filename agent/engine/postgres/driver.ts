@@ -488,7 +488,7 @@ class PostgresDriver implements Driver {
     const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid, checkpoint);
     if (!outcome.ok) return outcome;
     // If no process was found but the socket still accepts connections, the server runs in a namespace that the agent
-    // cannot see.
+    // cannot see. Spec: PROOF-2
     const socket = getSocketPath(this.#options);
     if (await isListening(socket))
       throw new Refusal("server-still-answers", `${socket} answers, but no process was seen`);

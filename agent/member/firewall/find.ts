@@ -131,7 +131,10 @@ function whyRefused({ code, detail }: { code: string; detail: string }): Problem
   }
 }
 
-/** Returns a problem if other accounts can reach the server's Unix socket, which the firewall does not filter. */
+/**
+ * Returns a problem if other accounts can reach the server's Unix socket, which the firewall does not filter.
+ * Spec: KERNEL-5
+ */
 function whySocketOpen(server: ServerConfig): ProblemWithRemedy | null {
   if (server.engine === "postgres" && socketAdmitsOnly(getServerPaths(server), server.user)) return null;
   return listSocketDirectories(server).reduce<ProblemWithRemedy | null>(
@@ -181,7 +184,7 @@ function whyOtherSocket(server: ServerConfig): ProblemWithRemedy | null {
 
 /**
  * Returns a problem if another program listens on the same port at another address. The rules close the port on every
- * address of the host, so that program would be cut off too. `kernel_door = "require"` accepts that.
+ * address of the host, so that program would be cut off too. `kernel_door = "require"` accepts that. Spec: KERNEL-5
  */
 function whyShared(
   { connector }: AgentConfig,

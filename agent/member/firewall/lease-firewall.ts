@@ -4,7 +4,7 @@
  *
  * If an administrator flushes the table, the next lease extension restores it. Until then only the agent and the
  * guardian enforce the lease. That is a risk, because the coordinator relies on the firewall, and allows them no time
- * to stop the server. A host where the table is flushed regularly should have `kernel_door = "off"`.
+ * to stop the server. A host where the table is flushed regularly should have `kernel_door = "off"`. Spec: KERNEL-1
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
@@ -170,7 +170,8 @@ export class LeaseFirewall implements FirewallPort {
 
   /**
    * Whether `rule` reopens a closed port for another reign. Bytes that the server could not send in the previous reign
-   * must not leave then. Spec: KERNEL-2
+   * must not leave then. An agent that has just started does not know of that reign, and does not wait for them.
+   * Spec: KERNEL-2
    */
   #reopens(rule: FirewallRule): boolean {
     const installed = this.#installed;
@@ -235,7 +236,10 @@ export class LeaseFirewall implements FirewallPort {
 
   /**
    * Removes the firewall of a dead or read-only server, once the kernel holds none of that server's unsent bytes. Those
-   * bytes may acknowledge a write that ran while the port was closed, so they must not leave. Spec: KERNEL-2
+   * bytes may acknowledge a write that ran while the port was closed, so they must not leave.
+   *
+   * An agent that starts after the server's death looks for them at the configured port only. One that cannot look does
+   * not remove the rules. Spec: KERNEL-2, KERNEL-3
    */
   async #remove(isSuperseded: () => boolean): Promise<EngineOutcome> {
     const endMs = performance.now() + ORPHANS_MS;

@@ -1,7 +1,7 @@
 /**
  * A long-running `nft -i` process for lease extensions. Starting a process for each extension would cost as much CPU
  * time as everything else that an idle agent does. In interactive mode, `nft` applies each line atomically, and prints
- * nothing on success.
+ * nothing on success. Spec: KERNEL-3
  */
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { refusedOutcome, ENVIRONMENT, timeoutOutcome, nft, unref } from "./nft.ts";

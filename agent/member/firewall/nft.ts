@@ -53,7 +53,7 @@ export function nft(
 /**
  * An `nft` process that is started in advance and waits for its script. Starting `nft` takes longer than running a
  * script, and clients are waiting for a new primary's firewall. When the agent exits, the process's input closes, and
- * it ends without changing anything.
+ * it ends without changing anything. Spec: KERNEL-3
  */
 export class SpareNft {
   #child: ChildProcess | null = null;

@@ -3,7 +3,7 @@
  * kernel, because `nft` was removed or the host is out of resources.
  *
  * The rules last only as long as the boot and the network namespace, so the file names both. It needs no fsync, because
- * a crash that loses the file also loses the rules.
+ * a crash that loses the file also loses the rules. Spec: KERNEL-3
  */
 import { readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";

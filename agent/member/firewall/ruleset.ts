@@ -21,6 +21,7 @@
  * A closed port resets both ends of a session. Otherwise the client would wait forever, and the server's kernel would
  * retransmit the acknowledgement once the rules are gone. Resets always pass, because they can only end a session.
  * Clients are not reset with `ss -K`, which needs a running process, another program and a kernel option.
+ * Spec: KERNEL-1, KERNEL-2
  */
 
 /** The firewall of one server. */
@@ -159,7 +160,10 @@ const MAKE_RESET = "@th,104,8 set 0x14";
  * Builds the chains for a closed port, which reset both ends of each session. `reject` resets only a packet's sender,
  * and a client that is waiting for a response sends nothing. So the server's first packet to each client is rewritten
  * into a reset, whose data TCP discards. When the server retransmits that packet, it is rejected, which resets the
- * server's end. New connections are dropped instead of rejected, because the port may open again. Spec: KERNEL-2
+ * server's end. New connections are dropped instead of rejected, because the port may open again.
+ *
+ * If the reset is lost, or the kernel refuses rules that rewrite packets, a client gets its error when it next sends
+ * something, such as a TCP keepalive. Spec: KERNEL-2
  */
 function closedChains(canRewrite: boolean): string[] {
   const families = canRewrite ? Object.entries({ ip: "ipv4_addr", ip6: "ipv6_addr" }) : [];

@@ -31,7 +31,7 @@ import { MAX_TAIL_RESPONSE_BYTES, TAIL, type TailRequest } from "./tail.ts";
 import { PollRelay, type Destination } from "./tunnel.ts";
 import { pause, repeat } from "../../os/wait.ts";
 
-/** The minimum interval between polls that are triggered by nudges. */
+/** The minimum interval between polls that are triggered by nudges. Spec: PEER-1 */
 const NUDGE_INTERVAL_MS = 20;
 /**
  * The timeout of a request for a promise. The next request may be sent before it has passed. A slow response is still

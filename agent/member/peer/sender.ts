@@ -1,4 +1,4 @@
-/** Sends nudges. Nothing waits for them, and one that fails is not sent again. */
+/** Sends nudges. Nothing waits for them, and one that fails is not sent again. Spec: PEER-1 */
 import type { PeerTarget } from "./signed-request.ts";
 import type { PeerLinks } from "./links.ts";
 import { NUDGE } from "./requests.ts";

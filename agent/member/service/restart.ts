@@ -10,7 +10,7 @@ import { announce } from "../coordinator/announce.ts";
 
 /** A lease is extended when a third of it is used, so a long lease always has about this much left. */
 export const LONG_LEASE_MS = (RESTART_LEASE_MS * 2) / 3;
-/** systemd kills an agent that has not exited after 10 s. */
+/** systemd kills an agent that has not exited after 10 s. Spec: LEASE-11 */
 const PROLONG_TIMEOUT_MS = 5_000;
 const ANNOUNCE_INTERVAL_MS = 1_000;
 const CHECK_INTERVAL_MS = 50;

@@ -231,7 +231,11 @@ function becomeReplica(ctx: StepContext, name: MemberName): void {
   setState(ctx, name, "failed", { kind: "dataserver-stopped" });
 }
 
-/** Sets a replica's state from its report. The most serious fault is checked first. Spec: STATE-3 */
+/**
+ * Sets a replica's state from its report. The most serious fault is checked first. A slow, delayed or paused replay is
+ * no fault, and neither is a large transaction that is still being received: the replica stays ONLINE, and the age of
+ * its data is shown. Spec: STATE-3
+ */
 function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): void {
   const record = member(ctx, name);
   if (host.poll.server?.report.state === "stopped") {

@@ -17,7 +17,7 @@ export function hasRegainedSpace(state: ClusterState, name: MemberName): boolean
 
 /**
  * Resets the backoff of a member's server starts and automatic recoveries as soon as its full disk has free space
- * again.
+ * again. Spec: FENCE-10
  */
 export function retryWithSpace(ctx: StepContext, poll: Poll, before: Poll | undefined): void {
   if (!reportsFullDisk(before) || reportsFullDisk(poll)) return;

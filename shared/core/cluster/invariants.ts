@@ -70,7 +70,8 @@ const clusterInvariants: Record<string, Invariant> = {
     a.operation !== null ||
     isRebuiltFromMembers(a, b) ||
     (isWatched({ durable: b }) && b.epoch === a.epoch),
-  // Otherwise the old primary could still accept writes when the new one opens. Spec: PROOF-5
+  // Otherwise the old primary could still accept writes when the new one opens. For example, a switch's target may have
+  // opened although its replies were lost. Spec: PROOF-5
   "an epoch is followed only after its end was proved": (before, after) => {
     if (after.durable.epoch === before.durable.epoch) return true;
     // These epochs were started earlier, by a coordinator whose state was later lost.

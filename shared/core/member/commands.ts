@@ -203,7 +203,9 @@ export function beginOpening(
 /**
  * Refuses an `adopt` or `promote`, and releases its epoch: this member guarantees never to write in it, not even for a
  * late copy of the command. So the coordinator can elect another member without waiting for the lease to expire.
- * Spec: OPEN-3
+ *
+ * A closed member that is told to fence releases the epoch too. In MAINTENANCE, where no time ends a reign, a promotion
+ * that never arrived could not be ended otherwise. Spec: OPEN-3
  */
 function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf<"promote">, code: RefusalCode): void {
   const { phase } = ctx;

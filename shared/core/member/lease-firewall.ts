@@ -12,7 +12,7 @@
  * the port. Then the server is fenced, and its next promotion goes without a firewall.
  *
  * Rules that could not be removed keep the port closed. So no server is made writable while unknown rules may be
- * installed.
+ * installed. Spec: KERNEL-3
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Clocks } from "../../domain/clocks.ts";
@@ -147,7 +147,7 @@ function recordFailure(
   }
   const isReliedOn = durable.lease?.hasLeaseDoor === true;
   // The previous agent's rules were only assumed to be installed. If the kernel refuses new rules, it may have lost
-  // those too.
+  // those too. Spec: KERNEL-3
   const isInDoubt = isPresumed && isReliedOn && code === "nft-refused";
   // The installed firewall still closes the port in time, so the server can stay writable. A retry may succeed before
   // the port closes.
@@ -169,13 +169,13 @@ export function giveUpFirewall(ctx: StepContext): void {
 function chooseRule({ phase, durable, live }: StepContext): FirewallRule | null {
   switch (phase.kind) {
     // An agent that has lost its state does not know the server's lease. The coordinator may still rely on an installed
-    // firewall, so the rules are removed only if the server cannot write.
+    // firewall, so the rules are removed only if the server cannot write. Spec: KERNEL-3
     case "observing":
       return acceptsNoWrites(live.view.report) ? { kind: "none" } : null;
     case "closed":
       return { kind: "none" };
     // A clean shutdown needs the port to send the replicas the rest of the log. If it outlasts the lease, the firewall
-    // closes by itself.
+    // closes by itself. Spec: KERNEL-3
     case "fencing":
       return null;
     case "opening":

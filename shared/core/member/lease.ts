@@ -1,7 +1,7 @@
 /**
  * The lease as its holder counts it: by the fastest of three clocks (monotonic, boot and wall time), since *sending*
  * the poll that brought it. The coordinator counts from handling that poll, which is later. So the lease always expires
- * for its holder before the coordinator may promote another member.
+ * for its holder before the coordinator may promote another member. Spec: LEASE-2
  */
 import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import type { HeldLease, MemberDurable } from "./state.ts";
@@ -12,7 +12,7 @@ export function leaseRemainingMs(lease: HeldLease, bootId: string, clocks: Clock
   // than it is.
   if (lease.bootId !== bootId) return 0;
   // The clock that has advanced most counts, because the monotonic clock may stand still while a virtual machine is
-  // paused.
+  // paused. Spec: LEASE-2
   return lease.ttlMs - largestElapsedMs(lease.base, clocks);
 }
 

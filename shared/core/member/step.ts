@@ -77,7 +77,7 @@ type PhaseOf<K extends MemberPhase["kind"]> = Extract<MemberPhase, { kind: K }>;
 export function step(state: MemberState, event: MemberEvent): MemberStep {
   const ctx = beginStep(state, event.clocks);
   // This comes before the event. A process that was suspended may find a lease extension waiting in its socket, and
-  // must fence instead of renewing.
+  // must fence instead of renewing. Spec: LEASE-3
   enforceDeadlines(ctx);
   switch (event.kind) {
     case "finished":
@@ -206,7 +206,8 @@ function resume(ctx: StepContext): void {
   const isWritable = report.state === "running" && report.writable;
   const hasLease = holdsLease(ctx.durable, attempted, { bootId: ctx.live.bootId, clocks: ctx.clocks });
   // The previous agent ended while the server may have been writable. The reign either continues under its lease, or is
-  // ended by a fence.
+  // ended by a fence. A promotion that was still under way is fenced, because this agent cannot know whether the server
+  // is about to open. Spec: CALM-1
   if (attempted > released) {
     // The data directory was replaced by an older copy. It must not continue the reign, because it may lack
     // acknowledged commits.

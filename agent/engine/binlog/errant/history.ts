@@ -44,7 +44,9 @@ export class LogHistory {
   }
 
   /**
-   * Whether the binary log contains everything that the server has written, as far as the agent has seen. Spec: FENCE-7
+   * Whether the binary log contains everything that the server has written, as far as the agent has seen. It must reach
+   * as far as it ever did, and the server must not have been seen to apply or accept writes without logging them.
+   * Spec: FENCE-7
    */
   get isUnbroken(): boolean {
     const { hasLogGap, wroteUnlogged } = readMetadata(this.#dataDirectory);

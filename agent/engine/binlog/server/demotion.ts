@@ -1,6 +1,7 @@
 /**
  * Turns the primary into a replica during a switch, without stopping it. Each step only removes a way to write, so the
- * server can safely be stopped after any of them. Spec: PROOF-8
+ * server can safely be stopped after any of them. If the agent dies before it has stored the release, the guardian or
+ * the next agent ends the epoch by such a stop. Spec: PROOF-8
  */
 import { pollWhilePending, pause } from "../../../os/wait.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
@@ -23,11 +24,14 @@ import {
 /** How often client sessions are terminated while they may keep the server from becoming read-only. */
 const TERMINATE_EVERY_MS = 20;
 const WAKE_EVERY_MS = 5;
-/** The global read lock of a demotion is released after this time if no command to follow or to promote arrives. */
+/**
+ * The global read lock of a demotion is released after this time if no command to follow or to promote arrives.
+ * Spec: PROOF-8
+ */
 const LOCK_MS = 5_000;
 /**
  * How long the read lock is held further if a privileged session is waiting for it. The other replicas get this time to
- * disconnect, so that they cannot receive an errant transaction from that session.
+ * disconnect, so that they cannot receive an errant transaction from that session. Spec: PROOF-8
  */
 const REPLICAS_LEAVE_MS = 1_000;
 const QUERY_TIMEOUT_MS = 1_000;
@@ -36,7 +40,7 @@ const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist W
 
 /**
  * Returns why the server must be stopped instead of demoted, or null if no reason is known. It runs while clients still
- * write, so the demotion itself may still find a reason.
+ * write, so the demotion itself may still find a reason. Spec: PROOF-8
  */
 export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): Promise<string | null> {
   const [account] = (await dialect.demotion.privilegedClients?.(query)) ?? [];
@@ -102,7 +106,7 @@ export class Demotion {
     await setReplicaServerId(query, control.options.applicationName);
     await terminateCurrentSessions(control);
     // Fail if a commit still waits for a replica. Disabling semi-synchronous replication, which comes next, would
-    // report success to its client.
+    // report success to its client. Spec: PROOF-8
     if ((await query(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
     this.#isLogFinal = true;
     await this.#disableSemiSync(control, session);

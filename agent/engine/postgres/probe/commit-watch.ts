@@ -4,7 +4,7 @@
  *
  * The agent tries a commit of its own only if WAL is waiting and the flush position does not advance, or if the server
  * is silent. So it causes no WAL on an idle primary. The test commit writes a logical decoding message, which logical
- * replication sends only to consumers that asked for messages.
+ * replication sends only to consumers that asked for messages. Spec: FENCE-2
  */
 import { connect } from "node:net";
 import { parseLsn, type Lsn } from "#shared/domain/position.ts";
@@ -119,7 +119,13 @@ export class CommitWatch {
  */
 export const SSL_REQUEST = Buffer.from([0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f]);
 
-/** Detects a postmaster that no longer accepts connections, even though existing sessions still work. Spec: FENCE-8 */
+/**
+ * Detects a postmaster that no longer accepts connections, even though existing sessions still work.
+ *
+ * With the defaults the reign ends at most 12 s after a SIGSTOP, and 23 s after any other cause. A login that hangs
+ * after the server's first byte is not noticed. A smart shutdown refuses new sessions, which is an answer, so it ends
+ * no reign. Spec: FENCE-8
+ */
 export function watchPostmaster(dataDirectory: string, socketPath: string): AcceptWatch {
   return new AcceptWatch({
     everyMs: 10_000,

@@ -164,7 +164,8 @@ async function untilSignalRemoved(control: Control): Promise<void> {
 
 /**
  * Waits until the server accepts writes. A promotion removes `standby.signal` just before that, and the file is
- * recreated before a client could notice. Spec: OPEN-4
+ * recreated before a client could notice. If the server dies in the few milliseconds without the file, and somebody
+ * else starts it, it starts writable. Spec: OPEN-4
  */
 async function untilOpen(control: Control, canQuery: boolean): Promise<void> {
   const { dataDirectory } = control.options;

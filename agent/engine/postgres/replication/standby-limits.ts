@@ -1,7 +1,7 @@
 /**
  * Restarts a standby whose limits, such as `max_connections` or `max_locks_per_transaction`, are lower than its
  * primary's. Such a standby stops replaying WAL: up to version 13 it shuts down, and later versions pause until they
- * are restarted. It cannot be promoted, and is soon too stale to read from.
+ * are restarted. It cannot be promoted, and is soon too stale to read from. Spec: OPEN-4
  */
 import { Refusal } from "../../refusal.ts";
 import { type Control, queryOne } from "../connection/control.ts";

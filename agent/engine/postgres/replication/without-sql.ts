@@ -71,7 +71,7 @@ export async function syncWithoutSql(control: Restartable, set: SyncSet): Promis
 /**
  * Whether the agent has started the server since the settings were last written. This compares file times, and the wall
  * clock may have been set back. So callers rely on it only when they have changed no setting themselves, but an
- * earlier, interrupted attempt may have.
+ * earlier, interrupted attempt may have. Spec: OPEN-12
  */
 function hasLoadedSettings(dataDirectory: string): boolean {
   const postmaster = findRunningPostmaster(dataDirectory);

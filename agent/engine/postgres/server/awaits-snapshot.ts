@@ -6,6 +6,10 @@
  * list overflowed, the standby waits for a newer snapshot, which only a running primary writes. So a primary that
  * crashed during a bulk load with savepoints, and was restarted as a standby, accepts no connections. It can still be
  * promoted, or stream from its successor, and either ends the wait.
+ *
+ * Finishing its recovery in single-user mode is no alternative. That works only without `standby.signal`, and writes
+ * records that a successor lacks, so the member would need a rebuild. Such a standby cannot fetch the end of another
+ * server's log, and is not recognized with `update_process_title = off`. Spec: OPEN-12
  */
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn } from "#shared/domain/position.ts";

@@ -4,7 +4,8 @@
  * base backup, and as a standby it waits forever for the end of that backup.
  *
  * A copy of the directory has the same label, and would be corrupt without it. So the agent renames only the exact file
- * that it saw while the primary was running. It identifies that file by inode and ctime, which no copy preserves.
+ * that it saw while the primary was running. It identifies that file by inode and ctime, which no copy preserves. A
+ * snapshot that is rolled back together with the agent's state directory counts as a crash. Spec: OPEN-4
  */
 import { existsSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -54,6 +55,7 @@ export function renameInterruptedLabel(server: ServerPaths): boolean {
 /**
  * Whether the agent cannot tell if `backup_label` belongs to a killed server or to a restored copy. That is the case if
  * it has not recorded the label, and there is a `postmaster.pid`, which a restored copy should not contain.
+ * Spec: OPEN-4
  */
 export function isLabelInDoubt(server: ServerPaths): boolean {
   const { dataDirectory } = server;

@@ -146,7 +146,7 @@ function signalStage(
 ): ShutdownStage | null {
   const postmaster = tryFindPostmaster(dataDirectory)?.pid ?? null;
   // Orphans have no postmaster to signal, and a suspended postmaster forwards no signals, so there is no point in
-  // waiting.
+  // waiting. Spec: FENCE-1
   const cannotForwardSignals = postmaster === null || processState(postmaster) === "T";
   const others = at.pids.filter((pid) => !isArchiving(pid));
   // An immediate shutdown would also kill the running `archive_command`.
@@ -171,7 +171,7 @@ export function killAll(pids: number[], postmaster: number | null): void {
 // checkpoint. There may be a lot left to send: with `archive_mode` on, the server first fills its WAL segment with
 // zeros, 16 MB by default.
 
-/** A replica that hangs delays a fence by no more than this. */
+/** A replica that hangs delays a fence by no more than this. Spec: FENCE-1 */
 const STREAMS_GRACE_MS = 500;
 /**
  * The stream to a switch's successor may stall for this long in addition to `STREAMS_GRACE_MS`, because the switch is
@@ -196,7 +196,7 @@ export class ShutdownStreams {
   /**
    * Whether the shutdown should keep waiting for the WAL senders among `pids`, because they make progress. In a switch
    * only the successor's sender counts. The others are terminated after the grace period, so that the successor gets
-   * all the bandwidth.
+   * all the bandwidth. Spec: FENCE-1
    */
   shouldKeepWaiting(pids: number[]): boolean {
     const senders = pids.filter(isWalSender);

@@ -1,7 +1,7 @@
 /**
  * Distinguishes a point-in-time restore in progress from a recovery target that a finished restore left in the
  * configuration. The agent starts every server as a standby without a target, which would replay the very changes that
- * the restore is meant to undo.
+ * the restore is meant to undo. Spec: OPEN-4
  */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -36,7 +36,7 @@ export function findPendingRecoveryTarget(
 
 /**
  * Whether the recovery target lies after the checkpoint. False for a named restore point and for `immediate`, because
- * their position is unknown.
+ * their position is unknown. Spec: OPEN-4
  */
 function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: string): boolean {
   switch (name) {

@@ -27,7 +27,7 @@ import { startProcess, type ChildProcess } from "../../../os/programs.ts";
 
 const POLL_EVERY_MS = 5;
 const RETRY_EVERY_MS = 100;
-/** How long a start waits for the previous server's archiver to finish its last copy. */
+/** How long a start waits for the previous server's archiver to finish its last copy. Spec: FENCE-1 */
 const ARCHIVER_TIMEOUT_MS = 10_000;
 const LOG_TAIL_BYTES = 2_000;
 
@@ -47,8 +47,8 @@ const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "the s
 
 /**
  * Succeeds when the server reports that it is ready, or is waiting for a snapshot (see `awaits-snapshot.ts`). The
- * caller must check whether it is in recovery. Throws the Refusal `start-refused` before it changes any file.
- * Spec: OPEN-7
+ * caller must check whether it is in recovery. Throws the Refusal `start-refused` before it changes any file. Crash
+ * recovery is waited for as long as it makes progress. Spec: OPEN-7, OPEN-4
  */
 export async function startServer(context: StartContext): Promise<EngineOutcome> {
   const { options, deadline } = context;
@@ -169,7 +169,7 @@ function prepare(options: PostgresOptions): void {
 /**
  * Spawns the server in its own process session, so that whatever kills the agent does not kill the database. Its
  * working directory is the data directory, by which a fence finds it at once. The agent's settings come last, so that
- * they take precedence. Spec: FENCE-5
+ * they take precedence. Fences do not use control groups. Spec: FENCE-5
  */
 function spawnServer(options: PostgresOptions, settings: string[], log: number): ChildProcess {
   const { dataDirectory, binDirectory, port } = options;
@@ -238,7 +238,7 @@ function readLastErrors(log: number, fromByte: number): string {
 
 /**
  * Clears any recovery target that a restore has left in the files, because a standby would stop or promote itself
- * there.
+ * there. Spec: OPEN-4
  */
 const NO_TARGET = [
   FIRST_OWN_SETTING,
@@ -264,7 +264,7 @@ export function startArguments(options: PostgresOptions): string[] {
 
 /**
  * Returns the arguments that raise a standby's connection and lock limits to its primary's, because it cannot start
- * with lower ones. The list is empty if its own settings suffice.
+ * with lower ones. The list is empty if its own settings suffice. Spec: OPEN-4
  */
 export async function raisedSettings(options: PostgresOptions, deadline: Deadline): Promise<string[]> {
   const required = Object.entries(readRequiredSettings(options.dataDirectory) ?? {});

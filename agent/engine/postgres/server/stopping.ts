@@ -4,6 +4,7 @@
  * The archiver only reads WAL and runs a command; it writes nothing that is acknowledged to a client. When its
  * postmaster is gone, it finishes the current copy, marks it as done, and starts no other. Killing it would leave a
  * truncated segment in the archive. So a server whose only remaining process is such an archiver can no longer write.
+ * Spec: PROOF-2, FENCE-1
  */
 import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -49,7 +50,7 @@ export function isWalSender(pid: number): boolean {
  * Whether a process is a WAL sender for a base backup or a logical consumer, rather than for a replica. The server
  * sends a logical consumer all remaining WAL before it writes the shutdown checkpoint. A physical sender's title shows
  * its position, or `START_REPLICATION` if it has just begun. A logical sender's title always shows `START_REPLICATION`,
- * but also names a database; up to PostgreSQL 15, only its open files reveal the database.
+ * but also names a database; up to PostgreSQL 15, only its open files reveal the database. Spec: FENCE-1
  */
 export function isNonReplicaSender(pid: number): boolean {
   const [, who = "", activity = ""] = SENDER.exec(readProcessTitle(pid)) ?? [];

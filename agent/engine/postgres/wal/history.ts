@@ -63,7 +63,7 @@ export function reserveTimelines(dataDirectory: string, { above, below }: { abov
 /**
  * Makes the server archive the empty history files that `reserveTimelines` wrote below its own timeline. A restore to
  * the latest timeline probes one history file after another, and stops at the first gap. Empty files above the newest
- * real timeline are not archived, because the last file that a restore finds must be a real one.
+ * real timeline are not archived, because the last file that a restore finds must be a real one. Spec: OPEN-9
  */
 export function archiveReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");
@@ -78,7 +78,7 @@ export function archiveReservedTimelines(dataDirectory: string): void {
 /**
  * Deletes the empty history files that `reserveTimelines` wrote above the newest real timeline. They are left over from
  * a promotion that never happened, and would make the next start fail. The server itself never writes an empty history
- * file.
+ * file. Spec: OPEN-9
  */
 export function deleteReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");

@@ -9,7 +9,7 @@
  *
  * A server also knows a timeline as soon as the history file has arrived, however far its own WAL is from the fork. If
  * it were promoted before its WAL reached the fork, it would write a history whose switch points go backward, and
- * another server's WAL would count as its own.
+ * another server's WAL would count as its own. Spec: OPEN-10
  */
 import { closeSync, existsSync, fsyncSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";

@@ -11,7 +11,7 @@ import { hasCompleteLog } from "./final-log.ts";
 
 /**
  * How long the primary's clean shutdown may take, once the target has its log. After that the agent stops it by force,
- * and the switch is undone. Finding out how the shutdown has ended may take as long again.
+ * and the switch is undone. Finding out how the shutdown has ended may take as long again. Spec: SWITCH-4, SWITCH-5
  */
 export const STOP_TIMEOUT_MS = 3_000;
 
@@ -83,6 +83,7 @@ function hasAllOfDemoted(state: ClusterState, { position }: MemberServerReport):
 
 /**
  * Whether the agent is still reading its stopped server's log. Without a shutdown checkpoint, only that finds the end.
+ * Agents read the log as it grows, so a switch rarely has to wait for this. Spec: SWITCH-4
  */
 export function isLogBeingRead({ report, isWhole }: MemberServerReport): boolean {
   return report.state === "stopped" && !isWhole;

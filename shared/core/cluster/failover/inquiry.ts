@@ -23,14 +23,18 @@ import {
 import { abortElection } from "./abort.ts";
 import { eligibleMembers } from "./candidates.ts";
 
-/** A stream that has delivered nothing for this long has ended. Log that was still in transit has arrived by then. */
+/**
+ * A stream that has delivered nothing for this long has ended. Log that was still in transit has arrived by then.
+ * Spec: UPSTREAM-1
+ */
 const STREAM_IDLE_MS = 1_000;
-/** A server that gave no clear response is asked again after `afterMs`, and `times` times in all. */
+/** A server that gave no clear response is asked again after `afterMs`, and `times` times in all. Spec: UPSTREAM-1 */
 const RETRY = { afterMs: 5_000, times: 6 };
 
 /**
  * Whether this proof needs an inquiry. It is skipped if two agents report as the old primary: both may be writing on
- * promises, and the replicas stop promising only when they are frozen.
+ * promises, and the replicas stop promising only when they are frozen. It is also skipped for a member that an operator
+ * has welcomed by force, because that asserts the old primary's death. Spec: UPSTREAM-1
  */
 export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndProof): boolean {
   return proof === "expired" && !hasDuplicateAgent(ctx, primary);
@@ -38,7 +42,8 @@ export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndPr
 
 /**
  * Whether the election must begin with an inquiry. It need not if every replica has just asked the old primary's
- * server, during the lease's safety margin (see `mustInquireEarly`).
+ * server, during the lease's safety margin (see `mustInquireEarly`). If one of them heard `writable` then, or brought
+ * no answer in time, all ask again. Spec: KERNEL-4
  */
 export function mustInquire(ctx: StepContext, ended: { epoch: number; primary: MemberName }, proof: EndProof): boolean {
   const { epoch, primary } = ended;
@@ -114,7 +119,7 @@ export function advanceInquiry(ctx: StepContext, phase: PhaseOf<"collecting">): 
     const unanswered = isSeen || !at ? undefined : { at, times: before?.times ?? 1 };
     return abortElection(ctx, { ...rest, ...(unanswered && { unanswered }) }, "upstream-writable", seeingWrites);
   }
-  // A replica that refused the command has not asked the server, so it is still waited for.
+  // A replica that refused the command has not asked the server, so it is still waited for. Spec: UPSTREAM-1
   const isAnswered = answers.every(({ result }) => hasCommandEnded(result) && result.outcome !== "refused");
   if (receiving.length > 0 || (waitedMs < inquiryTimeoutMs(ctx) && (asked.length === 0 || !isAnswered))) return;
   for (const { name, result } of answers) {
@@ -129,7 +134,7 @@ export function advanceInquiry(ctx: StepContext, phase: PhaseOf<"collecting">): 
 /**
  * Whether to repeat the inquiry, because the old primary's server gave no clear response last time and its agent now
  * reports it as read-only. This happens on a host that has just booted: it answers slowly, and the coordinator does not
- * yet believe its agent's release of the epoch (ID-13).
+ * yet believe its agent's release of the epoch (ID-13). Spec: UPSTREAM-1
  */
 export function mayInquireAgain(ctx: StepContext, { unanswered, deposed, proof }: PhaseOf<"vacant">): boolean {
   const { live } = ctx;
@@ -150,7 +155,7 @@ function hasSameAddress({ durable }: ClusterState, name: MemberName, { at }: Unc
 
 /**
  * The inquiry's timeout. Each replica needs one poll to get the command, the time to ask, and another poll for the
- * result.
+ * result. Spec: UPSTREAM-1
  */
 export function inquiryTimeoutMs({ durable }: ClusterState): number {
   const { pollMs, pollTimeoutMs } = durable.settings;

@@ -18,7 +18,11 @@ import { possibleAcknowledgers, expectedAcknowledgers } from "../durability/plac
 import { findReachResult } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
-/** Returns why the running primary must be fenced, or null if it stays. */
+/**
+ * Returns why the running primary must be fenced, or null if it stays. A replica that was silent rejoins the electorate
+ * only when it streams. If a read quorum needs it, a primary that is cut off stays, and commits wait until the cut
+ * ends. Spec: FENCE-2, FENCE-9
+ */
 export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
   const { policy, plan } = ctx.durable;
   // Only a poll of the primary that is being handled right now says how its disk is. During a switch nothing is done,
@@ -28,7 +32,7 @@ export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"re
   const symptom = findSymptom(ctx, primary);
   if (symptom === null) return null;
   // A server that waits for disk space still serves readers, and continues once there is space. If it were stopped, it
-  // might not start again.
+  // might not start again. Spec: FENCE-10
   const isWaitingForSpace = (symptom === "commit-stalled" || symptom === "not-accepting") && isOutOfSpace(ctx, primary);
   const cause = isWaitingForSpace ? "disk-full" : symptom;
   const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isReporting(ctx, name));
@@ -59,8 +63,9 @@ function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
 }
 
 /**
- * Returns the symptom that has lasted for `stallMs`, if any. A hanging disk can cause either of the first two.
- * Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10
+ * Returns the symptom that has lasted for `stallMs`, if any. A hanging disk can cause either of the first two. A
+ * replica of MariaDB or MySQL that has received everything counts as replicating until the next write, or until its
+ * stream times out. Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10
  */
 function findSymptom(ctx: StepContext, primary: MemberName): FailoverCause | null {
   const hasLasted = (ms: number | null | undefined): boolean => (ms ?? 0) >= ctx.durable.settings.stallMs;
@@ -78,7 +83,10 @@ function findSymptom(ctx: StepContext, primary: MemberName): FailoverCause | nul
 /**
  * Whether a replica would be a better primary. That is so if too few acknowledging replicas can reach the primary,
  * while enough of them have been able to reach that replica for `stallMs`. A network link that is down, or has only
- * just come back, does not produce this difference. Spec: FENCE-9
+ * just come back, does not produce this difference.
+ *
+ * Only with `syncSite` `remote` are replicas also told to try the primary, so that one which they have never reached is
+ * replaced too. Spec: FENCE-9
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = requiredAcknowledgements(ctx);

@@ -180,7 +180,7 @@ function recordLoss(ctx: StepContext, phase: Collecting, best: Candidate, candid
   const lost = possibleLoss(ctx, phase, { best, candidates });
   const isInDoubt = lost !== null || ctx.events.some(({ kind }) => kind === "durability-unobserved");
   // On a full disk, MySQL's reported position includes commits that never reach its log. So the amount is left unknown
-  // here, and is measured later in the stopped server's files.
+  // here, and is measured later in the stopped server's files. Spec: FENCE-10
   const isAmountUnknown =
     phase.proof === "released" && best.member !== phase.deposed && isOutOfSpace(ctx, phase.deposed);
   // If the old primary itself wins, it has its own log. That log is complete if it was flushed by a planned stop.

@@ -93,7 +93,8 @@ export function needsPromises(state: Pick<ClusterState, "durable">, { primary }:
 
 /**
  * Whether the primary, or a member that must promise, has sent a poll since `at`. Until then the primary may be writing
- * on promises that the coordinator does not know of. Spec: PROOF-7
+ * on promises that the coordinator does not know of. This does not slow the failover of a dead host, because the
+ * replicas keep polling. Spec: PROOF-7
  */
 export function hasElectoratePolledSince(
   state: Pick<ClusterState, "durable" | "live">,

@@ -72,7 +72,7 @@ import { hasTargetStopped, evaluateSwitchTarget, withMildestDefects } from "./al
 const SETTLE_MS = 30;
 /**
  * How long the target may be without a stream while it reconnects, for example to change to its own replication
- * account. It retries after a second.
+ * account. It retries after a second. Spec: SWITCH-1
  */
 const TARGET_RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
@@ -187,7 +187,8 @@ export function isHolding(step: SwitchStep): boolean {
 
 /**
  * How long the primary's session block lasts before it ends by itself. All steps up to the stop must fit into it.
- * Without an end, a coordinator that vanishes during a switch would lock clients out.
+ * Without an end, a coordinator that vanishes during a switch would lock clients out. The agent also ends the block at
+ * once when it can no longer watch it. Spec: SWITCH-1
  */
 export function blockForMs({ drainMs, flushMs }: ClusterState["durable"]["settings"]): number {
   return drainMs + 2 * flushMs;
@@ -229,7 +230,11 @@ function advanceUndo(
   endPlan(ctx, code, isConfirmed ? servingPrimary(ctx, plan, code) : null);
 }
 
-/** Whether the target cannot take over. A target that a new coordinator instance has not heard yet is not lost. */
+/**
+ * Whether the target cannot take over. A target that a new coordinator instance has not heard yet is not lost. One
+ * whose server misses a probe, as on a busy host, is waited for: for two poll intervals and their timeouts.
+ * Spec: SWITCH-1
+ */
 function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const host = ctx.live.hosts[target];
   if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
@@ -321,7 +326,7 @@ function checkTarget(ctx: StepContext, plan: SwitchPlan): boolean {
 
 /**
  * Whether the target can catch up within moments. Only then do connectors make new clients wait, because that wait
- * lasts until the target has caught up.
+ * lasts until the target has caught up. Spec: SWITCH-3
  */
 function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolean {
   const source = ctx.live.hosts[primary]?.poll.server;
@@ -353,7 +358,7 @@ function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 
 /**
  * Whether a connector may still admit clients. Its report can be outdated: since then an operator may have put it
- * online, or a reply may have told it to stop making clients wait.
+ * online, or a reply may have told it to stop making clients wait. Spec: SWITCH-2
  */
 function mayAdmitClients(
   { durable, live }: StepContext,

@@ -57,7 +57,10 @@ const REPEAT_MS = 500;
 const RETRY_MS = 2_000;
 /** How long a member with less log than before gets to read its own log before it is told to stream. */
 const READ_OWN_LOG_MS = 3_000;
-/** The first pause before a stopped server is started again. It doubles each time, up to `RESTART_MAX_MS`. */
+/**
+ * The first pause before a stopped server is started again. It doubles each time, up to `RESTART_MAX_MS`.
+ * Spec: POLICY-1
+ */
 const RESTART_FIRST_MS = 1_000;
 const RESTART_MAX_MS = 60_000;
 
@@ -271,7 +274,10 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
 /**
  * Fences a writable server, because only the primary may write. A server whose agent only observes it is left alone,
  * unless this member had a reign that was ended without its release. Until that fence, the operator who asserted the
- * end of the reign is responsible for there being only one writer. Spec: POLICY-3, FENCE-3
+ * end of the reign is responsible for there being only one writer.
+ *
+ * That includes a first primary that was never taken over: its server must be kept down until then.
+ * Spec: POLICY-3, FENCE-3
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;

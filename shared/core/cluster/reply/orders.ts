@@ -57,7 +57,10 @@ function isFirstChoice(ctx: StepContext, record: MemberRecord): boolean {
   return isReadable(ctx, record) && isReporting(ctx, record.name) && !isAvoided(ctx, record.name);
 }
 
-/** Whether the sessions of a replica that an operator has shunned may still continue. Spec: ROUTER-2 */
+/**
+ * Whether the sessions of a replica that an operator has shunned may still continue. A connector of protocol version 1
+ * ends them at once. Spec: ROUTER-2
+ */
 export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain, reason }: MemberRecord): boolean {
   if (state !== "shunned" || reason.kind !== "manually-shunned" || drain === null) return false;
   return drain.untilWallMs === null || live.wallMs < drain.untilWallMs;

@@ -62,7 +62,8 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
 
 /**
  * The reply of a dataservice that is only watched. It has only the fields that are listed here, so that no field can
- * tell an agent to change its server. Spec: TRIAL-1
+ * tell an agent to change its server. Agents before protocol version 4 get it without `watched`, and observe as they do
+ * before any bootstrap. Spec: TRIAL-1
  */
 function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
