@@ -231,7 +231,7 @@ export class Probe {
     try {
       return this.#accepts.annotate(await this.#observe());
     } catch {
-      // A failed probe does not prove that the server has stopped.
+      // A failed probe does not prove that the server has stopped. Spec: PROOF-2
       return this.#observeUnanswered({ state: "unresponsive" });
     }
   }
