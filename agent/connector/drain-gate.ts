@@ -7,6 +7,7 @@
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
+ * The second reason holds for half of `drainMs` at most. Readers that fall back to the primary are never let in.
  * Spec: SWITCH-12
  */
 import type { DrainRound, RoundReport } from "#shared/domain/messages.ts";
@@ -19,7 +20,10 @@ const ENTRY_TIMEOUT_MS = 1_000;
 const BEGIN_MS = 100;
 /** A client that comes this soon after the end of a transaction is probably the same thread of the application. */
 const NEXT_TRANSACTION_MS = 100;
-/** Guesses can fail, and a second session can use another connector. So every this many rounds all clients are let in. */
+/**
+ * Guesses can fail, and a second session can use another connector. So every this many rounds all clients are let in.
+ * Spec: SWITCH-12
+ */
 const ROUNDS_PER_FULL_ROUND = 4;
 
 /** A connection, as the gate sees it. */

@@ -114,7 +114,7 @@ export class DrainPass {
 
   /**
    * Delays the next BEGIN of a session that the switch will terminate, so that it ends between two transactions.
-   * Returns whether `request` may be forwarded now.
+   * Returns whether `request` may be forwarded now. Spec: SWITCH-12
    */
   mayPassThrough(request: Buffer, awaitsTermination: boolean): boolean {
     const isBegin = awaitsTermination && isBeginRequest(request);
@@ -136,7 +136,7 @@ export class DrainPass {
  * previous guess at `guessedMs`, that guess was wrong, and it gets the client that has waited longest since then.
  *
  * Letting all clients in would be simpler. But those that wait for their first session would then begin transactions
- * that stall in their turn, and under constant load that need never end.
+ * that stall in their turn, and under constant load that need never end. Spec: SWITCH-12
  */
 export function guessSecondSessions<Client extends Pick<DrainPass, "arrival">>(
   idleSinceMs: readonly number[],

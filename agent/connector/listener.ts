@@ -178,7 +178,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
 
   /**
    * Whether clients that connected before new clients began to be held are still waiting for their server's first
-   * response. Spec: SWITCH-2
+   * response. The connector reports `on-hold` only when none is left, or after a second. Spec: SWITCH-2
    */
   #hasPendingLogins(): boolean {
     const isOpening = [...this.#connections].some(({ isWaitingForResponse }) => isWaitingForResponse);

@@ -1,7 +1,10 @@
 /**
  * Watches the open transactions while a session block waits for them. A client may need a second session to finish its
  * transaction. If that session is idle, it must not be terminated yet. If it is a new one that a connector holds, the
- * transaction stalls, and the coordinator must let it in. Spec: SWITCH-12
+ * transaction stalls, and the coordinator must let it in.
+ *
+ * Idle sessions are spared while the transactions that the block found are open, for half of the drain time at most.
+ * Spec: SWITCH-12
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport, type Transaction, type Transactions } from "#shared/domain/transactions.ts";
@@ -46,7 +49,8 @@ export class DrainWatch {
 
   /**
    * Records a scan. `stalledMs` is null unless a transaction has stalled. `repeaters` are to be terminated: their
-   * clients were let in to finish one transaction, and have stalled in the next, so more rounds would not help.
+   * clients were let in to finish one transaction, and have stalled in the next, so more rounds would not help. A
+   * connector normally delays such a `BEGIN`, but cannot see it under TLS. Spec: SWITCH-12
    */
   record(open: readonly WatchedTransaction[]): { repeaters: number[]; stalledMs: number | null } {
     this.#open = new Map(open.map(({ session, id }) => [session, id]));
@@ -64,6 +68,9 @@ export class DrainWatch {
   /**
    * Call this before terminating sessions, because the server cannot describe their transactions afterwards. It calls
    * `list` if there are repeaters, and once when the drain time is over, which makes every transaction due.
+   *
+   * Some transactions are neither named nor spared, even with `--no-kill`: one that a session begins just as it is
+   * terminated as idle, and one that a direct client begins on a new connection during the block. Spec: SWITCH-10
    */
   async noteDue(
     { repeaters, isDrained }: { repeaters: readonly number[]; isDrained: boolean },

@@ -1,4 +1,4 @@
-/** Undoes the swap of a data directory with a copy, after a crash or when the copy does not work. */
+/** Undoes the swap of a data directory with a copy, after a crash or when the copy does not work. Spec: RECOVER-2 */
 import { existsSync, readdirSync, renameSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";

@@ -19,7 +19,10 @@ const POLL_EVERY_MS = 100;
 /**
  * Carries out `order`, the coordinator's instruction for long transactions, and prepares the stop. The instruction
  * `terminate` only terminates them, and records each in `terminated`, even if it fails part-way. A later
- * `await-rollback` waits for the sessions in that list. Spec: SWITCH-10
+ * `await-rollback` waits for the sessions in that list.
+ *
+ * On MariaDB and MySQL a transaction that is already committing is waited for instead, unless too few replicas stream
+ * to acknowledge it. A transaction may also commit between being listed and being terminated. Spec: SWITCH-10
  */
 export async function prepareSwitch(
   driver: Driver,

@@ -4,7 +4,7 @@
  * A hook only observes, and cannot veto a promotion or fence a server: a script can hang, and on a failed host it does
  * not run at all. For that reason a virtual IP address is left to keepalived. A hook is not killed when the role
  * changes again, which would leave its work half done, and is not retried, because the agent cannot know what a failed
- * run has done.
+ * run has done. Spec: ROLE-1
  */
 import { PassThrough } from "node:stream";
 import type { Logger } from "pino";

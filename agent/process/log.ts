@@ -50,7 +50,10 @@ export class LogStream {
     else this.#dropped += 1;
   }
 
-  /** Resolves when everything is written, or after `timeoutMs`. */
+  /**
+   * Resolves when everything is written, or after `timeoutMs`. An agent that ends gives its reader half a second.
+   * Spec: LOG-1
+   */
   async flush(timeoutMs: number): Promise<void> {
     if (this.#out.writableLength === 0) return;
     await Promise.race([new Promise((resolve) => this.#out.once("drain", resolve)), pause(timeoutMs)]);

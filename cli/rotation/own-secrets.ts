@@ -1,7 +1,7 @@
 /**
  * Replaces the administrator's token and the CA of a self-hosted coordinator and of its standby. After each request all
  * parties still trust each other, so the rotation can be interrupted anywhere. A rerun starts over with fresh secrets.
- * Spec: TOKEN-9
+ * The token changes first, then the CA, and then the hosts' secrets. Spec: TOKEN-9
  */
 import { randomBytes } from "node:crypto";
 import { isPairActive, type CoordinatorAddress } from "#shared/domain/standby.ts";

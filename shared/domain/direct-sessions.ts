@@ -8,7 +8,11 @@ import { pluralize } from "./plural.ts";
 /** The maximum number of addresses in a poll's lists, and the maximum length of each text in characters. */
 export const MAX_CLIENTS = { addresses: 50, text: 80 } as const;
 
-/** A session is *lasting* if it is at least `minAgeMs` old, and its client has sent something within `maxIdleMs`. */
+/**
+ * A session is *lasting* if it is at least `minAgeMs` old, and its client has sent something within `maxIdleMs`. The
+ * age ensures that its connector has reported it, and the activity that it is not left over from a lost host.
+ * Spec: SWITCH-13
+ */
 export const LASTING = { minAgeMs: 5_000, maxIdleMs: 20_000 } as const;
 
 /** The client sessions of a primary that come from one address. */

@@ -298,7 +298,7 @@ export function findConflicts(settings: Settings): SettingProblem[] {
 /** The longest time that a promise may be binding, and therefore the longest wait for a lease to expire. */
 export const MAX_PROMISE_MS = 3_600_000;
 
-/** The longest fence time that an agent may declare. */
+/** The longest fence time that an agent may declare. Spec: TOKEN-3 */
 export const MAX_FENCE_MS = 60_000;
 
 /** How long a coordinator waits after the last grant before the lease counts as expired. Spec: LEASE-4, KERNEL-4 */

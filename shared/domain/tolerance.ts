@@ -18,10 +18,11 @@ import { formatUtcDateTime } from "./utc.ts";
 
 export const DAY_MS = 86_400_000;
 export const SILENCES_KEPT_MS = 30 * DAY_MS;
-/** A longer silence is an outage, which a failover is meant to end. */
+/** A longer silence is an outage, which a failover is meant to end. Spec: SETTING-6 */
 export const MAX_SILENCE_MS = 30_000;
 /**
  * Hosts must be observed for a week before a shorter timing is advised, because backups and snapshots often run weekly.
+ * Spec: SETTING-6
  */
 const MIN_OBSERVED_MS = 7 * DAY_MS;
 

@@ -55,6 +55,9 @@ export const NEW_WATCH: WatchState = { primary: null, loss: null, losses: 0, sin
 /**
  * How a primary stopped accepting writes. `stopped`: there was no sign of a clean shutdown. `restarting`: the server
  * was not seen to stop. `silent`: only the agent stopped reporting, so the server may have kept running.
+ *
+ * `unresponsive`: it did not answer when another server had become writable. Only `stopped`, `silent` and
+ * `unresponsive` are failures, after which Interrex's time is compared with the other manager's. Spec: TRIAL-3
  */
 export type PrimaryLossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "unresponsive" | "silent";
 

@@ -56,7 +56,7 @@ export class TokenTable {
 
   /**
    * Removes a token, and any new token that is waiting to replace it. Whoever held the old token may already have
-   * received the new one.
+   * received the new one. Spec: TOKEN-8
    */
   remove(id: string): void {
     this.#write("DELETE FROM tokens WHERE id = ? OR replaces = ?", id, id);

@@ -9,7 +9,7 @@ import type { App } from "./env.ts";
 
 /**
  * How long a response waits for the hosts to confirm a change. It is longer than the state machine's default wait for
- * confirmations (4 s), and short enough for clients with a timeout of 5 s.
+ * confirmations (4 s), and short enough for clients with a timeout of 5 s. Spec: COMMAND-2
  */
 export const CONFIRMATION_WAIT_MS = 4_500;
 /** A client can allow more, for hosts that poll rarely, with the header `Prefer: wait=SECONDS` of RFC 7240. */

@@ -9,11 +9,15 @@ import type { Doubt, IncidentRecord } from "./record.ts";
 
 /**
  * Writes on the old primary are attributed to an incident for this long after its end. A client that is still connected
- * there writes within this time. Later writes are not attributed to any incident.
+ * there writes within this time. Later writes are not attributed to any incident. Spec: INCIDENT-2
  */
 const LATE_WRITES_MS = 60_000;
 
-/** Records how sure it is that the new primary has all writes. Only an election or a switch gives any assurance. */
+/**
+ * Records how sure it is that the new primary has all writes. Only an election or a switch gives any assurance. Without
+ * one, writes are in doubt from when the successor last had all commits until the old primary's fence was proved.
+ * Spec: INCIDENT-2
+ */
 export function recordSuccessor(
   record: IncidentRecord,
   { epoch, member }: { epoch: number; member: string },

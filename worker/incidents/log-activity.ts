@@ -22,7 +22,7 @@ const IDLE_MS = 800;
 const CLIENT_RETURN_MS = 20_000;
 /**
  * How long to remember a pause in writes that came without any disturbance. Its length shows how long the applications
- * pause by themselves, so shorter pauses are not reported as stalls.
+ * pause by themselves, so shorter pauses are not reported as stalls. Spec: INCIDENT-1
  */
 const USUAL_PAUSE_MEMORY_MS = 60_000;
 

@@ -1,7 +1,11 @@
 /**
  * Determines whether clients can write, as far as the coordinator can tell, and since when they cannot. A late poll
  * alone proves nothing. But if the WAL or binary log was growing steadily and stops at the same moment, writes have
- * stopped too. Spec: INCIDENT-1
+ * stopped too.
+ *
+ * An incident is dated back to its first symptom, or to the last write that a member has seen, and is called an upper
+ * bound if clients may have written meanwhile. Time in which the coordinator heard no member is stated apart.
+ * Spec: INCIDENT-1
  */
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";

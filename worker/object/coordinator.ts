@@ -725,7 +725,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return taken;
   }
 
-  /** Deletes the dataservice and everything that is stored for it. While it has a primary, this needs `force`. */
+  /**
+   * Deletes the dataservice and everything that is stored for it. While it has a primary, this needs `force`. Only who
+   * deleted it remains, in the list of dataservices. Spec: TOKEN-2
+   */
   async remove(caller: Caller, force: boolean): Promise<RpcResult<Deletion>> {
     const found = this.#authorize(caller, "administer");
     if (!found.ok) return found;

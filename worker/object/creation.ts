@@ -123,8 +123,9 @@ export function buildInitialState(create: Create, wallMs: number): DurableState 
 }
 
 /**
- * Returns a refusal if this change would make the settings invalid or contradictory, and null otherwise.
- * Spec: SETTING-1
+ * Returns a refusal if this change would make the settings invalid or contradictory, and null otherwise. A
+ * contradiction that the defaults of version 0.4.0 would have had already refuses no change, because that version
+ * accepts it. Spec: SETTING-1
  */
 export function refuseSettingsChange(durable: Pick<DurableState, "settings">, change: SettingsChange): Refused | null {
   const before = new Set(

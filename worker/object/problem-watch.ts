@@ -22,7 +22,7 @@ import type { Store } from "./store.ts";
 const MIN_REVIEW_GAP_MS = 1_000;
 /**
  * While members poll, their polls cause the reviews, and the alarm is set for this long after the last one. If all fall
- * silent, the alarm's third review raises that, a minute after the last poll at the latest.
+ * silent, the alarm's third review raises that, a minute after the last poll at the latest. Spec: PROBLEM-3
  */
 const FIRST_SILENT_REVIEW_MS = 40_000;
 

@@ -2,7 +2,12 @@
  * Rotates the secrets of a dataservice's hosts. The old and the new secret are both valid until every host has
  * confirmed the new one, and the standby coordinator has a copy of it. Polls drive the rotation, so it needs no
  * console, and survives failovers and restarts. The cluster's state machine is not involved, and no decision depends on
- * it. Spec: TOKEN-7
+ * it.
+ *
+ * In the stage `begun` nothing new is told, and tokens that no agent polls with are revoked. Agents accept both peer
+ * keys from `offered` to `used`. In `used` the writable server changes the replication password, and a member confirms
+ * when its own running server has the new one. It confirms `retired` when it has terminated the login's earlier
+ * sessions. A rotation that is requested after `begun` follows this one, with other secrets. Spec: TOKEN-7
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
@@ -162,6 +167,7 @@ export class Rotations {
   /**
    * Returns the new token to offer to an agent in place of the token `id`, if any. It is offered only once the standby
    * has copied it: an agent keeps only its newest token, and would otherwise be locked out if the standby took over.
+   * Spec: TOKEN-8
    */
   #findTokenToOffer(state: ClusterState, keyring: Keyring, id: string): string | undefined {
     const { store, macs } = this.#options;

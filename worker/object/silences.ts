@@ -1,7 +1,11 @@
 /**
  * Measures how late each host's polls arrive, and stores the host's longest silence of each day. A late poll alone
  * proves nothing, because the coordinator may have been down, or its clock may have been set. So a silence counts only
- * if the host's own clocks show it, or if another host polled on time throughout. Spec: SETTING-6
+ * if the host's own clocks show it, or if another host polled on time throughout.
+ *
+ * A network that fails for all hosts looks like the coordinator's absence, and is not counted. Neither is a cut during
+ * which the coordinator restarts, or a new start of the agent. The silences are stored beside the state, without
+ * changing its version, also while the dataservice is only watched. Spec: SETTING-6
  */
 import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
@@ -22,7 +26,7 @@ import type { Store, StoredSilences } from "./store.ts";
 
 /**
  * A silence with a lost poll counts only if it is longer than this. A single lost poll can be the fault of either the
- * host or the coordinator, and the next poll follows within this time.
+ * host or the coordinator, and the next poll follows within this time. Spec: SETTING-6
  */
 const LOST_POLL_MS = 2_000;
 

@@ -6,7 +6,9 @@
  *
  * Each copy from the active coordinator overwrites the standby's events and outbox, so these messages are stored
  * outside of those tables. Retries need no alarm, because agents' polls or the exchange of copies keep calling this
- * object until the messages are delivered. Spec: PROBLEM-6
+ * object until the messages are delivered.
+ *
+ * Neither `events` nor `webhook deliveries` shows them, and a failed delivery is only logged. Spec: PROBLEM-6
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { installationProblem } from "#shared/core/cluster/problems/dataservice.ts";

@@ -114,7 +114,8 @@ export class Store {
 
   /**
    * Reads the stored state and lease. State that an older version has written is upgraded, so that an operation in
-   * progress can continue after an upgrade too. Spec: SWITCH-8
+   * progress can continue after an upgrade too. What a stored command lacks is filled in, or the command is left out,
+   * because an agent refuses a reply with a command that it cannot read, and with it the lease. Spec: SWITCH-8
    */
   load(): { durable: DurableState; lease: LeaseRecord | null } {
     const reigns = this.#sql

@@ -79,7 +79,8 @@ export async function sendWebhook(
 
 /**
  * Returns how long to wait after `tries` attempts, of which the last ended with this failure. Returns null if the
- * message is given up. Spec: HOOK-4
+ * message is given up. A message that Slack or PagerDuty refuses is given up at once, so that it holds up no other.
+ * Spec: HOOK-4, HOOK-1
  */
 export function retryDelayMs(
   { isGone, isRefused, retryAfterMs: requestedMs }: DeliveryFailure,

@@ -11,7 +11,7 @@ import type { WebhookTable } from "./webhook-table.ts";
 
 /**
  * How many deliveries of each state are kept for a webhook. A receiver with more pending deliveries than this has
- * stopped listening.
+ * stopped listening. Spec: HOOK-1
  */
 export const PENDING_KEPT = 10_000;
 export const DELIVERED_KEPT = 100;
@@ -21,7 +21,7 @@ const PENDING_BATCH = 100;
 /**
  * After this many failures, which take about an hour, a delivery no longer blocks newer ones, because its receiver may
  * reject this message forever. Messages for Slack and PagerDuty always keep their order, because a late one would
- * report an outage that is over.
+ * report an outage that is over. Spec: HOOK-1
  */
 export const ORDERED_TRIES = 12;
 

@@ -36,7 +36,7 @@ function withQuery<T>(options: BinlogOptions, signal: AbortSignal, use: (query: 
 /**
  * Checks that the engine's backup tool would copy the rows of every table. Throws a Refusal that names the tables whose
  * durable rows it would leave out. Returns a warning about tables whose rows are not durable anyway, or null if there
- * are none. Spec: PROVISION-3
+ * are none. It runs before and after a backup. Spec: PROVISION-3
  */
 export async function assertCopiesAll(
   job: Job,

@@ -28,6 +28,7 @@ const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
  *
  * `isDone` tells the caller that it can kill the server. That applies in a switch, where flushing InnoDB's tables is
  * left to the next start. A clean shutdown would then only wait, for a second or more, for its threads to wake up.
+ * Spec: SWITCH-4
  */
 export async function endCommits(
   connection: ServerConnection,

@@ -25,7 +25,7 @@ export async function checkResults({ config, configPath, isAhead }: CheckJobInpu
 
 /**
  * Checks both the configuration file, which takes effect at the agent's next start, and the configuration that the
- * running agent read at its last start.
+ * running agent read at its last start. Spec: VALIDATE-2
  */
 async function checkRunningAndWritten(running: AgentConfig, path: string): Promise<EngineCheck[]> {
   let written: AgentConfig;
@@ -61,7 +61,7 @@ async function runChecks(config: AgentConfig): Promise<EngineCheck[]> {
 
 /**
  * Downgrades a check that failed by a timeout to a warning. On an overloaded host, a timeout does not show that
- * anything is misconfigured. The agent's own probes and polls detect what really hangs.
+ * anything is misconfigured. The agent's own probes and polls detect what really hangs. Spec: VALIDATE-2
  */
 function downgradeTimeout(check: EngineCheck): EngineCheck {
   if (check.ok || !check.hasTimedOut) return check;

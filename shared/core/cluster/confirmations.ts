@@ -31,6 +31,8 @@ import { isElectable } from "./lease/electorate.ts";
 const SLACK_MS = 1_000;
 /**
  * Extra time to confirm `adopt`: the replicas must reconnect, and the primary must learn which of them can succeed it.
+ * After that, or if a member falls silent, the operation fails with `adoption-incomplete`, and the dataservice stays
+ * managed. Spec: TRIAL-5
  */
 const ADOPTION_TIMEOUT_MS = 30_000;
 
@@ -160,7 +162,10 @@ export function owesConfirmation(state: ClusterState, host: HostName): boolean {
   return state.durable.confirmations?.some((each) => mustConfirm(state, host, each)) === true;
 }
 
-/** Whether the host still has to confirm this request. */
+/**
+ * Whether the host still has to confirm this request. An agent before protocol version 4 is never told of a barred
+ * host, and so never confirms that. Spec: COMMAND-2
+ */
 function mustConfirm(state: ClusterState, host: HostName, { awaited, version }: ConfirmationWait): boolean {
   const { durable, live } = state;
   const poll = live.hosts[host]?.poll;

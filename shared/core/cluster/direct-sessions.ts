@@ -1,7 +1,10 @@
 /**
  * Finds the primary's sessions that bypass the connectors. An address alone proves nothing, because NAT changes it and
  * an application can share it with a connector. So only sessions beyond the number that connectors have are reported.
- * Spec: SWITCH-13
+ *
+ * This misses short and idle TCP sessions. If the server sees the connectors through NAT or by host name, it also
+ * misses direct sessions that are fewer than theirs. Nothing is reported while a connector has `send_proxy` or an older
+ * agent. Spec: SWITCH-13
  */
 import { type ClientGroup, type DirectSessions, LASTING } from "../../domain/direct-sessions.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -38,8 +41,8 @@ export function findDirectSessions(state: ClusterState): DirectSessions[] {
 }
 
 /**
- * Says for each connector from which addresses its sessions may come. That is any address, unless the server sees enough
- * sessions from addresses that only the connector's host has.
+ * Says for each connector from which addresses its sessions may come. That is any address, unless the server sees
+ * enough sessions from addresses that only the connector's host has. Spec: SWITCH-13
  */
 function locateConnectors(
   { live }: ClusterState,

@@ -13,7 +13,8 @@ import type { ClusterState } from "./state.ts";
 
 /**
  * Builds the `diverged` field of a reply, which lets the agent compare its log with the primary's. Returns undefined
- * unless the member has diverged from an open primary. Spec: RECOVER-1
+ * unless the member has diverged from an open primary. `mayRepair` allows a reset of its GTIDs, which needs no
+ * permission of the host. Spec: RECOVER-1
  */
 export function buildDivergence(
   state: ClusterState,

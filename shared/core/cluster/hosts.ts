@@ -137,7 +137,7 @@ function addMember(
 /**
  * Creates the stored identity of a new member. If a primary once had this name, the new host's log is assumed to hold
  * writes of that reign, until its reports show otherwise. The identity gets the other members' system identifier, so
- * that no server of another cluster can join.
+ * that no server of another cluster can join. Spec: HOSTS-1
  */
 function addIdentity(ctx: StepContext, name: HostName): void {
   const { identities } = ctx.durable;
@@ -273,7 +273,8 @@ function refuseAsMaybeWriting({ durable: { dataservice } }: StepContext, name: M
 /**
  * Whether the member's server may still accept writes, because its last reign ended only by an operator's assertion,
  * and its agent has not reported a release since. A lease from MAINTENANCE does not expire, so waiting does not rule
- * this out.
+ * this out. Once the member is removed, its agent is refused and can no longer be told to stop it.
+ * Spec: HOSTS-1, HOSTS-3
  */
 function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
   const { reigns } = ctx.durable;
@@ -336,7 +337,8 @@ function removeRouter(ctx: StepContext, name: HostName, by: string): ClusterResp
 
 /**
  * Stores the state that an operator has requested for a connector: online, draining or offline. The host learns it from
- * the reply to its next poll. Spec: ROUTER-1
+ * the reply to its next poll. An agent that restarts while the coordinator is away does not know of the order. Agents
+ * of protocol version 1 take none, so the command is refused for them. Spec: ROUTER-1
  */
 function orderConnector(
   ctx: StepContext,

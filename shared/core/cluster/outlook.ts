@@ -63,7 +63,8 @@ type EndingReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 
 /**
  * Builds the outlook that `why` and `validate` show. `problems` are the current problems, which supply the remedy for
- * each excluded member. Spec: STATE-7
+ * each excluded member. The real outcome can differ, because it depends on how the primary fails: a host that dies can
+ * take the last writes with it. Spec: STATE-7
  */
 export function computeOutlook(state: ClusterState, problems: readonly Problem[]): Outlook {
   const { phase, members } = state.durable;
@@ -110,7 +111,7 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
 /**
  * Returns the members that could be elected now, with their positions. Members report at different moments while the
  * primary keeps writing, so their positions differ by chance. All that were up to date at their last poll therefore get
- * the same position.
+ * the same position. Spec: STATE-7
  */
 function currentCandidates(
   state: ClusterState,

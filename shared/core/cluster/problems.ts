@@ -38,7 +38,7 @@ import { hostBlockers } from "./watch/blockers.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
- * Spec: STATE-6
+ * A coordinator that hears none of several members says only that, because it may itself be cut off. Spec: STATE-6
  */
 export function listProblems(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = [...revokedProblems(state), ...refusedProblems(state)];

@@ -1,6 +1,7 @@
 /**
  * Lists what a dataservice still lacks for production, each item with the commands that fix it. No decision depends on
- * this. Spec: VALIDATE-3
+ * this. It cannot see whether a person reads the messages, or whether the file of the coordinator's backup still
+ * exists. A rotation of the administrator's token alone does not outdate that backup. Spec: VALIDATE-3
  */
 import { NOT_KEPT } from "../../domain/cut-forecast.ts";
 import { formatDuration } from "../../domain/durations.ts";

@@ -66,7 +66,7 @@ export function evaluateReadiness(
 
 /**
  * Adjusts the result for a watched dataservice. It is ready when `adopt` would be accepted, and a failover would then
- * succeed. Spec: TRIAL-2
+ * succeed. `ls` does not list what only `adopt` lacks. Spec: TRIAL-2
  */
 function beforeAdoption(state: ClusterState, view: ReadinessView): ReadinessView {
   const isNew = ({ code, member }: Problem) =>

@@ -117,7 +117,10 @@ export function lacksRemovedLog(state: ClusterState, name: MemberName, forMs = r
   return progress.received < Number(parseLsn(logStart)) && progress.stillMs >= forMs;
 }
 
-/** Whether a replica has applied the log up to `position`. A delayed replica only has to have received it. */
+/**
+ * Whether a replica has applied the log up to `position`. A delayed replica only has to have received it.
+ * Spec: RESTART-1
+ */
 export function hasCaughtUp(state: ClusterState, name: MemberName, position: Position): boolean {
   const server = state.live.hosts[name]?.poll.server;
   if (server?.health.delay && server.position) return recordsEnd(server.position) >= recordsEnd(position);

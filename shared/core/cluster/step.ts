@@ -184,7 +184,8 @@ function runRequest(ctx: StepContext, request: () => ClusterResponse): ClusterRe
 
 /**
  * Moves the machine's clock to the time of the event. A long gap between two events means that the coordinator itself
- * was paused or cut off, so that gap is not counted as the agents' silence. Spec: LEASE-5, STATE-8
+ * was paused or cut off, so that gap is not counted as the agents' silence. Otherwise the first request after the gap
+ * would fail all replicas, and with synchronous durability replace the primary. Spec: LEASE-5, STATE-8
  */
 function advanceClock(ctx: StepContext, event: ClusterEvent): void {
   const { live, durable } = ctx;

@@ -38,8 +38,8 @@ function isRunning({ phase }: Pick<MemberState, "phase">, taskId: number): boole
 
 /**
  * Handles the end of a rebuild. After a success the data directory holds none of this member's own writes. It gets a
- * new id (`incarnation`), so that the commits which it acknowledged earlier no longer count as stored here.
- * Spec: RECOVER-2, RECOVER-3
+ * new id (`incarnation`), so that the commits which it acknowledged earlier no longer count as stored here. After a
+ * failure it stays damaged, unless the failure's code says that nothing was touched. Spec: RECOVER-2, RECOVER-3
  */
 export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
   if (outcome.ok) {

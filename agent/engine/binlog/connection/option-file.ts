@@ -15,7 +15,8 @@ export function readPassword(file: string | null, account: string): string {
 
 /**
  * Returns an account's options, with dashes in their names. An option without a value counts as "1". The file is read
- * at each call, so that a changed password needs no restart.
+ * at each call, so that a changed password needs no restart. It is parsed as the servers' own tools parse it.
+ * Spec: LOGIN-2
  */
 export function readAccountOptions(file: string | null, account: string): Map<string, string> {
   // Only the agent reads this file, so it can be more lenient than the servers' tools: it accepts CR as a line end, and

@@ -91,7 +91,7 @@ export interface ErrantSearchResult {
 }
 
 const QUERY_TIMEOUT_MS = 5_000;
-/** At most this many errant transactions are read. */
+/** At most this many errant transactions are read. Spec: LOSS-2 */
 const MAX_READ = 10_000;
 
 /**

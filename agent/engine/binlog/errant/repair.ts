@@ -27,7 +27,9 @@ const LOCK_TIMEOUT_S = 20;
 /**
  * Removes the errant GTIDs from the running server. Returns a description of the repair, or null if the server needs a
  * copy instead. If it fails with `clone-failed` or `called-off`, the server's GTIDs are unchanged. If it fails with
- * `clone-stuck`, the server has lost all its GTIDs. Spec: RECOVER-1, RECOVER-2
+ * `clone-stuck`, the server has lost all its GTIDs.
+ *
+ * The transactions are read and compared again under the global read lock. Spec: RECOVER-1, RECOVER-2
  */
 export async function repair(
   control: RebuildContext,

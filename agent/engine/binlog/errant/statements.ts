@@ -104,7 +104,7 @@ export async function describeTransaction(
 
 /**
  * Whether the event can be part of a promotion's update of `interrex.service`. That update is harmless, because the
- * next promotion overwrites the row, and this member replicates the new value.
+ * next promotion overwrites the row, and this member replicates the new value. Spec: RECOVER-1
  */
 function isPromotionEvent(event: BinlogEvent, tables: ReadonlyMap<number, string>): boolean {
   if (STATEMENT_TEXT.has(event.type)) return true;

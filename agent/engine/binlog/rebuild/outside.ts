@@ -30,7 +30,7 @@ const SYSTEM_TABLESPACE = "innodb-data-file-path";
 
 /**
  * Returns why replacing the data directory would not replace all of the server's data, with a remedy, or null if it
- * would. Spec: PROVISION-1
+ * would. With data files elsewhere, the server would mix the copy with its old files. Spec: PROVISION-1
  */
 export function findExternalDataFiles(
   options: BinlogOptions,

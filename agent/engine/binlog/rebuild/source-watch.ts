@@ -9,7 +9,7 @@ import { type WatchedCopy, withCopyWatch } from "../../copy-watch.ts";
 import { type ConnectionTarget, isServerError, ServerConnection } from "../connection/connection.ts";
 
 const PING_EVERY_MS = 2_000;
-/** How long a copy may go without both growth and a response from its source. */
+/** How long a copy may go without both growth and a response from its source. Spec: PROVISION-2 */
 const SILENCE_MS = 20_000;
 
 /** Runs `copy`, and rejects with the reason if it had to be aborted. */

@@ -93,7 +93,7 @@ export function whyCopyIncomplete(tables: readonly EmptiedTable[]): string | nul
 
 /**
  * Reads a row from each table, and names the tables that are missing a file, an encryption key or their engine's
- * plugin. Returns null if all are readable.
+ * plugin. Returns null if all are readable. Spec: PROVISION-3
  */
 export async function whyUnreadable(query: QueryFn, ignored: readonly string[] = []): Promise<string | null> {
   const unreadable: string[] = [];

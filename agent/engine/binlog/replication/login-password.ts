@@ -1,4 +1,7 @@
-/** Reads and changes the password of the replication account, in this host's password file and on its server. */
+/**
+ * Reads and changes the password of the replication account, in this host's password file and on its server.
+ * Spec: TOKEN-7
+ */
 import { createHash } from "node:crypto";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";

@@ -34,7 +34,8 @@ export class BufferPool {
   }
 
   /**
-   * Dumps the list of cached pages, then flushes until few pages are dirty, or the task's deadline has passed.
+   * Dumps the list of cached pages, then flushes until few pages are dirty, or the task's deadline has passed. The
+   * server flushes no faster than its `innodb_io_capacity` allows. What is still dirty goes through crash recovery.
    * Spec: SWITCH-11
    */
   async flush(query: QueryFn, { deadline, signal }: TaskContext): Promise<void> {
@@ -61,7 +62,7 @@ export class BufferPool {
 
   /**
    * Restores the limits that `flush` lowered, even if the agent exited during the flush. A value that somebody has set
-   * since is kept.
+   * since is kept. Spec: SWITCH-11
    */
   async restoreLimits(query: QueryFn): Promise<void> {
     const { dirtyLimits } = readMetadata(this.#dataDirectory);

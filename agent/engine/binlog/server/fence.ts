@@ -51,6 +51,9 @@ export class Fence {
   /**
    * Prepares the server for a switch while clients still write. A large binary log file is rotated, so that the newest
    * file is quick to read after the stop, even for an agent that has just started. Fails with `log-stopped`.
+   *
+   * Dirty pages are flushed only if the server cannot be demoted, so a demotion that fails leaves all of them to crash
+   * recovery. Nothing is flushed for a host that shuts down (`isUrgent`), which may have only seconds. Spec: SWITCH-11
    */
   async prepare({ deadline, signal }: TaskContext, { mayDemote, isUrgent }: SwitchStopOptions): Promise<void> {
     const { probe, dialect, withExtraConnection } = this.#deps;

@@ -9,7 +9,10 @@
  */
 export const IS_EVENT_SQL = "(p.command = 'Connect' AND p.db IS NOT NULL)";
 
-/** The server shows only the age of an event's current statement, so the agent remembers when it first saw each event. */
+/**
+ * The server shows only the age of an event's current statement, so the agent remembers when it first saw each event.
+ * The preparation of a switch therefore watches a new event for up to a second. Spec: SWITCH-10
+ */
 export class RunningEvents {
   #seenAt = new Map<number, number>();
 

@@ -204,7 +204,9 @@ function watchTransactions(
 /**
  * Selects the sessions to terminate after their current statement: those that have no transaction now, or a different
  * one than in `before`. The second case catches a busy client, which is rarely seen without a transaction. Its new
- * transaction began after the block did, and is rolled back. Spec: SWITCH-10
+ * transaction began after the block did, and is rolled back.
+ *
+ * The agent cannot look more often, because InnoDB lists transactions only every 100 ms. Spec: SWITCH-10
  */
 export function selectLeavingSessions(
   sessions: readonly SessionTransaction[],

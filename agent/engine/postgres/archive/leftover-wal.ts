@@ -3,7 +3,8 @@
  * segments that were never archived, so the archive would have a gap at the end of the reign.
  *
  * The agent runs the server's `archive_command` in the background, one file at a time in the server's order. If the
- * server is promoted again, its own archiver takes over.
+ * server is promoted again, its own archiver takes over. Only segments that end at or before the fork are archived. The
+ * agent knows the fork from the successor's history in the archive, or from the order to rebuild. Spec: SLOT-2
  */
 import { once } from "node:events";
 import { existsSync } from "node:fs";

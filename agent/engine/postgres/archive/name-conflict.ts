@@ -2,6 +2,10 @@
  * Handles a segment whose name is already taken in the archive by a different file. An `archive_command` that never
  * overwrites a file would fail for that segment forever: nothing after it would be archived, and WAL would fill the
  * disk. So the segment is skipped.
+ *
+ * A restore may end at a skipped segment, until an operator has put the saved copy into the archive. A truncated file
+ * that the `restore_command` cannot fetch, such as a compressed one, seems absent. If the `archive_command` never
+ * overwrites a file, the archiver then fails until an operator deletes it. Spec: SLOT-2
  */
 import { existsSync, readdirSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -12,7 +16,7 @@ import { copyDurably } from "./segment-file.ts";
 const PREFIX = "interrex.unarchived.";
 /**
  * The most segments that may be skipped. A crash leaves only one truncated file. A full archive disk truncates every
- * segment, and archiving must then wait for free space instead of skipping them all.
+ * segment, and archiving must then wait for free space instead of skipping them all. Spec: SLOT-2
  */
 const MAX_SKIPPED = 3;
 

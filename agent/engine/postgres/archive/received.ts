@@ -8,6 +8,10 @@
  * is complete in the archive. A broken `restore_command` also finds nothing, and an archiver that cannot overwrite
  * files would then be stuck forever. So if no segment is found, the command must first prove that it works: it must
  * find the new timeline's history file, which the server always archives first.
+ *
+ * If it does not find that file, no segment is marked, and the agent's log says so. A standby deletes WAL that it has
+ * applied, whether it is archived or not, so the new primary has only what its last restartpoint and `wal_keep_size`
+ * have left. Spec: SLOT-2
  */
 import { existsSync } from "node:fs";
 import { parseLsn } from "#shared/domain/position.ts";
@@ -90,6 +94,7 @@ async function markMissing(archiving: ArchivingContext, archive: Archive): Promi
 /**
  * Keeps checking whether the marked files are in the archive after all, since an unreachable archive appears to have no
  * files. A command that never overwrites a file would fail forever on such a file, and nothing later would be archived.
+ * Spec: SLOT-2
  */
 async function unmarkStored(archiving: ArchivingContext, marked: string[], archive: Archive): Promise<void> {
   const listRemaining = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
@@ -144,6 +149,9 @@ const SLOT = "log_for_archive";
 /**
  * Retains all WAL from the latest restartpoint on, until `connection` is discarded: a temporary slot ends with its
  * session. Never rejects, because a server without a free slot must still be promoted.
+ *
+ * A standby that is promoted without a connection (CHOOSE-8) may delete WAL at its first checkpoint, before its agent
+ * knows that the archive lacks it. Only `wal_keep_size` and existing slots keep it then. Spec: SLOT-2
  */
 export async function retainWal(connection: ServerConnection): Promise<void> {
   const held = connection

@@ -1,6 +1,7 @@
 /**
  * Detects gaps in an archive that cannot be listed. `restore_command` can only fetch entire segments, so the primary
- * checks samples: the last segment that a failover may have lost, and the newest segment that counts as archived.
+ * checks samples: the last segment that a failover may have lost, and the newest segment that counts as archived. A
+ * replica that was not the primary does not close such a gap. Spec: SLOT-2
  */
 import { existsSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";

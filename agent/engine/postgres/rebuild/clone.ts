@@ -103,7 +103,7 @@ export function whyNotReplaceable(dataDirectory: string): ProblemWithRemedy | nu
  * operator.
  *
  * Throws a Refusal. After `clone-failed` and `called-off` the old data directory is unchanged and in place, and the
- * fresh one is removed. After `clone-stuck` the old one could not be put back.
+ * fresh one is removed. After `clone-stuck` the old one could not be put back. Spec: RECOVER-2
  */
 export async function clone(control: Clone): Promise<string> {
   const data = realpathSync(control.options.dataDirectory);

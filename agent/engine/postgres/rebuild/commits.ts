@@ -1,6 +1,9 @@
 /**
  * Summarizes the commits in saved WAL: how many there are, their time range, and the tables that were changed. It reads
  * the listings that `pg_waldump` wrote.
+ *
+ * A listing covers only the first `LISTED_RECORDS` records. Tables have names only if the old server runs, and those
+ * of transactions that were rolled back are among them. `provision` does not read the WAL. Spec: LOSS-2
  */
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";

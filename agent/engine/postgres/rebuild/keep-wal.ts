@@ -89,7 +89,10 @@ export async function discardLog(directory: string): Promise<void> {
   await rm(directory, { recursive: true, force: true });
 }
 
-/** Whether every file of the saved WAL also exists in the data directory, or in the copy from an earlier attempt. */
+/**
+ * Whether every file of the saved WAL also exists in the data directory, or in the copy from an earlier attempt. If
+ * not, the server has recycled part of it, and the copy is kept even after a refused rebuild. Spec: RECOVER-1
+ */
 export function isRedundant(kept: string, log: WalLocations): boolean {
   const own = join(kept, "wal");
   const others = walDirectories(log).filter((directory) => directory !== own);

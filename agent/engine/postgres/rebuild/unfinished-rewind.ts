@@ -4,7 +4,7 @@
  *
  * The marker file is stored with the saved WAL, because pg_rewind deletes files from the data directory that the source
  * does not have. It contains the inode of `pg_control`, which pg_rewind overwrites in place. So the marker does not
- * apply to a different data directory that an operator has put there since.
+ * apply to a different data directory that an operator has put there since. Spec: RECOVER-2
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -7,7 +7,7 @@
  *
  * No SQL function changes a slot's xmin. So the agent acts as the replica: it starts streaming from the slot, sends
  * feedback with no xmin, and ends the stream. The slot keeps its position, and so the WAL that the replica needs.
- * Recreating the slot would not, because a new slot starts at the last checkpoint.
+ * Recreating the slot would not, because a new slot starts at the last checkpoint. Spec: SLOT-3
  */
 import type { Logger } from "pino";
 import { getErrorCode, type ServerConnection } from "../connection/connection.ts";
@@ -32,7 +32,10 @@ interface SlotXminState {
   keepsRows: boolean;
 }
 
-/** Clears the xmin of slots that no replica is using, because it would hold back VACUUM forever. Spec: SLOT-3 */
+/**
+ * Clears the xmin of slots that no replica is using, because it would hold back VACUUM forever. In the end the primary
+ * would run out of transaction ids, and refuse writes. Spec: SLOT-3
+ */
 export class SlotXminReleaser {
   readonly #log: Logger;
   /** For each slot that has an xmin, the time since which it has been inactive. */

@@ -6,6 +6,9 @@
  * No slot may fill the disk for a member that is gone or slow. If `max_slot_wal_keep_size` sets no limit, a slot is
  * dropped once it retains more WAL than there is free space, after its stream has been terminated. Slots are a
  * convenience, so a failure here stops nothing else.
+ *
+ * Every server retains the WAL for a slow replica, so without a limit that replica would fill all their disks.
+ * Spec: SLOT-1
  */
 import { createHash } from "node:crypto";
 import { statfsSync } from "node:fs";

@@ -121,7 +121,10 @@ const SLOT_TRIAL_MS = { first: 5_000, longest: 60_000 };
  */
 const MAX_LATENCY_MS = 1_000;
 
-/** Finds out when a standby that streams without a slot can use its own slot again. Spec: SLOT-1 */
+/**
+ * Finds out when a standby that streams without a slot can use its own slot again. It does not try that while its
+ * replay is late, or in MAINTENANCE. Spec: SLOT-1
+ */
 export class SlotTrial {
   readonly #getTarget: StreamCheckOptions["getTarget"];
   #pause: Deadline | null = null;

@@ -17,7 +17,7 @@ import { until } from "../../../os/wait.ts";
 const POLL_EVERY_MS = 2;
 /**
  * How long to wait for the switch's successor to confirm that it has all WAL. If it takes longer, the coordinator does
- * the rest of the waiting.
+ * the rest of the waiting. Spec: SWITCH-3
  */
 const SUCCESSOR_TIMEOUT_MS = 150;
 /**

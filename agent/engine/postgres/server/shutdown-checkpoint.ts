@@ -2,6 +2,9 @@
  * Detects a shutdown checkpoint that is not worth waiting for. Only the shutdown checkpoint writes the pages of
  * unlogged tables, so an earlier `CHECKPOINT` cannot shorten it. In a switch that work is wasted: no replica has these
  * tables' data, and the next start as a standby empties them.
+ *
+ * So the checkpoint is cut short. The stop still counts as clean, but the target then needs the WAL to its last record,
+ * and the old primary follows only after a crash recovery. Spec: SWITCH-4
  */
 import { existsSync, readdirSync, readlinkSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -6,6 +6,7 @@ import type { ServerConnection } from "../connection/connection.ts";
 /**
  * True if a row of `pg_stat_activity` is a job of pg_cron, in a background worker or on a connection. Such a process
  * lasts only as long as its job. It counts as one transaction, because nobody repeats the rest of a job that was cut.
+ * Spec: SWITCH-10
  */
 export const IS_JOB_SQL =
   "(backend_type = 'pg_cron' OR backend_type = 'client backend' AND application_name = 'pg_cron')";
@@ -13,7 +14,7 @@ export const IS_JOB_SQL =
 /**
  * True for any other background worker that is in a transaction. It may be permanent, so only the transaction counts.
  * Left out are the server's own work, logical replication, which resumes by itself, and the processes that start jobs,
- * which may not restart once they are terminated.
+ * which may not restart once they are terminated. Spec: SWITCH-10
  */
 export const IS_BUSY_WORKER_SQL = `(xact_start IS NOT NULL AND datname IS NOT NULL AND backend_type <> 'client backend'
   AND backend_type !~* '^(pg_cron|parallel worker|walsender)$|^auto(vacuum|prewarm)|slot ?sync|logical|launcher|scheduler')`;

@@ -38,6 +38,7 @@ export function abortElection(
 /**
  * Whether the old primary becomes SHUNNED. It does not in MAINTENANCE, or if an operator has set its state. In MANUAL,
  * a primary that has only lost its lease also keeps its state and reason, so that it can still be reopened.
+ * Spec: STATE-5
  */
 function shouldShunOldPrimary(ctx: StepContext, deposed: MemberName): boolean {
   const { reason } = member(ctx, deposed);

@@ -20,7 +20,8 @@ const LOG_STOPPED = "it had stopped writing its binary log";
 
 /**
  * Stores why the running primary's log may lack acknowledged commits, if it reports such a problem. That must be stored
- * in advance, because a dead server cannot be asked.
+ * in advance, because a dead server cannot be asked. A setting that a session has made for itself is not seen, and
+ * neither is one that was changed in the last 5 s. Spec: LOSS-3
  */
 export function recordIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
   const { phase, incompleteLog: known } = ctx.durable;

@@ -96,7 +96,10 @@ function findSwitchTo(ctx: StepContext, primary: MemberName): SwitchPlan | null 
   return plan?.kind === "switch" && plan.target === primary && plan.step.kind === "stopping" ? plan : null;
 }
 
-/** After a switch the old primary becomes a replica. The step `returning` starts its server, if it was stopped. Spec: SWITCH-7 */
+/**
+ * After a switch the old primary becomes a replica. The step `returning` starts its server, if it was stopped. It needs
+ * no rewind, because the end of its log is part of the new primary's. Spec: SWITCH-7
+ */
 function returnOldPrimaryAsReplica(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
   const stoppedFor = findCommandResult(ctx, primary, { kind: "fence", op })?.detail;

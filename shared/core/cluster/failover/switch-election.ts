@@ -10,7 +10,13 @@ import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.t
 import { type StepContext, emit, setPhase, setStep } from "../context.ts";
 import { beginReign } from "./winner.ts";
 
-/** Elects the switch's target, waits for the rest of its log, or turns the election into one for the old primary. Spec: SWITCH-4 */
+/**
+ * Elects the switch's target, waits for the rest of its log, or turns the election into one for the old primary.
+ *
+ * With `archive_mode`, PostgreSQL's stop fills its WAL segment with zeros. A target that has not received them in time
+ * needs only the shutdown checkpoint behind them, and fetches that from the old primary's disk (CHOOSE-10), unless
+ * `salvageMs` is 0. Spec: SWITCH-4, SWITCH-5
+ */
 export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
@@ -44,7 +50,8 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
 
 /**
  * Whether the primary that a switch has stopped is silent, but not for as long as a lease takes to expire. Its host may
- * only be paused, or the coordinator cut off. The election's timeouts do not run meanwhile. Spec: SWITCH-6
+ * only be paused, or the coordinator cut off. The election's timeouts do not run meanwhile. Time in which no member is
+ * heard does not count. Spec: SWITCH-6
  */
 export function mustWaitForStoppedPrimary(ctx: StepContext): boolean {
   const { plan, settings } = ctx.durable;

@@ -144,7 +144,7 @@ function hasStoppedPolling(state: ClusterState, host: HostName): boolean {
 
 /**
  * Whether the poll's new data directory id (`incarnation`) comes from a rebuild that the coordinator has commanded.
- * Spec: RECOVER-3
+ * The id is accepted even if that operation has ended since. Spec: RECOVER-3
  */
 export function isRebuilding(state: ClusterState, poll: Poll): boolean {
   const rebuildOp = state.durable.identities[poll.host]?.rebuildOp ?? 0;

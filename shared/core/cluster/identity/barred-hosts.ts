@@ -2,6 +2,11 @@
  * Hosts that an operator has barred, by revoking their last token or by removing them. A barred agent cannot tell its
  * refusal from an outage of the coordinator, and would keep working with the help of its peers. So replies tell the
  * peers which hosts are barred.
+ *
+ * Only the last token bars a host, so that a rotation cannot stop a primary, even if the old token is revoked too
+ * early. A coordinator that refuses everybody, because its secret is wrong, bars nobody. Agents before protocol version
+ * 4 are not told, and an agent that restarts forgets the list until its first reply. A thief has the peer key, and can
+ * speak under another name. Spec: TOKEN-5
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";

@@ -47,7 +47,8 @@ export function isFromReplacedHost({ durable: { identities } }: ClusterState, { 
 
 /**
  * Whether a host's first poll comes from a fresh copy of the primary. Such a log has no writes of its own, even if this
- * name was once the primary.
+ * name was once the primary. Setup begins the new agent's state before it copies the primary, which is how the poll
+ * shows this. Spec: HOSTS-3
  */
 export function isFreshCopy({ incarnation, epochSeen }: Poll): boolean {
   return isCopyIncarnation(incarnation) && epochSeen === 0;

@@ -2,6 +2,8 @@
  * Schedules the automatic runs of `rex agent --check` on each host, and keeps their last results. The results are for
  * people to read. No safety decision depends on them, so they are not stored, and a restarted coordinator asks again.
  * Times are on the coordinator's clock (`live.at`).
+ *
+ * After such a restart, failed checks are missing from the list of problems for two minutes. Spec: PROBLEM-5
  */
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { JobRun } from "../../../domain/jobs.ts";
@@ -20,7 +22,7 @@ export const CHECK_SETTLE_MS = 60_000;
 const RETRY_MS = 600_000;
 /**
  * A failure that two checks have found is listed as a problem, and only another check can clear it. So a failing check
- * is repeated this often.
+ * is repeated this often. Spec: VALIDATE-1
  */
 export const RECHECK_EVERY_MS = 300_000;
 
@@ -83,7 +85,7 @@ function isFailure({ level }: CheckResult): boolean {
   return level === "fail";
 }
 
-/** Automatic checks run one at a time, because each connects to the other members' servers. */
+/** Automatic checks run one at a time, because each connects to the other members' servers. Spec: VALIDATE-1 */
 function isAnyRunning(checks: HostChecks, at: number): boolean {
   return Object.values(checks).some(({ running }) => running !== null && at - running.at < CHECK_TIMEOUT_MS);
 }
@@ -120,7 +122,10 @@ export function canCheck({ live }: ClusterState, host: HostName): boolean {
   return (live.hosts[host]?.poll.protocol ?? 0) >= KNOWS_CHECKS;
 }
 
-/** Whether a takeover, a failover or a switch is under way or may begin, or this host's server is being worked on. */
+/**
+ * Whether a takeover, a failover or a switch is under way or may begin, or this host's server is being worked on.
+ * Spec: VALIDATE-1
+ */
 export function isTooBusyForCheck(state: ClusterState, host: HostName): boolean {
   const { plan } = state.durable;
   const primary = activePrimary(state);
@@ -130,7 +135,8 @@ export function isTooBusyForCheck(state: ClusterState, host: HostName): boolean 
 
 /**
  * A fingerprint of what a check depends on; a new check is due when it changes. It changes with a start of the agent or
- * the server, with the server's problems, and with any member's role, state or address.
+ * the server, with the server's problems, and with any member's role, state or address. A changed file does not change
+ * it, and is noticed only by the next check. Spec: VALIDATE-1
  */
 export function computeCheckBasis({ durable, live }: ClusterState, host: HostName): string {
   const poll = live.hosts[host]?.poll;

@@ -137,7 +137,10 @@ function findIssuedNonce(host: LiveHost | undefined, poll: Poll): LiveHost["issu
 /**
  * Returns the longest time for which the primary may write after this grant, and the safety margin for that time. After
  * `ttlMs` was lowered, an earlier lease can outlast the new one. The reply with that earlier lease may even still be in
- * transit, until a poll shows that the primary has received the newest reply. Spec: SETTING-2
+ * transit, until a poll shows that the primary has received the newest reply.
+ *
+ * For example, the lease is changed from 20 s to 5 s, and the primary is cut off 1 s later. By the new value another
+ * member would be opened after 7 s, while the old primary still writes for 12 s. Spec: SETTING-2
  */
 export function longestValidity(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
   const { durable, lease, live } = ctx;

@@ -22,7 +22,7 @@ import type { ClusterState, SwitchPlan } from "../state.ts";
 const FIRST_STALL_MS = 400;
 /**
  * The time that counts as a stall doubles after this many rounds. Otherwise clients that merely pause inside their
- * transactions would be let in again and again.
+ * transactions would be let in again and again. Spec: SWITCH-12
  */
 const ROUNDS_PER_DOUBLING = 3;
 
@@ -79,7 +79,13 @@ export function findConnectorStallMs(state: ClusterState, plan: SwitchPlan, wait
   return limitMs !== null && Math.min(stalledMs, waited) >= limitMs ? stalledMs : null;
 }
 
-/** Begins the next round. `ended` counts the sessions that the primary has terminated in the present one. */
+/**
+ * Begins the next round. `ended` counts the sessions that the primary has terminated in the present one.
+ *
+ * A round is the last if the stall limit reaches `drainMs`, if one transaction has been idle for `drainMs`, or if
+ * `switchMs` leaves no time for two more. Without `keep_sessions`, a few unsynchronized clients can outlast all rounds.
+ * Spec: SWITCH-12
+ */
 export function beginNextRound(
   ctx: StepContext,
   plan: SwitchPlan,

@@ -1,6 +1,6 @@
 /**
  * Warns during a switch about logical replication slots that the target lacks, because their consumers will miss
- * changes. Spec: SLOT-1
+ * changes. They are named before the switch holds clients, and again when it has ended. Spec: SLOT-1
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../context.ts";

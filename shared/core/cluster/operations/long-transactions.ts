@@ -19,7 +19,7 @@ import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
  * whole switch.
  */
 const MAX_WAIT_AT_STOP_MS = 30_000;
-/** InnoDB can take ten times as long to roll a transaction back as to write it. */
+/** InnoDB can take ten times as long to roll a transaction back as to write it. Spec: SWITCH-10 */
 const ROLLBACK_TIMEOUT_MS = 600_000;
 
 export function getPreparingStage(step: SwitchStep): PreparingStage | undefined {
@@ -34,7 +34,8 @@ export function extraWaitMs(step: SwitchStep): number {
 
 /**
  * What the `prepare` command of this stage does about transactions. A transaction that began late in the wait is left
- * to the `draining` step.
+ * to the `draining` step. After the wait, those older than `drainMs` are terminated, or those older than the wait if
+ * that is shorter. Spec: SWITCH-10
  */
 export function transactionOrder(step: SwitchStep, settings: Settings): { transactions?: TransactionOrder } {
   const { transactionWaitMs, drainMs } = settings;
@@ -86,7 +87,7 @@ export function emitOpenTransactions(
   if (transactions) emit(ctx, { kind: "open-transactions", op, member, ...fate, ...transactions }, op);
 }
 
-/** Begins a stage, and restarts the switch's timeout. */
+/** Begins a stage, and restarts the switch's timeout. Spec: SWITCH-10 */
 export function beginStage(ctx: StepContext, plan: SwitchPlan, stage?: PreparingStage): "staged" {
   forgetCommand(ctx, plan.primary);
   ctx.live = { ...ctx.live, planAt: ctx.live.at };

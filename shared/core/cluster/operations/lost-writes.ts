@@ -79,7 +79,7 @@ export function recordLostWrites(ctx: StepContext, name: MemberName, amount: Log
 
 /**
  * Adds the agent's report on the data that a rebuild has just saved. The loss is withdrawn if that data contains no
- * commit.
+ * commit. PostgreSQL's amount is in bytes of WAL, so only a rebuild finds that out. Spec: LOSS-1
  */
 export function recordRebuildReport(ctx: StepContext, name: MemberName, report: string): void {
   const { lostWrites = [] } = member(ctx, name);
@@ -110,7 +110,7 @@ function releaseSavedData(ctx: StepContext, name: MemberName, lostWrites: Loss[]
 
 /**
  * Moves the losses of a member that is being removed to another member, so that they stay visible until they are
- * acknowledged.
+ * acknowledged. Spec: LOSS-1
  */
 export function transferLosses(ctx: StepContext, name: MemberName, recipient: MemberName): void {
   const transfer = (loss: Loss): Loss => ({ of: name, ...loss, foundBy: "operator" });
@@ -146,6 +146,7 @@ function recordHeldLosses(ctx: StepContext, name: MemberName): void {
 /**
  * Withdraws a possible loss if the old primary's whole log turns out to be part of the present primary's. The loss
  * stays if the old primary's log was ever found shorter than before, because the comparison then proves nothing.
+ * Spec: LOSS-1
  */
 function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const { lostWrites = [] } = member(ctx, name);
@@ -201,7 +202,10 @@ function createLoss(ctx: StepContext, name: MemberName, known: LogAmount | null)
   return { incarnation, amount, wallMs: ctx.live.wallMs, op: ctx.durable.operation?.op ?? ctx.durable.op };
 }
 
-/** Returns the loss of this data directory, unless the member has been the primary again since. */
+/**
+ * Returns the loss of this data directory, unless the member has been the primary again since. Each reign gets a loss
+ * of its own. Spec: LOSS-1
+ */
 function findLoss(ctx: StepContext, name: MemberName, incarnation: string | null): Loss | undefined {
   const own = findOwnEpoch(ctx, name);
   return member(ctx, name).lostWrites?.findLast(

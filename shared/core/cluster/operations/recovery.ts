@@ -52,7 +52,10 @@ import {
 } from "../context.ts";
 import { isInActiveSite } from "../sites.ts";
 
-/** How long an agent may be silent, or a following server may apply nothing, before the member's recovery fails. */
+/**
+ * How long an agent may be silent, or a following server may apply nothing, before the member's recovery fails.
+ * Spec: RECOVER-4
+ */
 const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
@@ -107,8 +110,9 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
 }
 
 /**
- * Restarts the step's timeout whenever a copy reports progress. Otherwise a large server could never be copied.
- * Spec: PROVISION-2
+ * Restarts the step's timeout whenever a copy reports progress. Otherwise a large server could never be copied. The
+ * output of `mariadb-backup --prepare` counts as progress. A clone command that reports nothing must end within the
+ * timeout. Spec: PROVISION-2
  */
 function extendWhileCopying(ctx: StepContext, { member: name }: RecoverPlan): void {
   const { copiedBytes = 0, forMs = 0 } = findRunningCopy(ctx, name)?.progress ?? {};
@@ -190,7 +194,10 @@ export function beginRestart(
   emitRecoveryBegun(ctx, plan);
 }
 
-/** Ends a recovery whose primary was lost, because a successor must be elected first. */
+/**
+ * Ends a recovery whose primary was lost, because a successor must be elected first. The member stays as it is. A copy
+ * continues, and its member joins the next primary. Spec: RECOVER-1, PROVISION-1
+ */
 export function abandonRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { op } = plan;
   emit(ctx, { kind: "no-active-primary", op }, op);
@@ -265,7 +272,7 @@ function verify(
 
 /**
  * Fails the recovery if a running MariaDB or MySQL server reports no position, because waiting does not fix that.
- * PostgreSQL is waited for, since it finds its position by replaying.
+ * PostgreSQL is waited for, since it finds its position by replaying. Spec: RECOVER-5
  */
 function failIfNoPosition(
   ctx: StepContext,
@@ -379,6 +386,8 @@ function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }
 
 /**
  * Tries the last possible repair, a clone. If the host forbids that, the recovery fails with advice on how to allow it.
+ * A clone is the next repair for a member that is damaged, whose log was reset or has nothing in common with the
+ * primary's, or whose rebuild has failed or has left it unable to follow. Spec: RECOVER-5
  */
 function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
   if (tryClone(ctx, plan)) return;
@@ -482,7 +491,7 @@ function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
 
 /**
  * Waits for the agent to confirm the cancellation. `pg_rewind` cannot be interrupted, so after the timeout the member
- * is reported as unconfirmed and left to finish.
+ * is reported as unconfirmed and left to finish. Spec: CANCEL-1
  */
 function advanceCancel(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = findCommandResult(ctx, plan.member, { kind: "cancel", op: plan.op });
@@ -570,7 +579,7 @@ function follow(
 
 /**
  * In a rolling restart, stops waiting for a delayed replica after the timeout, and continues with the next member. Its
- * delay can last for hours, and no switch could begin meanwhile. Spec: RESTART-1
+ * delay can last for hours, and no switch could begin meanwhile. The replica is left FAILED. Spec: RESTART-1
  */
 function skipDelayedReplica(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name } = plan;
@@ -583,6 +592,7 @@ function skipDelayedReplica(ctx: StepContext, plan: RecoverPlan): void {
 
 /**
  * Whether a member is stalled by its own data, which a clone would fix, and not by the network, a login or its disk.
+ * Spec: RECOVER-5
  */
 function isStalledByOwnData(ctx: StepContext, name: MemberName): boolean {
   if (!isReporting(ctx, name) || isShortOfSpace(ctx, name)) return false;

@@ -37,7 +37,10 @@ const MAY_REJOIN: ReadonlySet<StateReason["kind"]> = new Set([
   "not-replicating",
 ]);
 
-/** Starts the recovery of one member if nothing else is under way. Spec: STATE-4 */
+/**
+ * Starts the recovery of one member if nothing else is under way. Its agent must have reported within `suspicionMs`.
+ * Spec: STATE-4
+ */
 export function considerRejoin(ctx: StepContext): void {
   forgetAttempts(ctx);
   reviewLosses(ctx);
@@ -101,7 +104,7 @@ export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverP
 
 /**
  * Called when an operator has cancelled a member's recovery. No automatic recovery begins for the longest backoff,
- * unless the member has been ONLINE in between.
+ * unless the member has been ONLINE in between. Spec: CANCEL-1
  */
 export function postponeRejoin(ctx: StepContext, name: MemberName): void {
   const attempts = ctx.live.rejoins[name]?.attempts ?? 0;
@@ -130,7 +133,7 @@ function forgetAttempts(ctx: StepContext): void {
 
 /**
  * Ends an automatic recovery so that an operator's command can run. The recovery starts again later, and a running copy
- * continues.
+ * continues. Spec: STATE-4, POLICY-7
  */
 export function yieldToOperator(ctx: StepContext): void {
   if (isRecoveringAutomatically(ctx)) endPlan(ctx, "operator-went-first");

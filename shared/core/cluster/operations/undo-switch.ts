@@ -58,7 +58,8 @@ export function wasProbedInStep({ live }: ClusterState, name: MemberName): boole
 
 /**
  * Returns the primary if its last report shows that clients can connect and commit, and otherwise null. Operators are
- * told that a primary still serves only if that was observed. Spec: SWITCH-9
+ * told that a primary still serves only if that was observed. It must be open, writable and accepting connections, no
+ * commit may hang, and enough of the replicas that its commits wait for must be ONLINE. Spec: SWITCH-9
  */
 export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code: SwitchFailure): MemberName | null {
   const primary = activePrimary(state);

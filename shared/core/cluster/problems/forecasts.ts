@@ -42,7 +42,7 @@ const CANDIDATE_PROBLEMS: ReadonlySet<string> = new Set([
 
 /**
  * Whether a risk to a future failover is only a consequence of one of the current `problems`. Problems of severity
- * `info`, such as an operator's shun, do not count: they alert nobody, so they must not hide a risk.
+ * `info`, such as an operator's shun, do not count: they alert nobody, so they must not hide a risk. Spec: PROBLEM-5
  */
 export function isRiskExplained(state: ClusterState, risk: Problem, problems: readonly Problem[]): boolean {
   if (risk.code === "not-automatic") return problems.some(({ code }) => code === "coordinator-restored");

@@ -52,6 +52,7 @@ export function buildCheckedView(state: ClusterState, checks: HostChecks, proble
 
 /**
  * Keeps only the failures that a host's last two checks have both found. A single check may have hit a transient fault.
+ * A check that has timed out twice counts too. Warnings, and the age of a check, are shown only by `validate`.
  * Spec: PROBLEM-5
  */
 export function keepConfirmedResults(checks: HostChecks): HostChecks {
@@ -103,7 +104,7 @@ function mergeFindings(findings: readonly HostFinding[]): CheckedProblem[] {
 
 /**
  * Reports why a host's check is missing or old. This is only a warning, unless the check has timed out: then `validate`
- * fails.
+ * fails. Spec: VALIDATE-2
  */
 function findCheckGap(state: ClusterState, host: HostName, check: HostCheck | undefined): HostFinding[] {
   const last = check?.last ?? null;

@@ -190,7 +190,8 @@ export function recoveryProblem(
 
 /**
  * Reports writes that this member had, and that the primary lacks. The problem stays until an operator acknowledges the
- * loss, or until it turns out that nothing was lost. Spec: LOSS-1, REBUILD-4
+ * loss, or until it turns out that nothing was lost. It is critical once an amount is known, and a warning before.
+ * Spec: LOSS-1, REBUILD-4
  */
 export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
   if (!lostWrites) return null;

@@ -18,14 +18,14 @@ import { asIfManaged } from "../watch/observed.ts";
  * alert.
  */
 const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
-/** A member that is being recovered gets more time, because the recovery has events of its own. */
+/** A member that is being recovered gets more time, because the recovery has events of its own. Spec: PROBLEM-1 */
 const RAISE_IN_RECOVERY_AFTER_MS = 600_000;
 const RESOLVE_AFTER_MS = 5_000;
 /** The problems are reviewed at least this often while members poll, and by the alarm once they are silent. */
 export const REVIEW_EVERY_MS = 10_000;
 /**
  * At most this much of the time between two reviews counts. In a longer pause the coordinator was down, and observed
- * nothing.
+ * nothing. Spec: PROBLEM-1
  */
 const MAX_COUNTED_MS = REVIEW_EVERY_MS + 2_000;
 
@@ -148,7 +148,8 @@ interface Review {
 
 /**
  * Compares the current problems with those raised before, and returns the new record and the events to send. `problems`
- * are those of `state`, the most urgent first.
+ * are those of `state`, the most urgent first. The waiting time counts for the cause. If another problem of a raised
+ * cause lasts as long, it replaces the first, except during the member's recovery. Spec: PROBLEM-1
  */
 export function reviewProblems(
   before: RaisedProblems,
@@ -212,7 +213,7 @@ function reviewPresent(review: Review, entry: CauseEntry, worst: Problem, all: r
 
 /**
  * Whether the coordinator has only just become reachable again. No problem is raised then: one member polls first, and
- * the others would wrongly seem to be missing.
+ * the others would wrongly seem to be missing. Spec: PROBLEM-1
  */
 function isJustReachableAgain(state: ClusterState): boolean {
   return state.live.unheardUntil !== undefined && state.live.at - state.live.unheardUntil < recentMs(state);
@@ -257,7 +258,7 @@ function mayStillExist(
 
 /**
  * Whether problems of this cause cannot be detected now, so that their absence from the list proves nothing. `reporter`
- * is the member whose agent had reported the problem, if any.
+ * is the member whose agent had reported the problem, if any. Spec: PROBLEM-2
  */
 function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
   if (installationProblem(state) ?? isolationProblem(state)) return true;

@@ -56,7 +56,7 @@ export function isCancellable(state: ClusterState): boolean {
 
 /**
  * Cancels a clone that is still running although its operation has ended. It starts a recovery whose only step tells
- * the agent to stop copying.
+ * the agent to stop copying. Agents of protocol version 1 cannot end a copy. Spec: CANCEL-1
  */
 function cancelCopy(ctx: StepContext, { by, logRequest }: CancelCommandOptions): ClusterResponse {
   const { dataservice } = ctx.durable;

@@ -224,8 +224,9 @@ function failover(
 }
 
 /**
- * Ends the reign of a silent primary because the operator asserts that its host is dead. No timeout can prove that.
- * Spec: POLICY-3
+ * Ends the reign of a silent primary because the operator asserts that its host is dead. No timeout can prove that. The
+ * command also works while the coordinator waits for a proof that does not come, and then ends a switch or recovery of
+ * that primary too. Spec: POLICY-3
  */
 function assertDead(
   ctx: StepContext,

@@ -135,7 +135,8 @@ function excludeByOperator(
 
 /**
  * Ends a shun. Without a primary it also chooses this member as the next one, which can lose writes and so needs force.
- * Spec: POLICY-4
+ * AUTOMATIC promotes it at once, and the other policies with the next `recover`. What it lacks is reported as
+ * `possible-loss`. Spec: POLICY-4
  */
 function welcome(
   ctx: StepContext,

@@ -14,7 +14,7 @@ import { handleRequest } from "./commands.ts";
 
 /**
  * The most switches that are tried for one request of a host to stop its server. Each attempt ends client sessions,
- * even if it is undone.
+ * even if it is undone. Spec: SERVICE-1
  */
 const MAX_SWITCHES = 2;
 

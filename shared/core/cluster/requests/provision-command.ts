@@ -98,6 +98,7 @@ function whyNoSource(
 /**
  * Chooses the source of a copy: the replica with the fewest sessions through connectors, then the one with the least
  * lag, and the primary if there is no replica. A source in the member's own site is preferred to all others.
+ * Spec: PROVISION-1
  */
 function chooseSource(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
   if (!getEngineFacts(ctx, primary).canCopyReplica) return primary;

@@ -130,7 +130,10 @@ function isHalted(ctx: StepContext, name: MemberName): boolean {
   return ctx.live.hosts[name]?.poll.server?.report.state === "stopped" || hasReplayFailed(ctx, name);
 }
 
-/** Starts the last primary, which has no successor, and opens it again in a new epoch. */
+/**
+ * Starts the last primary, which has no successor, and opens it again in a new epoch. The operation waits while the
+ * start makes progress. `cancel` ends that wait, and the server continues to start. Spec: RECOVER-4
+ */
 function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean): ClusterResponse {
   const { deposed } = phase;
   setState(ctx, deposed, "offline", { kind: "none" });
@@ -147,7 +150,7 @@ function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: bo
 
 /**
  * Whether the member is a replica that an operator has shunned, and that still replicates. Such a member needs no
- * repair.
+ * repair. Spec: RECOVER-4
  */
 function isMerelyShunned(
   ctx: StepContext,

@@ -12,6 +12,9 @@ import { setAndConfirm } from "../confirmations.ts";
 
 /**
  * Handles `replicator M offline`. It needs force if too few replicas would be left to acknowledge synchronous commits.
+ *
+ * The member's state does not change, and does not become FAILED for the missing stream. Only a forced `welcome` can
+ * make it the primary, and a restart of it is refused. The voucher keeps the order through a restore.
  * Spec: REPLICATOR-1
  */
 export function stopReplicator(
@@ -44,7 +47,7 @@ export function stopReplicator(
 
 /**
  * Handles `replicator M online`. Without a primary it only lifts the earlier `offline`, so that the member can be
- * elected. Spec: REPLICATOR-2
+ * elected. A SHUNNED member is told to follow too, unless it has diverged. Spec: REPLICATOR-2
  */
 export function startReplicator(ctx: StepContext, name: MemberName, { logRequest }: CommandOptions): ClusterResponse {
   const primary = activePrimary(ctx);

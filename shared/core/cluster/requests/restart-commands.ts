@@ -25,7 +25,10 @@ export function restartOne(ctx: StepContext, { name }: MemberRecord, logRequest:
   return { kind: "accepted", op };
 }
 
-/** Restarts the servers of all ONLINE replicas, and then the primary's. Spec: RESTART-2 */
+/**
+ * Restarts the servers of all ONLINE replicas, and then the primary's. It stops at the first that does not come back,
+ * because a setting that keeps one server from starting may be in the configuration of all. Spec: RESTART-2
+ */
 export function restartAll(
   ctx: StepContext,
   { onlyPending }: Extract<OperatorRequest, { kind: "restart" }>,

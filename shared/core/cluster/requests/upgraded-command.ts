@@ -70,7 +70,8 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, logRequ
 
 /**
  * Returns evidence that the new cluster lacks the old one's data, or null. After a successful `pg_upgrade`, the new WAL
- * begins after the end of the old WAL.
+ * begins after the end of the old WAL. Beyond that, only the operator can know whether the new cluster holds what the
+ * old one held. Spec: UPGRADE-1
  */
 function findUpgradeFlaw(server: MemberServerReport | null, old: Position | null): string | null {
   const unfinished = server?.health.troubles.find(({ code }) => code === UPGRADE_UNFINISHED);

@@ -153,6 +153,7 @@ function hasProbedAgain({ live }: ClusterState, name: string): boolean {
  *
  * This is safe only during a poll of the primary, because an agent has one poll in flight at a time. If this poll shows
  * that the agent has had a reply from this instance and has not begun to open, it will never obey an earlier reply.
+ * Spec: TRIAL-5
  */
 function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">): void {
   const host = ctx.live.hosts[primary];

@@ -81,7 +81,8 @@ export function unseenManagers(state: ClusterState): Problem[] {
 
 /**
  * Lists everything that blocks `adopt` even with force. It is empty only if exactly one server is writable, and all
- * others replicate from it.
+ * others replicate from it. A replica whose upstream has an address that is no member's counts as replicating from the
+ * primary, if their logs agree. Spec: TRIAL-4
  */
 export function adoptionBlockers(state: ClusterState): Problem[] {
   const observed = observedProblems(state, { isStrict: true });

@@ -44,7 +44,7 @@ export function onlyWatchedRefusal({ durable: { dataservice } }: Pick<ClusterSta
   };
 }
 
-/** Returns a refusal, or null if the event may be handled. */
+/** Returns a refusal, or null if the event may be handled. Spec: TRIAL-1 */
 export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): ClusterResponse | null {
   if (!isWatched(ctx)) return null;
   if (!isHarmless(ctx, event)) return { kind: "refused", refusal: onlyWatchedRefusal(ctx) };

@@ -1,6 +1,9 @@
 /**
  * Tracks the primary of a watched dataservice. Each time that the primary stops accepting writes (a "loss"), it records
- * what a failover by Interrex would have done. Spec: TRIAL-3
+ * what a failover by Interrex would have done.
+ *
+ * The times are those of reports, so they are late by up to a poll, and they do not include the promotion itself. Moves
+ * of the primary while the coordinator is away count as one, or as none. Spec: TRIAL-3
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
@@ -122,7 +125,8 @@ function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
 
 /**
  * Returns how the primary was lost, or null while its server may accept writes. A server that does not answer its agent
- * may still serve clients.
+ * may still serve clients. So a server that hangs, or a full disk, is no loss until another server is writable.
+ * Spec: TRIAL-3
  */
 function classifyLoss(state: ClusterState, name: MemberName): PrimaryLossKind | null {
   const server = state.live.hosts[name]?.poll.server;
@@ -162,7 +166,10 @@ function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): b
   );
 }
 
-/** Predicts the winner by the election's own rules, or says why there would be none. */
+/**
+ * Predicts the winner by the election's own rules, or says why there would be none. It ignores the limit on repeated
+ * failovers, and read quorums. Spec: TRIAL-3
+ */
 function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "wouldChoose" | "whyNobody"> {
   const nobody = (whyNobody: WatchedLoss["whyNobody"]) => ({ wouldChoose: null, whyNobody });
   const asManaged = asIfManaged(state, deposed);

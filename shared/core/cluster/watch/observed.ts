@@ -27,7 +27,7 @@ export function writableMembers(state: ClusterState): MemberName[] {
 
 /**
  * Returns the only writable member, or null if there are several. If none is seen writable, it returns the last
- * primary, until that one is silent or is recorded as lost.
+ * primary, until that one is silent or is recorded as lost. Spec: TRIAL-2
  */
 export function observedPrimary(state: ClusterState): MemberName | null {
   const [first, second] = writableMembers(state);
