@@ -286,7 +286,8 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
 
   /**
    * Returns the sessions that a switch will move from `member`. Until `signal` is aborted, a saved session is restored
-   * only if its client sends something. Spec: KEEP-7
+   * only if its client sends something. A reader's transaction that has been silent for `readersMs` is not waited for
+   * during the hold either. Spec: KEEP-7
    */
   prepare(member: MemberName, signal: AbortSignal, readersMs = Infinity): Connection[] {
     this.#isPreparing = true;

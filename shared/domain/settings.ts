@@ -239,7 +239,8 @@ export interface SettingProblem {
 
 /**
  * Validates the settings, individually and against each other. A lease must leave room for one lost renewal: its holder
- * must still be able to poll again, time out, and receive a reply before the lease ends. Spec: LEASE-9
+ * must still be able to poll again, time out, and receive a reply before the lease ends. One of the two timeouts stands
+ * for a round of promises. An agent's own `poll_timeout_ms` is not compared with these settings. Spec: LEASE-9
  */
 export function checkSettings(settings: Settings): SettingProblem[] {
   const problems: SettingProblem[] = [];

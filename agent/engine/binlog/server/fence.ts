@@ -21,7 +21,7 @@ import { type FenceLimits, fenceProcess } from "./stop.ts";
 const PRE_STOP_SHARE = 1 / 6;
 /** The share of that limit for ending the commits in progress. */
 const END_COMMITS_SHARE = 1 / 2;
-/** The share of that limit for a demotion. If the demotion fails, the stop gets the rest. */
+/** The share of that limit for a demotion. If the demotion fails, the stop gets the rest. Spec: PROOF-8 */
 const DEMOTION_SHARE = 1 / 3;
 /** The share of a switch's preparation time for flushing dirty pages. */
 const FLUSH_SHARE = 1 / 3;
@@ -132,7 +132,7 @@ export class Fence {
     const { fastMs, deadlineMs } = limits;
     const beforeStop = (isBlocked && dialect.beforeSwitchStop) || dialect.beforeStop;
     // Kill the server if only the agent's global read lock holds commits back. A clean shutdown could release that lock
-    // while commits are still waiting for it.
+    // while commits are still waiting for it. Spec: PROOF-8
     if (probe.commitsBypassReplicas || this.demotion.holdsCommitsBack)
       return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs }).finally(() => this.demotion.abandon());
     this.demotion.abandon();

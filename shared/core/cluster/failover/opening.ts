@@ -41,7 +41,7 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
   // A timeout must not fence a healthy new primary whose report merely cannot reach the coordinator.
   if (mayBeOpenUnreported(ctx, phase)) return;
   // The command to promote and its lease are sent in the reply to a poll. Time in which no poll could reach the
-  // coordinator therefore does not count towards the timeout.
+  // coordinator therefore does not count towards the timeout. Spec: OPEN-8
   if (ctx.lease?.epoch !== phase.epoch)
     ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - reachableForMs(ctx)) };
   // An adoption has no timeout, because that server was writable before and stays so until its agent takes over.

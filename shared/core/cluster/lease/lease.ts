@@ -9,7 +9,7 @@
  *
  * An extension raises the lease's own serial number and not the state's version, so members need not rewrite their
  * state for each one. A coordinator that was restored to a moment between two extensions goes unnoticed. That is safe,
- * because after a restart it waits out a whole lease.
+ * because after a restart it waits out a whole lease. Spec: LEASE-4
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";

@@ -64,7 +64,9 @@ const START_GRACE_MS = 2_000;
 /** How long a recovery waits for an agent to name its server's errant transactions. */
 const READ_ERRANT_MS = 5_000;
 
-/** How long a recovery waits to hear whether a server that was made writable by hand has written anything. */
+/**
+ * How long a recovery waits to hear whether a server that was made writable by hand has written anything. Spec: FENCE-7
+ */
 const READ_OWN_WRITES_MS = 10_000;
 
 /** How long a member tries to follow before an error in its own data or log counts as lasting. */
