@@ -156,7 +156,10 @@ function listFiles(path: string, depth: number): string[] {
   return names.length === 0 ? [path] : names.flatMap((name) => listFiles(join(path, name), depth - 1));
 }
 
-/** Whether the manager is paused. Only for Patroni can that be seen on the host, so this is false for the others. */
+/**
+ * Whether the manager is paused. Only for Patroni can that be seen on the host, so this is false for the others.
+ * Spec: FOUND-13
+ */
 export function isPaused({ manager }: ManagerPresence, dataDirectory: string): boolean {
   return manager === PATRONI && readPatroniConfiguration(dataDirectory)["pause"] === true;
 }

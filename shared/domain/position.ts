@@ -113,7 +113,7 @@ export function withoutLocalWrites(position: Position): Position {
 
 /**
  * Advances the high-water `mark` of a log to `position`, if that is further. A position at a page boundary is ignored:
- * it may be inside a record, and a server discards an incomplete record at its next start.
+ * it may be inside a record, and a server discards an incomplete record at its next start. Spec: ID-14
  */
 export function furtherPosition(mark: Position | null, position: Position): Position | null {
   if (position.engine === "postgres" && parseLsn(position.lsn) % MIN_PAGE_BYTES === 0n) return mark;

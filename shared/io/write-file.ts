@@ -50,7 +50,8 @@ export function writeAtomically(
 
 /**
  * Writes all of `bytes`, at `position` if one is given. It loops because a nearly full disk stores the first part of a
- * write without an error, and only the next write fails.
+ * write without an error, and only the next write fails. A truncated `postgresql.auto.conf`, for example, would look
+ * complete, and could lack `synchronous_standby_names`. Spec: ID-5
  */
 export function writeAll(file: number, bytes: Uint8Array, position: number | null = null): void {
   for (let done = 0; done < bytes.length;) {

@@ -27,7 +27,7 @@ import {
 const zCount = z.int().min(0);
 /**
  * Deleting one reserve file frees enough space to replace a state file once. The space is needed until the old file's
- * blocks are released.
+ * blocks are released. So an agent can restart on a full disk without costing a healthy primary its reign. Spec: ID-5
  */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;

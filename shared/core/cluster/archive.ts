@@ -18,7 +18,10 @@ import type { ClusterState } from "./state.ts";
  */
 const FAILING_MS = 15_000;
 const GAP_MS = 20_000;
-/** An observation of the archive is stale after this time. */
+/**
+ * An observation of the archive is stale after this time. Its recovery windows are then no longer current, and it
+ * counts as a failure of the archive. Spec: WINDOW-1, WINDOW-2
+ */
 const STALE_MS = 300_000;
 /** A failure is remembered for this long without a report, so that a restarted agent has time to detect it again. */
 const UNREPORTED_MS = 60_000;

@@ -370,9 +370,9 @@ export function comparablePosition(
 }
 
 /**
- * Whether a member's log is part of the history that leads to `epoch`, as far as is known. Length does not help a log
- * that is not. Suppose db2 is elected while db3, which was passed over, has more log. If db3 were elected after db2's
- * death, all of db2's writes would be lost. Spec: CHOOSE-2, FENCE-7
+ * Whether a member's log is part of the history that leads to `epoch`, as far as is known. A log outside that history
+ * must not be elected, however long it is. Suppose db2 is elected while db3, which was passed over, has more log. If
+ * db3 were elected after db2's death, all of db2's writes would be lost. Spec: CHOOSE-2, FENCE-7
  */
 export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch, { asIfWhole = false } = {}): boolean {
   const server = state.live.hosts[name]?.poll.server;

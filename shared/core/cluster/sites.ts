@@ -13,7 +13,7 @@ export function getSite({ durable }: WithDurable, host: HostName): SiteName | un
 
 /**
  * Whether two hosts are in different sites. This is false if either has no site, so that no possible successor is lost
- * while an operator assigns sites one host at a time.
+ * while an operator assigns sites one host at a time. Spec: SITE-1
  */
 export function areInDifferentSites(state: WithDurable, a: HostName, b: HostName): boolean {
   const [first, second] = [getSite(state, a), getSite(state, b)];
@@ -39,7 +39,7 @@ export function lastPrimary({ durable: { phase } }: WithDurable): MemberName {
 
 /**
  * Whether a member is in the active site, which is that of the current or last primary. During a move to another site,
- * the old site stays active too, until the new primary was seen open.
+ * the old site stays active too, until the new primary was seen open. Spec: SITE-1
  */
 export function isInActiveSite(state: WithDurable, name: MemberName): boolean {
   const last = lastPrimary(state);

@@ -209,8 +209,8 @@ function endWaiver(ctx: StepContext, members: MemberName[]): void {
 function reportContinued(ctx: StepContext, epoch: number, isReopened: boolean): void {
   const { waived: without = [], syncSet } = ctx.durable;
   /**
-   * The sync set stays, even with `degrade`, because the coordinator would go on believing that a replica has every
-   * commit. Spec: ALONE-9
+   * Commits wait if the excused members leave too few replicas, even with `degrade`. The agent must not lower the sync
+   * set by itself, because the coordinator would still assume that a replica has every commit. Spec: ALONE-9
    */
   const commitsWait =
     syncSet.members.filter((stream) => !without.some((name) => isMemberStream(stream, name))).length < syncSet.k;

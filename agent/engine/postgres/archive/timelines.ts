@@ -26,7 +26,7 @@ export class ArchivedTimelines {
    * Looks in the archive for the history files of the timelines above `own`, and stops at the first missing one, as a
    * server does. Normally that takes one run of `restore_command`.
    *
-   * A timeline that no member has found yet, or can find without a `restore_command`, may be taken again, and archiving
+   * A timeline number can still be reused if no member has found it yet, or if none has a `restore_command`. Archiving
    * then fails. A promotion at the bootstrap does not consider the archive. Spec: OPEN-9
    */
   async probe({ fetch }: Archive, own: number): Promise<void> {

@@ -25,12 +25,9 @@ export const SETTINGS_FILE = "postgresql.auto.conf";
 export const MEMBER_FILE = "pgsql_tmp.interrex.conf";
 const INCLUDE: Setting = { name: "include_if_exists", value: MEMBER_FILE };
 
-/**
- * The settings that are the same on every member at all times. Without `restart_after_crash = off`, one killed backend
- * would bring the primary back in recovery, unnoticed. Spec: OPEN-5
- */
+/** The settings that are the same on every member at all times. */
 export const FIXED_SETTINGS: Record<string, string> = {
-  // Otherwise a primary would restart itself, in recovery, when a single backend is killed.
+  // Otherwise a primary would restart itself, in recovery, when a single backend is killed. Spec: OPEN-5
   restart_after_crash: "off",
   hot_standby: "on",
   recovery_target_timeline: "latest",

@@ -33,8 +33,8 @@ const RETRY = { afterMs: 5_000, times: 6 };
 
 /**
  * Whether this proof needs an inquiry. It is skipped if two agents report as the old primary: both may be writing on
- * promises, and the replicas stop promising only when they are frozen. It is also skipped for a member that an operator
- * has welcomed by force, because that asserts the old primary's death. Spec: UPSTREAM-1
+ * promises, and the replicas stop promising only when they are frozen. The caller also skips it for an election that an
+ * operator forces. Spec: UPSTREAM-1
  */
 export function needsInquiry(ctx: StepContext, primary: MemberName, proof: EndProof): boolean {
   return proof === "expired" && !hasDuplicateAgent(ctx, primary);

@@ -11,7 +11,7 @@ import { whyLogIsIncomplete } from "./incomplete-log.ts";
 
 /**
  * Whether this coordinator took over from another by force, so that its state may be outdated. The other coordinator
- * may have changed the electorate or the sync sets, and told only members that were lost with it.
+ * may have changed the electorate or the sync sets, and told only members that were lost with it. Spec: SITE-3
  */
 export function mayBeOutdated({ durable }: ClusterState): boolean {
   return durable.installation.standing === "forced";

@@ -19,9 +19,11 @@ import { findReachResult } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
 /**
- * Returns why the running primary must be fenced, or null if it stays. A replica that was silent rejoins the electorate
- * only when it streams. If a read quorum needs it, a primary that is cut off stays, and commits wait until the cut
- * ends. Spec: FENCE-2, FENCE-9
+ * Returns why the running primary must be fenced, or null if it stays.
+ *
+ * A replica that was silent rejoins the electorate only when it streams, which it cannot do while the primary is cut
+ * off. If a read quorum needs that replica, the primary stays, and commits wait until the cut ends.
+ * Spec: FENCE-2, FENCE-9
  */
 export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
   const { policy, plan } = ctx.durable;
@@ -85,8 +87,8 @@ function findSymptom(ctx: StepContext, primary: MemberName): FailoverCause | nul
  * while enough of them have been able to reach that replica for `stallMs`. A network link that is down, or has only
  * just come back, does not produce this difference.
  *
- * Only with `syncSite` `remote` are replicas also told to try the primary, so that one which they have never reached is
- * replaced too. Spec: FENCE-9
+ * Replicas normally report only the loss of a primary that they have reached before. With `syncSite` `remote` they are
+ * also told to probe the primary, so a primary that they have never reached is replaced too. Spec: FENCE-9
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
   const k = requiredAcknowledgements(ctx);

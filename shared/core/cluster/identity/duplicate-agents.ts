@@ -218,7 +218,7 @@ function deposeDuplicatePrimary(ctx: StepContext, host: HostName): void {
  * Ends the quarantine when an operator says that one of the two agents is gone. The remaining agent may be the copy,
  * which does not know what the original has promised. If the member was the primary and now has a successor, it is
  * marked for a rebuild (`isStray`). Both servers may have written in its last reign, and no position tells their logs
- * apart.
+ * apart. Spec: ID-10
  */
 export function resolveDuplicate(ctx: StepContext, name: MemberName): void {
   const { isStray, forkedEpoch } = identity(ctx, name);
