@@ -7,8 +7,8 @@
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
- * The second reason holds for half of `drainMs` at most. Readers that fall back to the primary are never let in.
- * Spec: SWITCH-12
+ * For either reason, the gate stays open only during the first half of `drainMs` in each round. It does not let in
+ * clients of the read-only port that fall back to the primary. Spec: SWITCH-12
  */
 import type { DrainRound, RoundReport } from "#shared/domain/messages.ts";
 import { type Allowance, type DrainPass, guessSecondSessions, IDLE_MS } from "./drain-pass.ts";

@@ -50,7 +50,8 @@ export class DrainWatch {
   /**
    * Records a scan. `stalledMs` is null unless a transaction has stalled. `repeaters` are to be terminated: their
    * clients were let in to finish one transaction, and have stalled in the next, so more rounds would not help. A
-   * connector normally delays such a `BEGIN`, but cannot see it under TLS. Spec: SWITCH-12
+   * connector normally delays the `BEGIN` of that next transaction, but cannot see it under TLS. With `--no-kill` there
+   * are no repeaters. Spec: SWITCH-12
    */
   record(open: readonly WatchedTransaction[]): { repeaters: number[]; stalledMs: number | null } {
     this.#open = new Map(open.map(({ session, id }) => [session, id]));

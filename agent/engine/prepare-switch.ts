@@ -21,8 +21,9 @@ const POLL_EVERY_MS = 100;
  * `terminate` only terminates them, and records each in `terminated`, even if it fails part-way. A later
  * `await-rollback` waits for the sessions in that list.
  *
- * On MariaDB and MySQL a transaction that is already committing is waited for instead, unless too few replicas stream
- * to acknowledge it. A transaction may also commit between being listed and being terminated. Spec: SWITCH-10
+ * On MariaDB and MySQL a transaction that is already committing is not terminated, unless too few replicas stream to
+ * acknowledge it. On any engine, one that is reported as terminated may have committed just after it was listed.
+ * Spec: SWITCH-10
  */
 export async function prepareSwitch(
   driver: Driver,

@@ -4,10 +4,14 @@
  * console, and survives failovers and restarts. The cluster's state machine is not involved, and no decision depends on
  * it.
  *
- * In the stage `begun` nothing new is told, and tokens that no agent polls with are revoked. Agents accept both peer
- * keys from `offered` to `used`. In `used` the writable server changes the replication password, and a member confirms
- * when its own running server has the new one. It confirms `retired` when it has terminated the login's earlier
- * sessions. A rotation that is requested after `begun` follows this one, with other secrets. Spec: TOKEN-7
+ * A rotation has four stages:
+ * - `begun`: hosts get no new secret yet. If tokens are rotated, each host's poll revokes its other, unused tokens.
+ * - `offered`: hosts get their new tokens, and accept the new peer key as well as the old one.
+ * - `used`: they use the new peer key, and the writable server changes the replication password. A member confirms this
+ *   stage when its own server has the new password, or is stopped.
+ * - `retired`: only the new peer key is accepted, and each member terminates the replication account's sessions.
+ *
+ * A rotation that is requested after `begun` runs after this one, and generates secrets of its own. Spec: TOKEN-7
  */
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";

@@ -132,7 +132,8 @@ export class PasswordChange {
 
   /**
    * Terminates all of the account's sessions. A session survives a password change, and nothing shows which password it
-   * used. A host that still streams has received the new password's hash with the log by then. Spec: TOKEN-7
+   * used. This comes too late to keep the new password's hash from a stolen host that still streams: the change has
+   * reached it with the log. Spec: TOKEN-7
    */
   async #endSessions(): Promise<void> {
     const { login } = this.#options;

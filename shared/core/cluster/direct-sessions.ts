@@ -3,8 +3,8 @@
  * an application can share it with a connector. So only sessions beyond the number that connectors have are reported.
  *
  * This misses short and idle TCP sessions. If the server sees the connectors through NAT or by host name, it also
- * misses direct sessions that are fewer than theirs. Nothing is reported while a connector has `send_proxy` or an older
- * agent. Spec: SWITCH-13
+ * misses direct sessions that are fewer than theirs. Nothing is reported while a connector cannot say from which
+ * addresses its sessions come, because it has `send_proxy` or its agent is too old. Spec: SWITCH-13
  */
 import { type ClientGroup, type DirectSessions, LASTING } from "../../domain/direct-sessions.ts";
 import type { MemberName } from "../../domain/names.ts";

@@ -34,9 +34,9 @@ export class BufferPool {
   }
 
   /**
-   * Dumps the list of cached pages, then flushes until few pages are dirty, or the task's deadline has passed. The
-   * server flushes no faster than its `innodb_io_capacity` allows. What is still dirty goes through crash recovery.
-   * Spec: SWITCH-11
+   * Dumps the list of cached pages, then flushes until few pages are dirty, their number stops falling, or the task's
+   * deadline has passed. The server flushes no faster than its `innodb_io_capacity` allows. Pages that are still dirty
+   * at the stop are left to the crash recovery of the next start. Spec: SWITCH-11
    */
   async flush(query: QueryFn, { deadline, signal }: TaskContext): Promise<void> {
     await query("SET GLOBAL innodb_buffer_pool_dump_now = ON");

@@ -24,7 +24,8 @@ export function registerGapCloser(dataDirectory: string, closer: GapCloser): voi
  * which this server's WAL is part of the primary's history, or null if that is unknown. Never rejects, because a
  * failing archive must not keep a member from rejoining.
  *
- * `provision` and a restore are told no fork, and find it from the history of their source. Spec: SLOT-2
+ * The commands `provision` and `restore` name no fork, so `findFork` then compares this server's history with that of
+ * the command's upstream. Spec: SLOT-2
  */
 export async function closeGapsBefore(
   { options, signal, deadline }: Pick<Control, "options" | "signal" | "deadline">,

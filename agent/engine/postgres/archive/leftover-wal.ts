@@ -4,7 +4,8 @@
  *
  * The agent runs the server's `archive_command` in the background, one file at a time in the server's order. If the
  * server is promoted again, its own archiver takes over. Only segments that end at or before the fork are archived. The
- * agent knows the fork from the successor's history in the archive, or from the order to rebuild. Spec: SLOT-2
+ * fork is the point at which the successor's timeline begins. The agent learns it from the successor's history file in
+ * the archive, or from the order to rebuild. Spec: SLOT-2
  */
 import { once } from "node:events";
 import { existsSync } from "node:fs";

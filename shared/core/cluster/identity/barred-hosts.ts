@@ -5,8 +5,8 @@
  *
  * Only the last token bars a host, so that a rotation cannot stop a primary, even if the old token is revoked too
  * early. A coordinator that refuses everybody, because its secret is wrong, bars nobody. Agents before protocol version
- * 4 are not told, and an agent that restarts forgets the list until its first reply. A thief has the peer key, and can
- * speak under another name. Spec: TOKEN-5
+ * 4 are not told, and an agent that restarts forgets the list until its first reply. Whoever has stolen a host also has
+ * the peer key, and can use it under another host's name until that key is rotated. Spec: TOKEN-5
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";

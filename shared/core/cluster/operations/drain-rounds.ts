@@ -83,8 +83,8 @@ export function findConnectorStallMs(state: ClusterState, plan: SwitchPlan, wait
  * Begins the next round. `ended` counts the sessions that the primary has terminated in the present one.
  *
  * A round is the last if the stall limit reaches `drainMs`, if one transaction has been idle for `drainMs`, or if
- * `switchMs` leaves no time for two more. Without `keep_sessions`, a few unsynchronized clients can outlast all rounds.
- * Spec: SWITCH-12
+ * `switchMs` leaves no time for two more. Without `keep_sessions`, a few clients that take turns to stall can outlast
+ * all rounds. The last round then terminates their transactions. Spec: SWITCH-12
  */
 export function beginNextRound(
   ctx: StepContext,

@@ -33,9 +33,9 @@ export function extraWaitMs(step: SwitchStep): number {
 }
 
 /**
- * What the `prepare` command of this stage does about transactions. A transaction that began late in the wait is left
- * to the `draining` step. After the wait, those older than `drainMs` are terminated, or those older than the wait if
- * that is shorter. Spec: SWITCH-10
+ * What the `prepare` command of this stage does about transactions. After the wait, those older than `drainMs` are
+ * terminated, or those older than `transactionWaitMs` if that is shorter, but none younger than a second. A transaction
+ * that began late in the wait is therefore left to the `draining` step. Spec: SWITCH-10
  */
 export function transactionOrder(step: SwitchStep, settings: Settings): { transactions?: TransactionOrder } {
   const { transactionWaitMs, drainMs } = settings;

@@ -706,8 +706,8 @@ function continueWithNextMember(ctx: StepContext, plan: RecoverPlan, code: Recov
 }
 
 /**
- * Restarts the primary by a switch, which shuts its server down cleanly and starts it again as a replica.
- * Spec: RESTART-2
+ * Restarts the primary by a switch, which shuts its server down cleanly and starts it again as a replica. The target is
+ * chosen by the profiles that are known now, and fresh ones do not change it. Spec: RESTART-2, ALIKE-3
  */
 function restartPrimary(ctx: StepContext, { op, recovered }: RecoverPlan): void {
   const primary = activePrimary(ctx);
