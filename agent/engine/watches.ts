@@ -125,7 +125,6 @@ export class UpstreamWatch {
   #connection: IdleConnection | null = null;
   #timer: NodeJS.Timeout | null = null;
   #wasReached = false;
-  #isRefused = false;
   /** When the first of the consecutive unanswered connection attempts began. */
   #unreachedSinceMs: number | null = null;
 
@@ -134,7 +133,7 @@ export class UpstreamWatch {
   }
 
   /**
-   * Adds to an observation how long the upstream has been unreachable, its address, and whether it refuses connections.
+   * Adds to an observation how long the upstream has been unreachable, and its address.
    *
    * That is reported only for an upstream that was reached before, so a port that is closed everywhere causes one
    * failover at most. A refused login is an answer. A silent host is noticed when TCP keepalive ends the idle
@@ -144,8 +143,7 @@ export class UpstreamWatch {
     if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;
     const { host, port } = this.#upstream;
     const upstreamWaitMs = Math.round(awakeMs() - this.#unreachedSinceMs);
-    const refusal = this.#isRefused && { isUpstreamRefused: true };
-    return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port }, ...refusal } };
+    return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port } } };
   }
 
   /** Watches `upstream` from now on. Null ends the watch. */
@@ -176,8 +174,7 @@ export class UpstreamWatch {
       connection.discard();
       if (this.#connection !== connection) return;
       const { code, syscall } = error as NodeJS.ErrnoException;
-      this.#isRefused = code === "ECONNREFUSED";
-      const isUnanswered = error instanceof OutOfTime || syscall === "connect" || this.#isRefused;
+      const isUnanswered = error instanceof OutOfTime || syscall === "connect" || code === "ECONNREFUSED";
       this.#unreachedSinceMs = isUnanswered ? (this.#unreachedSinceMs ?? beganMs) : null;
       // A failed connection is not reported as a lost upstream, because the server may still be streaming from it. If
       // the stream does end, the regular polls notice that too, only later.

@@ -90,6 +90,11 @@ export type ReleaseCause =
   | "log-lost"
   | "none";
 
+/** Whether an agent that has released its epoch for this cause never starts its server at once. */
+export function isLeftStopped(cause: ReleaseCause): boolean {
+  return cause === "server-died" || cause === "commanded" || cause === "found-in-recovery";
+}
+
 export interface CommandResult {
   id: string;
   op: number;
@@ -238,10 +243,7 @@ export interface ServerHealth {
   upstreamWaitMs?: number | undefined;
   /** The address that the agent has been trying during `upstreamWaitMs`. Protocol version 4. */
   unreached?: Endpoint | undefined;
-  /**
-   * The latest connection to that address was refused, so the host is up but nothing listens on the port. Protocol
-   * version 5.
-   */
+  /** Only agents of protocol version 5 send this, and it decides nothing: a packet filter may be what refuses. */
   isUpstreamRefused?: boolean | undefined;
   /** How long the disk of the data directory, or of the binary log, has been completely full. Protocol version 3. */
   noSpaceMs?: number | undefined;
@@ -470,6 +472,11 @@ export interface Poll {
   unansweredMs?: number | undefined;
   /** Sent with `unansweredMs`: how long ago the agent last saw its server write or receive log. Protocol version 6. */
   logGrewMsAgo?: number | undefined;
+  /**
+   * The hosts that may have a running route for writers from this agent itself (Spec: DOOR-6). `unknown` while a route
+   * from an earlier agent process may run. Protocol version 6.
+   */
+  routedHosts?: HostName[] | "unknown" | undefined;
   /** The `id` of the `Coordinators` addresses that this host has stored. Protocol version 3. */
   coordinatorsId?: number | undefined;
   /** The agent's progress with `Reply.secrets`. Protocol version 4. */

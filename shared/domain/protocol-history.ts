@@ -120,6 +120,8 @@ export const KNOWS_OWN_BAR = 5;
 //
 // - Polls list the collations whose version may differ from the one that built the indexes (`IndexCollation`).
 // - A poll that follows an unanswered one says when the server's log last grew (`logGrewMsAgo`).
+// - Polls say to which hosts the primary's agent has given routes (`routedHosts`), and no longer whether the upstream
+//   refuses connections (`isUpstreamRefused`).
 // - Polls say that the server may still be waiting for disk space (`wasDiskFull`).
 // - Polls count the primary's sessions by address (`ClientGroup`), and say where a connector's come from
 //   (`ConnectorOrigin`).

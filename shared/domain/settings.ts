@@ -92,7 +92,7 @@ const ROWS = {
     default: 12_000,
     min: 500,
     meaning:
-      "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long",
+      "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long. Less than ttl_ms allows stale reads in a failover",
   },
   collectMs: {
     type: "duration",

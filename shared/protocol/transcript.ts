@@ -51,6 +51,7 @@ export type TranscriptEvent =
   | ({ kind: "tail-fetching" | "tail-salvaged" | "tail-lost" | "possible-loss"; member: MemberName } & LogAmount)
   | { kind: "commits-unprotected"; member: MemberName; deposed: MemberName }
   | { kind: "durability-unobserved"; member: MemberName; deposed: MemberName; forMs: number }
+  | { kind: "connectors-awaited"; member: MemberName; hosts: string[] }
   | { kind: "read-quorum-awaited"; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; member: MemberName; missing: MemberName[] }
   | {
@@ -207,6 +208,9 @@ const LINES: Renderers = {
   ],
   "durability-unobserved": ({ member, deposed, forMs }, { dataservice: s }) => [
     `'${deposed}@${s}' DID NOT ANSWER ITS AGENT FOR ${Math.round(forMs / 1_000)} S. IF IT STOPPED WAITING FOR REPLICAS IN THAT TIME, '${member}@${s}' MAY LACK WRITES`,
+  ],
+  "connectors-awaited": ({ member, hosts }, { dataservice: s }) => [
+    `WAITING UNTIL THE ROUTES TO '${member}@${s}' HAVE EXPIRED ON SILENT CONNECTORS: ${hosts.join(", ")}`,
   ],
   "read-quorum-awaited": ({ missing }) => [
     `WAITING FOR MEMBERS THAT MAY HAVE ACKNOWLEDGED THE LAST WRITES: ${missing.join(", ")}`,

@@ -452,6 +452,8 @@ export const zPoll = z.strictObject({
   unansweredMs: zCount.optional(),
   /** How long ago the agent last saw its server write or receive log; protocol version 6. */
   logGrewMsAgo: zCount.optional(),
+  /** The hosts that may have a running route for writers from this agent itself; protocol version 6. */
+  routedHosts: z.union([z.array(zName), z.literal("unknown")]).optional(),
   /** The `id` of the list of coordinator addresses that this host has stored; protocol version 3. */
   coordinatorsId: zCount.optional(),
   secrets: zSecretsReport.optional(),

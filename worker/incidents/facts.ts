@@ -24,6 +24,7 @@ const TIMELINE_EVENT_KINDS: ReadonlySet<LogEvent["kind"]> = new Set([
   "primary-fencing",
   "promise-missing",
   "promises-outstanding",
+  "connectors-awaited",
   "failover-held-back",
   "members-awaited",
   "read-quorum-awaited",

@@ -22,6 +22,7 @@ const WARNING_KINDS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "failover-completed",
   "failover-held-back",
   "members-awaited",
+  "connectors-awaited",
   "read-quorum-awaited",
   "read-quorum-overridden",
   "promise-missing",

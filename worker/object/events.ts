@@ -185,6 +185,10 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
     "primary",
     (e) => `The failover waits until the promises of ${joinWithAnd(e.members)} have expired.`,
   ],
+  "connectors-awaited": [
+    "primary",
+    (e) => `Waiting until the routes to ${e.member} have expired on ${joinWithAnd(e.hosts)}, which did not report.`,
+  ],
   "electorate-empty": ["primary", (e) => `No other member can replace ${e.member}.`],
   "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${humanize(e.answer)}.`, INTERNAL],
   "direct-sessions": [

@@ -81,7 +81,9 @@ export type AbortCode =
 
 /** Why a switch was rolled back. */
 export type SwitchFailure =
+  /** The step `preparing` has timed out. */
   | "catch-up-timed-out"
+  /** The target is no longer ONLINE, reporting and streaming, or did not open after the stop. Spec: SWITCH-1 */
   | "target-lost"
   /** No other member can connect to the target's server. */
   | "target-unreachable"
@@ -94,14 +96,21 @@ export type SwitchFailure =
   /** The target is the primary now, but too few replicas stream from it to show that clients can commit. */
   | "target-not-serving"
   | "primary-lost"
+  /** The primary could not prepare its stop, for example because a checkpoint failed. */
   | "prepare-failed"
   /** The switch would have had to terminate a transaction, and the operator had forbidden that. */
   | "open-transactions"
+  /** A connector has not confirmed in time that it makes new connections wait. */
   | "hold-timed-out"
+  /** The primary's sessions have not ended in time, or its agent has refused to block them. */
   | "drain-failed"
+  /** The target has not applied the rest of the log within `flushMs`. */
   | "flush-timed-out"
+  /** The steps before the stop have taken longer than `switchMs`. */
   | "switch-timed-out"
+  /** The primary was stopped, but the end of its log is unknown. It is opened again. Spec: SWITCH-4 */
   | "stop-not-clean"
+  /** The target lacks the end of the stopped primary's log. The old primary is opened again. Spec: SWITCH-4 */
   | "target-incomplete"
   | "cancelled";
 
@@ -334,6 +343,8 @@ export type LogEvent =
   | { kind: "lease-without-end"; member: MemberName; epoch: Epoch }
   /** The lease has expired, but these members have promised the primary not to take over yet. */
   | { kind: "promises-outstanding"; epoch: Epoch; members: MemberName[] }
+  /** The connectors of these silent hosts may still lead writers to `member`, a former primary. Spec: READ-5 */
+  | { kind: "connectors-awaited"; epoch: Epoch; member: MemberName; hosts: HostName[] }
   /**
    * No other member can be elected. Such a reign does not end by a timeout, only by a release or an operator's
    * assertion.

@@ -8,6 +8,7 @@ import { isDeciding } from "./identity/installation.ts";
 import { recordFurthestPosition } from "./identity/lost-log.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { restartExpiryWait, hasNoExpiry, estimateSentAt, updateWitness } from "./lease/lease.ts";
+import { findConfirmedRoute } from "./lease/old-routes.ts";
 import { findTrustedRelease } from "./lease/relocated-agents.ts";
 import { recordRepairs, trackUnresponsiveTime } from "./durability/observed.ts";
 import { retryWithSpace } from "./disk-space.ts";
@@ -46,6 +47,8 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
     received: findLastLogGrowth(sameStart ? known : undefined, poll, ctx.live.at),
     unanswered: trackUnresponsiveTime(known, poll, ctx.live.at),
     writersRoute: sameStart ? known.writersRoute : null,
+    admissions: known?.admissions ?? {},
+    confirmedRoute: findConfirmedRoute(known, poll),
     reply: null,
     promisedUntil: findEarlierPromiseEnd(ctx, poll),
     furthest: null,

@@ -652,8 +652,11 @@ export interface LiveHost {
    * The earliest time at which that poll can have been sent. It may have waited in a socket while the coordinator hung.
    */
   sentAt: number;
-  /** The newest nonces sent to this host, each with its time and the lease's serial at that time. */
-  issued: { nonce: string; serial: number; at: number; wallMs: number }[];
+  /**
+   * The newest nonces sent to this host, each with its time, the lease's serial at that time, and the epoch of the
+   * reply's route for writers if it had one.
+   */
+  issued: { nonce: string; serial: number; at: number; wallMs: number; routeEpoch: Epoch | undefined }[];
   witness: Witness | null;
   /** The newest nonce of this coordinator instance that the running agent has returned; null before the first. */
   returned: string | null;
@@ -674,6 +677,10 @@ export interface LiveHost {
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */
   writersRoute: WritersRoute | null;
+  /** The members on which replies have let its connector open sessions for writers. */
+  admissions: Record<MemberName, Admission>;
+  /** When the newest reply with a route for writers was sent that it is known to have received, and that route's epoch. */
+  confirmedRoute: { at: number; epoch: Epoch } | null;
   /** When the last of the promises ends that its agent gave before it was restarted; 0 if there is none. */
   promisedUntil: number;
   /** The reply to `poll`; null if it was refused. */
@@ -728,6 +735,12 @@ export interface ReplacedStart {
   startCount: number;
   place: string | null;
   clocks: Clocks;
+}
+
+/** When a reply last let a connector open sessions on a primary, and when all proofs that it got have run out. */
+export interface Admission {
+  at: number;
+  until: number;
 }
 
 /** What a connector does with writers: whether new ones must wait, and which primary it leads to. */

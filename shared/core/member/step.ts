@@ -9,8 +9,8 @@
  * has passed: a process that was frozen must not renew, forward or confirm anything under a lease that has run out.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
-import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
-import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/messages.ts";
+import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/clocks.ts";
+import { type Reply, type SignedInstallation, isInRecovery, isLeftStopped } from "../../domain/messages.ts";
 import { hasReached } from "../../domain/position.ts";
 import { assertMemberInvariants } from "./invariants.ts";
 import { holdsLease, leaseRemainingMs } from "./lease.ts";
@@ -121,6 +121,7 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
     case "tick":
       break;
   }
+  startIfDue(ctx);
   advanceContinuing(ctx);
   requestPromisesIfDue(ctx);
   // A rule that the kernel has refused is requested again with the next event. Retrying at once would be a busy loop.
@@ -153,7 +154,7 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
 export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
   const untilContinuing = msUntilContinueDecision(state, clocks);
-  if (phase.kind !== "open" && phase.kind !== "opening") return untilContinuing;
+  if (phase.kind !== "open" && phase.kind !== "opening") return untilContinuing ?? msUntilStart(state, clocks);
   const { bootId } = live;
   const deadlines = untilContinuing === null ? [] : [untilContinuing];
   if (phase.kind === "open" && phase.sessionBlock) deadlines.push(sessionBlockLeftMs(phase.sessionBlock, clocks));
@@ -230,8 +231,30 @@ function resume(ctx: StepContext): void {
   }
   // This member's last reign is over, so another member may be the primary.
   if (isWritable) return fenceUnexpectedWriter(ctx);
-  const mayStart = policy === "automatic" && !hasNoUsableData(ctx);
-  if (report.state === "stopped" && mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
+  ctx.live = { ...ctx.live, stoppedSince: ctx.clocks };
+  startIfDue(ctx);
+}
+
+/** Starts a server that this process has found stopped, unless it has run since, or a command has taken over. */
+function startIfDue(ctx: StepContext): void {
+  const { phase, live, durable } = ctx;
+  if (!live.stoppedSince) return;
+  const isIdle = phase.kind === "closed" && phase.running === null && live.view.report.state === "stopped";
+  const mayStart = isIdle && durable.policy === "automatic" && !hasNoUsableData(ctx);
+  if (mayStart && msUntilStart(ctx, ctx.clocks) !== 0) return;
+  ctx.live = { ...live, stoppedSince: null };
+  if (mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
+}
+
+/**
+ * The time until the agent starts its server by itself; null if it will not. A successor may have been opened because
+ * this server was to stay stopped. Then the agent waits until no connector can have a route to it, unless the
+ * coordinator orders the start earlier. Spec: READ-5
+ */
+function msUntilStart({ durable, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number | null {
+  if (!live.stoppedSince) return null;
+  const mayHaveRoutes = durable.upstream === null && isLeftStopped(durable.releaseCause);
+  return mayHaveRoutes ? Math.max(0, durable.promiseBindsMs - smallestElapsedMs(live.stoppedSince, clocks)) : 0;
 }
 
 /**

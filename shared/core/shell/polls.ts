@@ -7,6 +7,7 @@ import { leaseRemainingMs } from "../member/lease.ts";
 import { buildMemberPoll, buildRouterPoll } from "../member/poll.ts";
 import { isCoordinatorOverdue } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
+import type { GivenRoutes } from "./given-routes.ts";
 import type { Observations } from "./observations.ts";
 import { ConfigOrders } from "./config.ts";
 import { ReachProbes } from "./reach.ts";
@@ -40,6 +41,7 @@ export class Polls {
   readonly #member: ShellHandle;
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
+  readonly #givenRoutes: GivenRoutes;
   readonly #reach: ReachProbes;
   readonly #config: ConfigOrders;
   #seq = 0;
@@ -59,12 +61,13 @@ export class Polls {
   constructor(
     ports: ShellPorts,
     member: ShellHandle,
-    parts: { observations: Observations; firewallRequests: FirewallRequests },
+    parts: { observations: Observations; firewallRequests: FirewallRequests; givenRoutes: GivenRoutes },
   ) {
     this.#ports = ports;
     this.#member = member;
     this.#observations = parts.observations;
     this.#firewallRequests = parts.firewallRequests;
+    this.#givenRoutes = parts.givenRoutes;
     this.#reach = new ReachProbes(ports, () => this.pollSoon());
     this.#config = new ConfigOrders(ports, () => this.pollSoon());
   }
@@ -149,7 +152,12 @@ export class Polls {
     const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
     const inputs = { seq: this.#seq, clocks: sent, ...unanswered, ...describeHost() };
     const report = hasServer
-      ? { ...buildMemberPoll(state, inputs), ...this.#reach.report, ...this.#config.report }
+      ? {
+          ...buildMemberPoll(state, inputs),
+          ...this.#reach.report,
+          ...this.#config.report,
+          ...this.#givenRoutes.report(sent),
+        }
       : buildRouterPoll(state, inputs);
     const onEnd = (reply: Reply | null, isRefused = false): void => {
       this.#isPolling = false;

@@ -13,6 +13,7 @@ import { findReadableEndpoint } from "../member/health-checks.ts";
 import { findReplaceBlocker } from "../member/rebuild.ts";
 import type { MemberEffect, MemberEvent, MemberState, MemberStep, PromiseRefusal, Task } from "../member/state.ts";
 import { FirewallRequests } from "./firewall-requests.ts";
+import { GivenRoutes } from "./given-routes.ts";
 import { Observations } from "./observations.ts";
 import { Polls } from "./polls.ts";
 import type { ShellHandle, TaskOutcome, ShellPorts } from "./ports.ts";
@@ -34,6 +35,7 @@ export class AgentShell implements ShellHandle {
   readonly #first: MemberStep;
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
+  readonly #givenRoutes: GivenRoutes;
   readonly #polls: Polls;
   #state: MemberState;
   #isStopped = false;
@@ -50,9 +52,11 @@ export class AgentShell implements ShellHandle {
     this.#state = first.state;
     this.#observations = new Observations(ports, this);
     this.#firewallRequests = new FirewallRequests(ports, this);
+    this.#givenRoutes = new GivenRoutes(first.state.durable, ports.clocks());
     this.#polls = new Polls(ports, this, {
       observations: this.#observations,
       firewallRequests: this.#firewallRequests,
+      givenRoutes: this.#givenRoutes,
     });
   }
 
@@ -131,9 +135,12 @@ export class AgentShell implements ShellHandle {
    * The read-write route to this host's server. Null if it is not the primary, or if an operator has barred the
    * requesting host. Spec: TOKEN-5
    */
-  route(asker?: string): Route | null {
-    const isBarred = asker !== undefined && this.#state.live.barred.includes(asker);
-    return this.#isStopped || isBarred ? null : buildPrimaryRoute(this.#state, this.#ports.clocks());
+  route(asker = this.#state.durable.host): Route | null {
+    const { live, durable } = this.#state;
+    const base = this.#ports.clocks();
+    const route = this.#isStopped || live.barred.includes(asker) ? null : buildPrimaryRoute(this.#state, base);
+    if (route) this.#givenRoutes.record(asker, { base, forMs: durable.promiseBindsMs });
+    return route;
   }
 
   /** The address at which readers reach this host's server; null if it may not serve them under the given primary. */

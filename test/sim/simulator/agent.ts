@@ -4,6 +4,7 @@
  */
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
+import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { freshLive, NO_LEASE_FIREWALL } from "#shared/core/member/state.ts";
 import type { MemberDurable, MemberEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
@@ -187,7 +188,9 @@ export class Agent {
 
   #live(first: MemberStep): void {
     this.#shell = new AgentShell(this.#shellPorts(first), first);
-    if (this.#ports.scenario.course) this.listeners = new Listeners(this.#host, this.#shell, this.#askPeer);
+    const { course, hasReaders } = this.#ports.scenario;
+    if (!hasReaders) this.#host.writers = READ_WRITE.initial;
+    if (course || hasReaders) this.listeners = new Listeners(this.#host, this.#shell, this.#askPeer);
     this.#shell.start();
   }
 

@@ -47,6 +47,7 @@ export interface Violation {
     | "G6"
     | "G7"
     | "G8"
+    | "G9"
     | "L1"
     | "invariant";
   what: string;
@@ -72,6 +73,7 @@ function isRecovering({ plan }: DurableState, name: string): boolean {
 
 export class Checkers {
   violation: Violation | null = null;
+  reads = 0;
   readonly #world: World;
   #accepting = new Set<string>();
   #hosts = new Map<string, Host>();
@@ -102,6 +104,9 @@ export class Checkers {
   #kept: Write[] = [];
   /** The writes that were acknowledged in each epoch, until a route has claimed them for a later one. */
   readonly #acknowledgedIn = new Map<number, Write[]>();
+
+  /** The server that has begun to accept writes in the highest epoch. */
+  #lastOpened: { epoch: number; name: string } | null = null;
 
   readonly #reignStays: Scenario["reignStays"];
   /** The last acknowledged write before all hosts lost their power; null once a server accepts writes again. */
@@ -136,6 +141,20 @@ export class Checkers {
     else if (!this.#asserted.has(host.name) && by && !by.holds(write)) {
       this.fail("G1", `${host.name} acknowledges in epoch ${attempted}, after epoch ${epoch} did`);
     }
+  }
+
+  /**
+   * G9: a client of the writers' port of `via` has been answered by this host's server. It must be the server that has
+   * opened last, and must show the last write that replicas have acknowledged.
+   */
+  read({ name, server }: Host, via: Host): void {
+    this.reads += 1;
+    const write = this.#kept.at(-1);
+    const newest = this.#lastOpened?.name ?? name;
+    if (write && !(server.holds(write) && server.applied >= write.lsn))
+      this.fail("G9", `a read through ${via.name} misses the acknowledged write at ${write.lsn} on ${name}`);
+    else if (this.#promised === "async" && newest !== name)
+      this.fail("G9", `a read through ${via.name} is answered by ${name}, which ${newest} has replaced`);
   }
 
   #recordForInherits({ disk, server, isManaged }: Host, write: Write): void {
@@ -268,6 +287,8 @@ export class Checkers {
     }
     this.#accepting.add(name);
     this.#hosts.set(name, host);
+    const { attempted } = host.disk.synced;
+    if (attempted >= (this.#lastOpened?.epoch ?? 0)) this.#lastOpened = { epoch: attempted, name };
     const known = [...this.#accepting].filter((writer) => !this.#asserted.has(writer) && this.#isAlone(writer));
     const writers = known.filter((writer) => !this.#isUnheardCopy(writer, known));
     // With synchronous durability a second server may be open if it cannot complete any write.

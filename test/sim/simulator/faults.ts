@@ -35,6 +35,7 @@ import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
 import { continueWithout } from "./continuing.ts";
 import { drawDefects } from "./defects.ts";
 import { typeConfig } from "./changing-config.ts";
+import { isolate, strandConnector } from "./reads.ts";
 import { typeAnyCommand } from "./operator.ts";
 
 export interface FaultPorts {
@@ -73,10 +74,15 @@ function spell({ random, scenario: { stretch = 1 } }: FaultPorts): number {
 }
 
 /** Half of all faults are aimed at the primary; the others can hit any host. */
-function victim({ random, hosts, coordinator }: FaultPorts): Host {
-  const phase = coordinator.stored.durable.phase;
-  const reigning = hosts.find((host) => "primary" in phase && host.name === phase.primary);
+function victim(ports: FaultPorts): Host {
+  const { random, hosts } = ports;
+  const reigning = findPrimary(ports);
   return reigning && random.chance(0.5) ? reigning : random.pick(hosts);
+}
+
+function findPrimary({ hosts, coordinator }: FaultPorts): Host | undefined {
+  const { phase } = coordinator.stored.durable;
+  return hosts.find((host) => "primary" in phase && host.name === phase.primary);
 }
 
 function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
@@ -121,6 +127,10 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return cutFromMembers(ports, host, forMs);
     case "cut-after-outage":
       return cutAfterOutage(ports);
+    case "connector-stranded":
+      return strandConnector(ports, findPrimary(ports) ?? host);
+    case "primary-isolated":
+      return isolate(ports, (findPrimary(ports) ?? host).name);
     case "log-removed":
       return removeLog(ports);
     case "log-file-ended":

@@ -1,5 +1,6 @@
 /** One machine: its clocks, disk, server and agent, and the guardian that fences if the agent cannot. */
 import type { HostOrder } from "#shared/domain/messages.ts";
+import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
 import { Agent, type AgentPorts } from "./agent.ts";
@@ -34,6 +35,8 @@ export class Host {
   otherManager: "acting" | "paused" = "acting";
   /** The member that the newest route for writers has named, as the agent's address book keeps it. */
   storedWriters: string | null = null;
+  /** The route of its connector's port for writers. In worlds with readers it outlives the agent, as a real one does. */
+  writers = READ_WRITE.initial;
   isOn = true;
   isPaused = false;
   isAsleep = false;
@@ -191,6 +194,7 @@ export class Host {
     this.#ports.world.note(this.name, "machine off");
     this.isOn = false;
     this.service = null;
+    this.writers = READ_WRITE.initial;
     this.isPaused = false;
     this.backlog = [];
     this.agent?.kill();

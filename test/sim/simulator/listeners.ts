@@ -2,7 +2,7 @@
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Reply, Route } from "#shared/domain/messages.ts";
 import { READ_ONLY } from "#shared/core/connector/read-only.ts";
-import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
+import { READ_WRITE, type RouteState } from "#shared/core/connector/route-proof.ts";
 import { Routes } from "#shared/core/shell/routes.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Host } from "./host.ts";
@@ -11,7 +11,6 @@ import type { Host } from "./host.ts";
 export type AskPeer = <T>(peer: string, answer: (shell: AgentShell) => T, then: (word: T | undefined) => void) => void;
 
 export class Listeners {
-  writers = READ_WRITE.initial;
   readers = READ_ONLY.initial;
   hasPolled = false;
   /** Called after each change of the two. */
@@ -44,6 +43,10 @@ export class Listeners {
     );
   }
 
+  get writers(): RouteState {
+    return this.#host.writers;
+  }
+
   /** Takes what became of a poll. */
   hear(reply: Reply | null, sent: Clocks): void {
     this.hasPolled = true;
@@ -55,7 +58,7 @@ export class Listeners {
 
   #take(routes: Route[], sentMs: number): void {
     for (const route of routes) {
-      if (route.service === "read-write") this.writers = READ_WRITE.accept(this.writers, route, sentMs).state;
+      if (route.service === "read-write") this.#host.writers = READ_WRITE.accept(this.writers, route, sentMs).state;
       else this.readers = READ_ONLY.accept(this.readers, route, sentMs).state;
     }
     this.onRoutes();

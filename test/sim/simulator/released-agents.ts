@@ -1,11 +1,8 @@
 /** Agents of released versions, as their peers and the coordinator see them. They run today's machine, without what protocol 5 adds. */
 import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
 
-export function releasedPoll(poll: Poll, protocol: number): Poll {
-  const { server } = poll;
-  if (!server?.health.isUpstreamRefused) return { ...poll, protocol };
-  const { isUpstreamRefused: _, ...health } = server.health;
-  return { ...poll, protocol, server: { ...server, health } };
+export function releasedPoll({ routedHosts: _, ...poll }: Poll, protocol: number): Poll {
+  return { ...poll, protocol };
 }
 
 /** Without `asker` no promise is a long one. */

@@ -22,6 +22,7 @@ import { World } from "./world.ts";
 import { leaveLostSite, withSites } from "./sites.ts";
 import { attackTakeover, withTakeover } from "./takeover.ts";
 import { runCourse, toleranceScenario } from "./tolerance.ts";
+import { startReaders } from "./reads.ts";
 import { runOtherManager } from "./other-manager.ts";
 
 /** How long the world may take to come to rest after the last fault. */
@@ -45,6 +46,8 @@ export interface Outcome {
   acknowledged: number;
   /** Acknowledged writes that the last primary lacks. Asynchronous replication may lose them. */
   lost: number;
+  /** How many reads through a writers' port were checked. */
+  reads: number;
   /** How often each command has succeeded, and was checked. */
   commands: Record<string, number>;
 }
@@ -93,6 +96,7 @@ function runChaos(stage: Stage, isBroken: () => boolean): void {
   world.chaos = true;
   new Freshness(stage).watch();
   if (scenario.hasArchive) watchArchive(stage);
+  if (scenario.hasReaders) startReaders(stage);
   const strike = (): void => unleash({ ...stage, random: seededRandom(seed).fork("faults") });
   if (scenario.isWatched) runOtherManager({ ...stage, random: seededRandom(seed).fork("other manager") }, strike);
   else strike();
@@ -354,6 +358,7 @@ function summary({ world, checkers, coordinator, hosts }: Stage): Omit<Outcome, 
     epochs: durable.epoch,
     commands: checkers.commands.checked,
     events: world.handled,
+    reads: checkers.reads,
     acknowledged: acknowledged.length,
     lost: last ? acknowledged.filter((write) => !last.holds(write)).length : 0,
   };

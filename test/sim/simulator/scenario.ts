@@ -117,7 +117,11 @@ export const CONTINUE_FAULTS = ["operator-continue"] as const;
 /** Members get defects that their agents report. This has a world of its own (`defects.ts`). */
 export const DEFECT_FAULTS = ["defects"] as const;
 
+/** A connector misses the end of a reign. This has worlds of its own (`reads.ts`). */
+export const READ_FAULTS = ["connector-stranded", "primary-isolated"] as const;
+
 export type FaultKind =
+  | (typeof READ_FAULTS)[number]
   | (typeof DEFECT_FAULTS)[number]
   | (typeof CONTINUE_FAULTS)[number]
   | (typeof REPLACEMENT_FAULTS)[number]
@@ -209,6 +213,8 @@ export interface Scenario {
   hasQuickSwitches?: true;
   /** Whether every host has a connector, and a tool that restores backups. */
   hasConnectors?: true;
+  /** Whether clients read through the writers' port of every connector. */
+  hasReaders?: true;
   /** Whether every host has a backup tool, and reports on an archive. */
   hasArchive?: true;
   /** Whether another manager runs the servers until an operator adopts them. The faults begin only then. */

@@ -132,8 +132,6 @@ export class Server {
   #freedAtMs = Number.NEGATIVE_INFINITY;
   /** Since when the network has kept this replica from its upstream. */
   #unreachedSinceMs: number | null = null;
-  /** Whether its latest attempt found nothing listening. A machine that is off may be behind a filter that says so. */
-  #isRefused = false;
   /** The upstream that it has reached since it began to follow it. An agent reports the loss of no other. */
   #reachedUpstream: Server | null = null;
   /** Since when the postmaster alone hangs: sessions and streams continue, and no new one begins. */
@@ -162,11 +160,11 @@ export class Server {
 
   /** Whether the server would acknowledge a client's write at this moment. */
   get accepts(): boolean {
-    return this.#isAnswering && !this.#isDiskStuck && this.process.kind === "running" && !this.process.inRecovery;
+    return this.isAnswering && !this.#isDiskStuck && this.process.kind === "running" && !this.process.inRecovery;
   }
 
   /** Whether the server answers clients that can connect. */
-  get #isAnswering(): boolean {
+  get isAnswering(): boolean {
     const isAwake = !this.isHung && !this.isAsleep && !this.#isDying;
     return this.process.kind === "running" && isAwake && !this.isCutOff;
   }
@@ -328,7 +326,6 @@ export class Server {
       ...(wasDiskFull && { wasDiskFull }),
       ...(this.#wantsStream &&
         this.#unreachedSinceMs !== null && { upstreamWaitMs: this.#ports.world.nowMs - this.#unreachedSinceMs }),
-      ...(this.#wantsStream && this.#isRefused && { isUpstreamRefused: true }),
       ...(this.syncResets.repairs.length > 0 && { repairs: this.syncResets.repairs }),
     };
   }
@@ -530,7 +527,7 @@ export class Server {
   /** A person types `select pg_promote()`. False if that has no effect. */
   promoteByHand(): boolean {
     const isReplica = this.process.kind === "running" && this.process.inRecovery;
-    if (this.life === null || !isReplica || !this.#isAnswering || this.#isDiskStuck) return false;
+    if (this.life === null || !isReplica || !this.isAnswering || this.#isDiskStuck) return false;
     this.isByHand = true;
     this.isByHand = this.promote(this.life, 0);
     return this.isByHand;
@@ -538,7 +535,7 @@ export class Server {
 
   /** An administrator writes on a replica that nobody follows, in spite of `read_only`. */
   writeOnReplica(): void {
-    const isReplica = this.process.kind === "running" && this.process.inRecovery && this.#isAnswering;
+    const isReplica = this.process.kind === "running" && this.process.inRecovery && this.isAnswering;
     if (!isReplica || !this.#isBinlog || this.#beforeOwn !== null || this.#heldReplay !== null) return;
     if (this.#followers.size > 0) return;
     const before = this.log;
@@ -567,7 +564,6 @@ export class Server {
     this.conninfo = upstream;
     this.stream = null;
     this.#unreachedSinceMs = null;
-    this.#isRefused = false;
     this.#connectSoon();
   }
 
@@ -590,7 +586,7 @@ export class Server {
   }
 
   get #admits(): boolean {
-    return this.#isAnswering && this.#closedSinceMs === null;
+    return this.isAnswering && this.#closedSinceMs === null;
   }
 
   /** The disk hangs, or continues. Everything that needs it waits, and a killed server ends only afterwards. */
@@ -711,7 +707,7 @@ export class Server {
     this.#syncsReceived = upstream.syncNames.members.includes(name);
     if (!network.reaches(this.name, upstream.name)) return;
     world.after(random.between(0.5, 8), () => {
-      if (life === null || upstream.life !== life || !upstream.#isAnswering) return;
+      if (life === null || upstream.life !== life || !upstream.isAnswering) return;
       upstream.#flushed.set(name, Math.max(end, upstream.#flushed.get(name) ?? 0));
       upstream.#release();
     });
@@ -771,7 +767,6 @@ export class Server {
     if (upstream && this.#reaches(upstream)) this.#reachedUpstream = upstream;
     const isUnreached = upstream !== null && upstream === this.#reachedUpstream && !this.#reaches(upstream);
     this.#unreachedSinceMs = isUnreached ? (this.#unreachedSinceMs ?? this.#ports.world.nowMs) : null;
-    this.#isRefused = upstream?.life === null && !upstream.isAsleep && this.#reaches(upstream);
     const isStill = this.isHung || this.isAsleep || this.#isDiskStuck;
     if (!this.config.streams) return;
     if (!upstream || isStill || !this.#mayStreamFrom(upstream)) return this.#connectSoon();

@@ -18,6 +18,7 @@ import { TAKEOVER } from "./takeover.ts";
 import { COMMANDS, COMMANDS_IN_SITES } from "./operator.ts";
 import { CONTINUED } from "./continuing.ts";
 import { TOLERANCE_WORLDS } from "./tolerance.ts";
+import { READ_WORLDS } from "./reads.ts";
 import { WATCHED } from "./other-manager.ts";
 
 /** The world that the seed itself determines. */
@@ -308,6 +309,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faultEveryMs: 12_000,
   },
   ...TOLERANCE_WORLDS,
+  ...READ_WORLDS,
   continued: { ...QUIET, ...CONTINUED },
   // Long promises are given, used and returned. They must be safe alone.
   "long-promises": {

@@ -8,6 +8,7 @@ import { INHERITS_FAULTS } from "./inherits.ts";
 import { LIVING_FAULTS } from "./living.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
 import { REACH_FAULTS } from "./reach.ts";
+import { READ_FAULTS } from "./reads.ts";
 import { RENEWAL_FAULTS } from "./renewals.ts";
 import { SHELL_FAULTS } from "./shell.ts";
 import { SITE_FAULTS } from "./sites.ts";
@@ -340,8 +341,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "LEASE-4",
     what: "a witness's clock alone says that a lease has expired",
     file: LEASE,
-    search: " || live.at - live.leaseAt < wait) return false;",
-    replace: ") return false;",
+    search: "if (live.at - live.leaseAt < wait) return false;",
+    replace: "",
   },
   {
     id: "nonce-of-any-incarnation",
@@ -470,7 +471,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "DOOR-1",
     what: "a route proof is longer than what is left of the lease",
     file: REPLY,
-    search: "return Math.floor(Math.min(leftMs, ttlMs));",
+    search: "return Math.floor(Math.min(endAt - at, ttlMs));",
     replace: "return ttlMs;",
   },
 
@@ -1538,8 +1539,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SYNC-1",
     what: "what a member said before its reign was over counts for its not having begun it",
     file: SYNC,
-    search: "if (host === undefined || host.handledAt < ctx.live.phaseAt || ctx",
-    replace: "if (host === undefined || ctx",
+    search: "if ((parseNonceCounter(ctx.live, host.poll.nonce) ?? -1) <= ctx.live.endNonce) return;",
+    replace: "",
   },
   {
     id: "begun-set-dropped",
@@ -2153,6 +2154,7 @@ export const FAULTS: readonly Fault[] = [
   ...SHELL_FAULTS,
   ...SITE_FAULTS,
   ...REACH_FAULTS,
+  ...READ_FAULTS,
   ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
   ...WATCH_FAULTS,

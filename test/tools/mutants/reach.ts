@@ -204,7 +204,7 @@ export const REACH_FAULTS: Fault[] = [
     rule: "TOKEN-5",
     what: "a barred host gets a route from the primary's agent",
     file: "shared/core/shell/shell.ts",
-    search: "this.#isStopped || isBarred",
+    search: "this.#isStopped || live.barred.includes(asker)",
     replace: "this.#isStopped",
     tests: ["test/unit/core/shell.test.ts"],
   },

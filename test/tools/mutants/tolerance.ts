@@ -64,15 +64,6 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     tests: TOLERANCE,
   },
   {
-    id: "suspected-on-one-refusal",
-    rule: "SYNC-6",
-    what: "a primary is suspected early although replicas stream from it",
-    file: "shared/core/cluster/durability/sync-sets.ts",
-    search: 'servers.every(({ receiver }) => receiver.state !== "streaming")',
-    replace: "true",
-    tests: TOLERANCE,
-  },
-  {
     id: "copy-ends-lease",
     rule: "ID-16",
     what: "a copy's release ends the original's lease",

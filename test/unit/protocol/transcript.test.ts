@@ -301,6 +301,12 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
+  it("that waits for silent connectors names them", () => {
+    expect(told([{ kind: "connectors-awaited", epoch: 2, member: "db1", hosts: ["app1"] }])).toEqual([
+      "WAITING UNTIL THE ROUTES TO 'db1@alpha' HAVE EXPIRED ON SILENT CONNECTORS: app1",
+    ]);
+  });
+
   it("that lacks a read quorum says whom it waits for, and what an operator continued without", () => {
     const events: LogEvent[] = [
       { kind: "read-quorum-awaited", op: 2, sets: [4], missing: ["db3"] },

@@ -22,12 +22,12 @@ import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
-import { TIMINGS } from "../../../domain/timing.ts";
+import { keepsReadsCurrent } from "../../../domain/timing.ts";
 import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../datasources.ts";
 import { isElectable, hasElectoratePolledSince } from "../lease/electorate.ts";
-import { acknowledgerId } from "../identity/duplicate-agents.ts";
+import { acknowledgerId, parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { restartsUntil } from "../lease/agent-restart.ts";
-import { hasNoExpiry } from "../lease/lease.ts";
+import { hasNoExpiry, haveProofsEnded } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import { isReplicationStalled } from "../replication.ts";
 import { silentSince } from "../silence.ts";
@@ -148,7 +148,7 @@ function recordAsyncOpeningSet(ctx: StepContext, { epoch, member: name }: { epoc
  * Replaces all sync sets with the worst case, because a coordinator restored from a backup does not know which were in
  * force. The last primary has every commit that was acknowledged in earlier epochs. A commit of its own epoch may be on
  * any single other member, so a failover must read all members until a known set covers the assumed one. The assumed
- * set has version 0, and each server gets a new set.
+ * set has version 0, and each server gets a new set. Spec: ID-9, SYNC-9
  */
 export function assumeWorstCaseSet(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const others = Object.keys(ctx.durable.members).filter((name) => name !== primary);
@@ -172,7 +172,7 @@ interface EpochOwner {
 /**
  * Drops the sync sets of an epoch in which no server can have become writable: no lease was granted, or the elected
  * member released the epoch without beginning its promotion. No commit was acknowledged in that epoch, so a failover
- * need not wait for those read quorums.
+ * need not wait for those read quorums. Spec: SYNC-1
  */
 export function dropUnopenedSets(ctx: StepContext, owner: EpochOwner): void {
   const { epoch, primary } = owner;
@@ -183,13 +183,15 @@ export function dropUnopenedSets(ctx: StepContext, owner: EpochOwner): void {
 
 /**
  * Drops the sync sets of an ended epoch if its primary reports, after the end, that it never began to make its server
- * writable. An earlier report proves nothing, because the lease still allowed it to begin. An agent that has lost its
- * state is assumed to have begun.
+ * writable. An earlier report proves nothing, because the lease still allowed it to begin. Such a report can arrive
+ * late, so the poll must return the nonce of a reply from after the end. An agent that has lost its state is assumed to
+ * have begun. Spec: SYNC-1
  */
 export function dropUnattemptedSets(ctx: StepContext, owner: EpochOwner): void {
   const { epoch, primary } = owner;
   const host = ctx.live.hosts[primary];
-  if (host === undefined || host.handledAt < ctx.live.phaseAt || ctx.lease?.epoch !== epoch) return;
+  if (host === undefined || ctx.lease?.epoch !== epoch) return;
+  if ((parseNonceCounter(ctx.live, host.poll.nonce) ?? -1) <= ctx.live.endNonce) return;
   // After a restore, the last known primary may not be the member that was given this epoch.
   if (ctx.lease.member !== primary) return;
   if (host.poll.attempted < epoch && findOwnEpoch(ctx, primary) < epoch) dropSets(ctx, owner);
@@ -306,36 +308,13 @@ export function suspicionAt(state: ClusterState, phase: Reigning): number | null
 /**
  * When a primary starts to count as silent, on the coordinator's clock. A new coordinator instance waits one whole
  * lease longer, because the instance that it replaced may still be answering the primary, until it fails to extend the
- * lease and exits.
+ * lease and exits. A port that refuses the replicas does not shorten the wait, because a packet filter may be what
+ * refuses, while the server still answers a connector. Spec: SYNC-6
  */
-function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): number {
-  const { suspicionMs, ttlMs, pollMs } = state.durable.settings;
-  // If the primary's port refuses connections, the wait is shorter. The shorter wait also applies once the suspicion
-  // has begun, because frozen replicas no longer try the port.
-  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isPortRefusing(state, primary))) {
-    // An agent that polls rarely is not silent before its poll is due: a packet filter may be what refuses.
-    const sinceAt = silentSince(state, primary) + Math.max(0, pollMs - TIMINGS.medium.pollMs);
-    return Math.max(sinceAt, restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
-  }
+function silentFrom(state: ClusterState, { primary }: Reigning): number {
+  const { suspicionMs, ttlMs } = state.durable.settings;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
   return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
-}
-
-/** The agent of a dead server gets this long to release its epoch before the primary is suspected. */
-const REFUSED_SUSPICION_MS = TIMINGS.medium.suspicionMs;
-
-/**
- * Whether the primary's port refuses a replica's connections while no replica streams. That means that its host is up
- * and its server is down. Spec: SYNC-6
- */
-function isPortRefusing(state: ClusterState, primary: MemberName): boolean {
-  const replicas = state.durable.electorate.members.filter((name) => name !== primary && isReporting(state, name));
-  const servers = replicas.flatMap((name) => state.live.hosts[name]?.poll.server ?? []);
-  return (
-    servers.some(
-      ({ health, receiver }) => health.isUpstreamRefused && receiver.state === "ended" && receiver.upstream === primary,
-    ) && servers.every(({ receiver }) => receiver.state !== "streaming")
-  );
 }
 
 /**
@@ -345,6 +324,9 @@ function isPortRefusing(state: ClusterState, primary: MemberName): boolean {
  */
 export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
+  // A primary that cannot commit still answers reads, for as long as a connector has a proof. Only a timing that
+  // suspects it before its lease ends accepts that, for a quicker failover. Spec: READ-4
+  if (keepsReadsCurrent(ctx.durable.settings) && !haveProofsEnded(ctx, phase.epoch)) return false;
   return areReadQuorumsFrozen(ctx, phase, (name) => {
     const receiver = ctx.live.hosts[name]?.poll.server?.receiver;
     return receiver?.state === "frozen" && receiver.op === phase.op;
@@ -407,7 +389,8 @@ function assignToReplicas(ctx: StepContext, primary: MemberName | null, requeste
 
 /**
  * Empties the sync set of a server that has ever had one. A restored coordinator may have forgotten the set, so the
- * agent's report (`syncSeen`) counts too.
+ * agent's report (`syncSeen`) counts too. A server that is promoted before it has heard of this makes its commits wait
+ * until it has. Spec: SYNC-9
  */
 function assignEmptySet(ctx: StepContext, name: MemberName): void {
   const wasAssigned = ctx.durable.syncTold[name] !== undefined || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
@@ -526,6 +509,7 @@ function changeSet(ctx: StepContext, { epoch, primary }: EpochOwner, desired: De
  * Whether a change of the primary's sync set should be postponed. That is so in two cases: the present set is not in
  * force yet, or the change would only remove members while a new primary's commits wait for its first replica. In the
  * second case the change would take CPU time from that replica's login, and on MySQL would block the login.
+ * Spec: SYNC-5
  */
 function shouldPostponeChange(ctx: StepContext, present: OpenSyncSet, { k, members }: DesiredSet): boolean {
   if (present.from === null) return true;
@@ -570,7 +554,7 @@ export function eligibleAcknowledgers(
 /**
  * Whether a member is OFFLINE only until it has caught up after a restart. Such a member stays in the sync set, because
  * a switch to it may follow at once. MySQL reconnects a replica that leaves or joins the set, so the switch would find
- * its target without a stream.
+ * its target without a stream. Spec: SYNC-5
  */
 function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: MemberName): boolean {
   const isRestarted = plan?.kind === "recover" && plan.restart !== undefined && plan.member === name;

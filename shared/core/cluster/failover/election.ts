@@ -186,7 +186,10 @@ function findReturningPrimary(ctx: StepContext, phase: Collecting): MemberName |
   return hasOnlyLostLease ? phase.deposed : null;
 }
 
-/** Whether to keep waiting for an old primary that is expected back: it is not ready yet, and its time is not up. */
+/**
+ * Whether to keep waiting for an old primary that is expected back: it is not ready yet, and its time is not up.
+ * Spec: CHOOSE-3
+ */
 function mustWaitForReturn(ctx: StepContext, phase: Collecting, returning: MemberName, progress: Progress): boolean {
   const { failsafeReturnMs, failoverMs } = ctx.durable.settings;
   const { waitsForOldPrimary } = CONSEQUENCES[phase.cause];

@@ -7,6 +7,7 @@ import { hasUnappliedLog } from "./candidates.ts";
 import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { fencePrimary } from "./end-of-reign.ts";
+import { mustWaitForOldRoutes } from "../lease/old-routes.ts";
 import { retireOldPrimary } from "./retire.ts";
 import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";
@@ -33,8 +34,8 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
   const isReadOnly = isInRecovery(server?.report) && server?.phase === "observing";
   if (phase.how === "adopt" && isReadOnly) return promoteInsteadOfAdopting(ctx, phase);
   // The promotion's timeout starts only when all received log is applied. If the server were fenced now, it would have
-  // to apply that log again.
-  if (isApplying(ctx, phase)) {
+  // to apply that log again. Nor does it start while the command to promote is held back.
+  if (isApplying(ctx, phase) || mustWaitForOldRoutes(ctx, phase)) {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
     return;
   }

@@ -19,7 +19,7 @@ import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isShortLease, renewalThresholdMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
 import { isElsewhere, isSameStart } from "../identity/duplicate-agents.ts";
-import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
+import type { LeaseRecord, LiveHost, Witness } from "../state.ts";
 import type { StepContext } from "../context.ts";
 import { isAboutToRestart } from "./agent-restart.ts";
 
@@ -53,7 +53,8 @@ export function totalWaitMs(ctx: Pick<StepContext, "durable" | "lease">): number
 
 /**
  * Whether the current lease never expires. That is so in MAINTENANCE, and afterwards until the holder has confirmed the
- * new policy. If such a holder never reports again, only an operator's assertion ends its reign. Spec: POLICY-2
+ * new policy. Otherwise the coordinator could take a lease for expired while its holder still uses it. If such a holder
+ * never reports again, only an operator's assertion ends its reign. Spec: POLICY-2
  */
 export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "lease">): boolean {
   if (!lease) return false;
@@ -76,11 +77,25 @@ export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): 
  * Spec: LEASE-4, PROOF-4
  */
 export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
-  const { lease, live } = ctx;
-  const wait = totalWaitMs(ctx);
+  const { lease } = ctx;
+  if (lease?.epoch !== epoch || hasNoExpiry(ctx)) return false;
   // No server process survives a reboot, so there is nothing to wait for.
-  if (lease?.epoch === epoch && !hasNoExpiry(ctx) && hasRebooted(ctx, lease)) return true;
-  if (lease?.epoch !== epoch || wait === null || hasNoExpiry(ctx) || live.at - live.leaseAt < wait) return false;
+  return hasRebooted(ctx, lease) || haveTwoClocksCounted(ctx, lease, expiryWaitMs(lease, ctx.durable.settings));
+}
+
+/**
+ * Whether every connector's proof for the primary of `epoch` has run out, unless promises extend the lease. A proof
+ * ends with the lease, so this is the wait for an expiry without the time to fence. Spec: READ-4
+ */
+export function haveProofsEnded(ctx: StepContext, epoch: Epoch): boolean {
+  const { lease, durable } = ctx;
+  if (lease?.epoch !== epoch) return false;
+  return haveTwoClocksCounted(ctx, lease, expiryWaitMs({ ...lease, hasLeaseDoor: true }, durable.settings));
+}
+
+/** Whether the coordinator and a witness have both counted `wait` ms since the last extension. Spec: LEASE-4 */
+function haveTwoClocksCounted({ live }: StepContext, lease: LeaseRecord, wait: number): boolean {
+  if (live.at - live.leaseAt < wait) return false;
   // The coordinator's clock may have jumped, so an agent's clock must have counted the same wait since the last
   // extension.
   return Object.values(live.hosts).some((host) => {
@@ -130,7 +145,7 @@ function lastAliveWallMs({ lease, live }: StepContext, poll: Poll, epoch: Epoch)
 }
 
 /** Finds the reply whose nonce the poll returns, if the coordinator still remembers it. */
-function findIssuedNonce(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
+export function findIssuedNonce(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
   return host?.issued.find(({ nonce }) => nonce === poll.nonce);
 }
 
@@ -192,11 +207,14 @@ export function updateWitness(host: LiveHost | undefined, poll: Poll, serial: nu
 /**
  * Creates the nonce for a reply. It must be unique, but not secret: it only shows which reply an agent has received.
  */
-export function issueNonce(live: LiveState, host: string, serial: number): { live: LiveState; nonce: string } {
+export function issueNonce(ctx: StepContext, host: string, routeEpoch?: Epoch): string {
+  const { live, lease } = ctx;
   const nonceCounter = live.nonceCounter + 1;
   const nonce = `${live.generation}.${nonceCounter}`;
   const known = live.hosts[host];
   if (!known) throw new Error(`nothing heard of ${host}`);
-  const issued = [...known.issued, { nonce, serial, at: live.at, wallMs: live.wallMs }].slice(-NONCES_KEPT);
-  return { live: { ...live, nonceCounter, hosts: { ...live.hosts, [host]: { ...known, issued } } }, nonce };
+  const entry = { nonce, serial: lease?.serial ?? 0, at: live.at, wallMs: live.wallMs, routeEpoch };
+  const issued = [...known.issued, entry].slice(-NONCES_KEPT);
+  ctx.live = { ...live, nonceCounter, hosts: { ...live.hosts, [host]: { ...known, issued } } };
+  return nonce;
 }

@@ -32,6 +32,7 @@ import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustInquireEarly } from "../failover/inquiry.ts";
 import { hasDiverged, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
 import { isRemovalConfirmed } from "../lease/electorate.ts";
+import { mustStayStopped, mustWaitForOldRoutes } from "../lease/old-routes.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isWaitingForDelay } from "../replication.ts";
 import type { AbortCode } from "../events.ts";
@@ -100,6 +101,8 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const goal = deriveGoal(ctx, name, server) ?? hostStartGoal(ctx, poll);
   if (!goal || (COMMANDS_SINCE_V2.has(goal.kind) && isOldAgent(poll))) return [];
   if ((goal.kind === "start" || goal.kind === "restart") && isStoppedByHost(ctx, name)) return [];
+  // A rebuild or a restart starts the server too.
+  if (goal.kind !== "fence" && goal.kind !== "cancel" && mustStayStopped(ctx, name)) return [];
   const command = findOrIssueCommand(ctx, name, goal);
   if (!command || !isDue(ctx, poll, command)) return [];
   setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
@@ -267,7 +270,7 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
   if (phase.how === "adopt") return { kind: "adopt" };
   // A restarted server may have less log than it was elected with, and that is known only once it has started
   // (Spec: OPEN-11).
-  if (report.state === "starting") return null;
+  if (report.state === "starting" || mustWaitForOldRoutes(ctx, phase)) return null;
   return { kind: "promote", proof: phase.proof, timeline: phase.timeline };
 }
 

@@ -15,6 +15,7 @@ import { isShortLease, isTolerantLease, RENEWAL_MS, SHORT_LEASE_POLL_MS } from "
 import { nextDeadlineAt } from "./deadlines.ts";
 import { isDeciding, isStandby } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
+import { owesRouteConfirmation } from "../lease/old-routes.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, LiveHost, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
@@ -177,7 +178,7 @@ function isCopying({ durable: { plan } }: ClusterState, { host }: Poll): boolean
 
 /** Whether an operation that involves this host is under way, or may be near. */
 function shouldPollFaster(state: ClusterState, poll: Poll): boolean {
-  if (owesConfirmation(state, poll.host)) return true;
+  if (owesConfirmation(state, poll.host) || owesRouteConfirmation(state, poll.host)) return true;
   if (isCopying(state, poll)) return false;
   const { durable, live } = state;
   const { phase, plan } = durable;

@@ -27,6 +27,7 @@ import {
   issueNonce,
   longestValidity,
 } from "../lease/lease.ts";
+import { recordAdmission } from "../lease/old-routes.ts";
 import { longPromisesFor } from "../lease/promises.ts";
 import { computeNextPollMs } from "./poll-interval.ts";
 import { isDraining, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
@@ -72,8 +73,7 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const asManaged = newContext(asIfManaged(ctx));
   const own = decides ? ownDatasource(asManaged, poll)?.datasource : undefined;
   const check = jobOrders(ctx, poll)?.jobs.check;
-  const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
-  ctx.live = live;
+  const nonce = issueNonce(ctx, poll.host);
   const { epoch, version, policy, policyVersion, settings } = ctx.durable;
   const closedRoutes: Route[] = [
     { service: "read-write", epoch, target: null, hold: false, validMs: 0 },
@@ -118,10 +118,11 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
   const coordinators = coordinatorsFor(ctx, poll);
   const call = nudgeTargets(ctx, poll.host, writersRoute);
   if (poll.connector) setHost(ctx, poll.host, { writersRoute });
-  const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
+  if (poll.connector) recordAdmission(ctx, poll.host, writers);
+  const nonce = issueNonce(ctx, poll.host, poll.connector ? writers?.epoch : undefined);
   const routes = poll.connector && decides ? buildRoutes(ctx, writers, poll) : [];
   const isRouteless = poll.connector !== null && !routes.some(({ service }) => service === "read-only");
-  ctx.live = isRouteless ? { ...live, routelessNonce: live.nonceCounter } : live;
+  if (isRouteless) ctx.live = { ...ctx.live, routelessNonce: ctx.live.nonceCounter };
   if (leaseEndedEpoch !== null) ctx.confirm = true;
   return {
     // Each agent is answered in its own protocol version.
@@ -327,8 +328,11 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
   if (host.poll.server?.phase !== "open") return 0;
   if (hasNoExpiry(ctx)) return ttlMs;
   const isInherited = leaseAt === 0;
-  const leftMs = isInherited ? host.handledAt + (host.poll.leaseRemainingMs ?? 0) - at : leaseAt + lease.ttlMs - at;
-  return Math.floor(Math.min(leftMs, ttlMs));
+  const reportedEndAt = isInherited ? host.handledAt + (host.poll.leaseRemainingMs ?? 0) : Infinity;
+  // A poll may arrive late, even after the primary has turned to another coordinator. That one waits for a lease from
+  // then on, so a proof counts from when the poll was sent.
+  const endAt = Math.min(reportedEndAt, Math.min(leaseAt, host.sentAt) + lease.ttlMs);
+  return Math.floor(Math.min(endAt - at, ttlMs));
 }
 
 /** The connectors' routes. An unknown route is left out, so that the previous one stays valid until it expires. */

@@ -66,7 +66,6 @@ test.each([
   ends[0]!();
   await vi.advanceTimersByTimeAsync(10_250);
   const { health } = watch.annotate({ health: {} } as Observation);
-  expect(health.isUpstreamRefused ?? false).toBe(isReported && attempts.at(-1) === refuses);
   expect(health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
   watch.close();
 });

@@ -9,6 +9,7 @@ import {
   clocksAt,
   type Cluster,
   endedPatch,
+  frozenPatch,
   nextPoll,
   openPatch,
   pass,
@@ -97,17 +98,29 @@ describe("a silent synchronous primary", () => {
   const refused = { server: { ...endedPatch("db1").server, health: { ...UNKNOWN_HEALTH, isUpstreamRefused: true } } };
 
   test.each([
-    ["nobody", [], 12_000],
-    ["one replica while others stream", ["db2"], 12_000],
-    ["all replicas", REPLICAS, 2_000],
-  ])("whose port refuses %s", (_, hosts, ms) => {
+    ["nobody", []],
+    ["all replicas, as a packet filter may,", REPLICAS],
+  ])("whose port refuses %s is suspected after 12 s", (_, hosts) => {
     const cluster = settled();
     for (const host of hosts) poll(cluster, host, refused);
-    passWithout(cluster, ms - 1, ["db1"]);
+    passWithout(cluster, 11_999, ["db1"]);
     expect(phaseOf(cluster)).toMatchObject({ isSuspected: false });
     passWithout(cluster, 1, ["db1"]);
-    for (const host of hosts) poll(cluster, host, { server: { health: UNKNOWN_HEALTH } });
     expect(phaseOf(cluster)).toMatchObject({ isSuspected: true });
+  });
+
+  // Spec: READ-4
+  test("is replaced only when two clocks have counted its lease and the margin", () => {
+    const cluster = settled();
+    passWithout(cluster, 12_000, ["db1"]);
+    for (const host of REPLICAS) poll(cluster, host, frozenPatch(cluster));
+    passWithout(cluster, 499, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
+    pass(cluster, 1);
+    send(cluster, { kind: "tick" });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
+    passWithout(cluster, 1, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ proof: "revoked" });
   });
 
   // Spec: PROOF-7

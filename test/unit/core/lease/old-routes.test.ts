@@ -1,0 +1,156 @@
+/** A connector that has missed the end of a reign must not find the old primary running beside its successor. Spec: READ-5 */
+import { describe, expect, test } from "vitest";
+import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
+import { GivenRoutes } from "#shared/core/shell/given-routes.ts";
+import {
+  ask,
+  clocksAt,
+  type Cluster,
+  IN_RECOVERY,
+  nextPoll,
+  pass,
+  phaseOf,
+  poll,
+  ROUTER,
+  runningCluster,
+  send,
+  STOPPED,
+  WAIT_MS,
+} from "../builders.ts";
+import { givenTo, listen, reasonsOf, routeOf } from "../listening.ts";
+import { type Fault, killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
+import { closedDurable, liveOf } from "../member-events.ts";
+
+const ROUTER_SILENT = { silent: [ROUTER] };
+
+function hasOpenSuccessor(cluster: Cluster): boolean {
+  const phase = phaseOf(cluster);
+  return phase.kind === "reigning" && phase.opened && phase.primary !== "db1";
+}
+
+/** The coordinator has run for longer than the routes of an earlier instance could last. */
+function settled(): Cluster {
+  const cluster = runningCluster();
+  live(cluster, WAIT_MS);
+  return cluster;
+}
+
+/** Kills db1's server, and returns how long it takes until a successor is open, and then until db1 is told to start. */
+function failOver(cluster: Cluster, fault: Fault, beforeRecovery = () => {}) {
+  const [told, fromMs] = [listen(cluster), cluster.atMs];
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => hasOpenSuccessor(cluster), fault);
+  const openedMs = cluster.atMs - fromMs;
+  beforeRecovery();
+  const recoveredFromMs = cluster.atMs;
+  ask(cluster, { kind: "datasource-recover", member: "db1" });
+  liveUntil(cluster, () => givenTo(told, "db1").includes("start"), fault);
+  return { openedMs, startedMs: cluster.atMs - recoveredFromMs, awaited: reasonsOf(told, "connectors-awaited") };
+}
+
+describe("after a crash", () => {
+  test("the old primary starts at once if all connectors have heard of the successor", () => {
+    const { startedMs, awaited } = failOver(settled(), {});
+    expect(startedMs).toBeLessThan(500);
+    expect(awaited).toEqual([]);
+  });
+
+  test("a silent connector delays the old primary's start until its proof has ended, and not the successor", () => {
+    const cluster = settled();
+    const { validMs } = routeOf(cluster, "read-write");
+    const { openedMs, startedMs, awaited } = failOver(cluster, ROUTER_SILENT);
+    expect(openedMs).toBeLessThan(500);
+    expect(openedMs + startedMs).toBeGreaterThanOrEqual(validMs + 500);
+    expect(openedMs + startedMs).toBeLessThan(validMs + 700);
+    expect(awaited).toMatchObject([{ member: "db1", hosts: [ROUTER] }]);
+  });
+
+  test("a reply that a connector may not have received does not count", () => {
+    const cluster = settled();
+    const lose = () => void send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
+    expect(failOver(cluster, ROUTER_SILENT, lose).startedMs).toBeGreaterThan(3_000);
+  });
+
+  test.each([
+    ["no route", undefined, false],
+    ["a route to another host", ["db2"], false],
+    ["it a route", [ROUTER], true],
+    ["unknown routes", "unknown" as const, true],
+  ])("a connector that has long been silent matters only by the old agent, which has given %s", (_, hosts, waits) => {
+    const cluster = settled();
+    live(cluster, WAIT_MS, ROUTER_SILENT);
+    say(cluster, "db1", { routedHosts: hosts });
+    const told = listen(cluster);
+    killServer(cluster, "db1");
+    liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    live(cluster, 1_000, ROUTER_SILENT);
+    expect(givenTo(told, "db1").includes("start")).toBe(!waits);
+    live(cluster, 500);
+    expect(givenTo(told, "db1")).toContain("start");
+  });
+
+  test("a restarted coordinator assumes that a silent connector has just got a proof", () => {
+    const cluster = settled();
+    live(cluster, WAIT_MS, ROUTER_SILENT);
+    const { startedMs } = failOver(cluster, ROUTER_SILENT, () => {
+      restartCoordinator(cluster);
+      live(cluster, 200, ROUTER_SILENT);
+    });
+    expect(startedMs).toBeGreaterThanOrEqual(WAIT_MS - 200);
+  });
+});
+
+test.each([
+  ["runs read-only", { server: { report: IN_RECOVERY } }],
+  ["is about to be started by its agent", { releaseCause: "log-lost" as const }],
+])("the promotion waits for a silent connector if the old server %s", (_, patch) => {
+  const cluster = settled();
+  const [told, fromMs] = [listen(cluster), cluster.atMs];
+  const { validMs } = routeOf(cluster, "read-write");
+  ask(cluster, { kind: "datasource-fail", member: "db1" });
+  killServer(cluster, "db1");
+  say(cluster, "db1", patch);
+  liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
+  expect(cluster.atMs - fromMs).toBeGreaterThanOrEqual(validMs + 500);
+  expect(reasonsOf(told, "epoch-minted")).toHaveLength(1);
+});
+
+// Spec: DOOR-1
+test("a proof counts from when the primary's poll was sent, however late that arrives", () => {
+  const cluster = settled();
+  const late = nextPoll(cluster, "db1", { leaseRemainingMs: 1_000 });
+  pass(cluster, 2_000);
+  send(cluster, { kind: "poll", poll: late });
+  poll(cluster, "db2");
+  expect(routeOf(cluster, "read-write").validMs).toBe(3_000);
+});
+
+describe("the old primary's agent", () => {
+  const durable = { ...closedDurable({ epoch: 1, op: 1 }), promiseBindsMs: WAIT_MS };
+
+  test("starts a server that was left stopped only when its routes have ended, if it has restarted", () => {
+    const { state } = begin(durable, liveOf(STOPPED), clocksAt(0));
+    expect(nextDeadlineMs(state, clocksAt(0))).toBe(WAIT_MS);
+    const phaseAt = (ms: number) => step(state, { kind: "tick", clocks: clocksAt(ms) }).state.phase;
+    expect(phaseAt(WAIT_MS - 1)).toMatchObject({ running: null });
+    expect(phaseAt(WAIT_MS)).toMatchObject({ running: { kind: "start" } });
+  });
+
+  test("starts it at once if it has followed another primary since", () => {
+    const upstream = { member: "db2", host: "db2.example", port: 5432 };
+    const { state } = begin({ ...durable, upstream }, liveOf(STOPPED), clocksAt(0));
+    expect(state.phase).toMatchObject({ running: { kind: "start" } });
+  });
+
+  test("reports its routes until they end, and cannot know those of its predecessor", () => {
+    const routes = new GivenRoutes(durable, clocksAt(0));
+    routes.record(ROUTER, { base: clocksAt(1_000), forMs: WAIT_MS });
+    routes.record(ROUTER, { base: clocksAt(1_100), forMs: 100 });
+    expect([WAIT_MS - 1, WAIT_MS + 999, WAIT_MS + 1_000].map((ms) => routes.report(clocksAt(ms)))).toEqual([
+      { routedHosts: "unknown" },
+      { routedHosts: [ROUTER] },
+      {},
+    ]);
+  });
+});
