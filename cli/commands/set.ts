@@ -3,6 +3,8 @@ import type { SettingsChange } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, toSettingName } from "#shared/domain/settings.ts";
 import {
   computeTimingChange,
+  describeStaleReads,
+  keepsReadsCurrent,
   lostHostWaitMs,
   TIMING_NAMES,
   type TimingName,
@@ -59,6 +61,7 @@ const SUBCOMMANDS = {
         { indent: "  ", minWidths: [9] },
       ),
       "economy polls rarely, to fit Cloudflare's free plan.",
+      "With sync, fast and medium allow stale reads through the writers' port in a failover.",
     ],
     example: "set timing fast",
   },
@@ -169,6 +172,7 @@ async function setTiming(session: Session, name: TimingName): Promise<void> {
   const lines = [
     `The timing ${name} ${describeTiming(name)} for a lost host.`,
     `An asynchronous primary that is cut off can lose ${formatSeconds(TIMINGS[name].ttlMs)} of commits.`,
+    ...(keepsReadsCurrent(TIMINGS[name]) ? [] : [describeStaleReads(TIMINGS[name])]),
     "`settings` compares the timing with the silences of these hosts.",
   ];
   session.screen.note(`${lines.join("\n")}\n`);

@@ -18,7 +18,14 @@ import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/dom
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, toSettingName } from "#shared/domain/settings.ts";
-import { lostHostWaitMs, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
+import {
+  lostHostWaitMs,
+  staleReadsMs,
+  type Timing,
+  TIMING_NAMES,
+  TIMINGS,
+  toleranceMs,
+} from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
@@ -147,12 +154,14 @@ const PARTS: Record<string, () => string> = {
         "tolerates, async / sync",
         "waits for a lost host, async / sync",
         "window of asynchronous loss",
+        "stale reads with sync",
       ],
       Object.entries(TIMINGS).map(([name, timing]) => [
         code(name),
         byDurability(toleranceMs, timing),
         byDurability(lostHostWaitMs, timing),
         formatSeconds(timing.ttlMs),
+        staleReadsMs(timing, "sync") > 0 ? `up to ${formatSeconds(staleReadsMs(timing, "sync"))}` : "none",
       ]),
     ),
   "default-timing": () =>
@@ -165,6 +174,15 @@ const PARTS: Record<string, () => string> = {
           "A primary that only its clients can reach acknowledges commits, which are then lost, for",
           ({ ttlMs }, durability) => (durability === "async" ? ttlMs : 0),
         ),
+        [
+          "A replaced primary answers reads through the writers' port for",
+          formatSeconds(staleReadsMs(TIMINGS.default, "async")),
+          `${formatSeconds(staleReadsMs(TIMINGS.default, "sync"))}; with ${TIMING_NAMES.filter(
+            (name) => staleReadsMs(TIMINGS[name], "sync") > 0,
+          )
+            .map((name) => `${code(name)} ${formatSeconds(staleReadsMs(TIMINGS[name], "sync"))}`)
+            .join(", with ")}`,
+        ],
       ],
     ),
   "timing-values": () =>
