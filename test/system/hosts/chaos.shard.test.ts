@@ -35,6 +35,7 @@ test.skipIf(whyNoChaos() !== null)(
     expect([status, JSON.parse(printed)]).toEqual([0, report]);
     expect(report.faultsInjected).toBeGreaterThanOrEqual(1);
     expect(report.longestBeyondL1Ms).toBeGreaterThan(60_000);
+    expect(report.readsChecked).toBeGreaterThan(0);
     expect(report.alarmsRaised).toBeGreaterThan(0);
     rmSync(out, { recursive: true });
   },

@@ -77,6 +77,39 @@ test.each([
   expect(failed(whole(FAILOVER, { rows }))).toEqual(checks);
 });
 
+describe("a read that misses a row", () => {
+  const miss = (server: string, id: number, sentMs: number): Entry => {
+    return { kind: "miss", session: "kept", server, id, sentMs, atMs: sentMs + 500 };
+  };
+  const judged = (start: object, entry: Entry, ids: number[]) => {
+    const [, ...rest] = whole([...FAILOVER, entry], { rows: { db1: ids, db2: ids } });
+    const { staleReads, violations } = reportOf([{ ...START, ...start }, ...rest]);
+    return [staleReads, violations.map(({ check }) => check)];
+  };
+  const ASYNC = { mayLose: true };
+
+  test.each([
+    ["of the successor is stale", {}, miss("db1", 7, 7_000), [1, 7], [1, ["stale-read"]]],
+    ["whose acknowledgement was under way is not stale", {}, miss("db1", 7, 6_999), [1, 7], [0, []]],
+    ["that was never acknowledged is not stale", {}, miss("db1", 2, 8_000), [1, 2, 7], [0, []]],
+    ["that sync has lost is stale", {}, miss("db2", 1, 6_000), [7], [1, ["lost-write", "stale-read"]]],
+    ["that async has lost is not stale", ASYNC, miss("db2", 1, 6_000), [7], [0, []]],
+    ["of an asynchronous successor is stale", ASYNC, miss("db1", 7, 8_000), [7], [1, ["stale-read"]]],
+    ["is only counted with a quick timing", { mayReadStale: true }, miss("db1", 7, 8_000), [1, 7], [1, []]],
+  ])("%s", (_, start, entry, ids, expected) => {
+    expect(judged(start, entry, ids)).toEqual(expected);
+  });
+
+  test("is reported with both servers, and among all reads", () => {
+    const reads = [50, 3].map((count): Entry => ({ kind: "reads", atMs: 9_000, count }));
+    const report = reportOf(whole([...FAILOVER, miss("db1", 7, 7_040), miss("db1", 7, 7_140), ...reads]));
+    expect(report).toMatchObject({ readsChecked: 53, staleReads: 2 });
+    expect(report.violations).toMatchObject([
+      { detail: expect.stringMatching(/row 7 on db1, which db2 .* 40 ms before/) },
+    ]);
+  });
+});
+
 test.each([
   ["other rows in a table", { db1: { t: "other" } }],
   ["a table that another member lacks", { db2: { made: "empty" } }],

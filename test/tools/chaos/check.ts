@@ -3,6 +3,7 @@ import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { wrongReports } from "./check-incidents.ts";
+import { forbiddenReads } from "./check-reads.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
@@ -11,6 +12,8 @@ import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
  *
  * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2)
  * - `two-writers`: a server acknowledges a write that was sent after its successor had acknowledged one (G1)
+ * - `stale-read`: a read through the writers' port misses a row that was acknowledged before it was sent, unless
+ *   asynchronous replication has lost that row (G9)
  * - `outage`: no write through the connector succeeds within L1's bound for a server that hangs and survives SIGKILL
  * - `harm`: a passing disturbance was not harmless (G8)
  * - `not-healed`: an operator was needed, or in the end a member is not ONLINE or has other rows
@@ -30,6 +33,7 @@ import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 export type Check =
   | "lost-write"
   | "two-writers"
+  | "stale-read"
   | "outage"
   | "harm"
   | "not-healed"
@@ -70,6 +74,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
       first.map((row) => `${lost.length} acknowledged rows are missing; the first is ${row}`),
     ),
     ...as("two-writers", twoWriters(history)),
+    ...as("stale-read", forbiddenReads(history)),
     ...as("outage", longOutages(history)),
     ...as("harm", [...harmfulDisturbances(history), ...harmfulChildFaults(history)]),
     ...as("not-healed", notHealed(history)),

@@ -1,6 +1,7 @@
 /**
  * The clients, a process in the network of app1: three write through its connector, and one tries each server directly.
- * Others log in again and again, and read their settings. It prints their history. A line of its input gives it the members' new addresses.
+ * Two read through the connector. Others log in again and again, and read their settings.
+ * It prints their history. A line of its input gives it the members' new addresses.
  * At the end of its input it reads every server's rows, and exits.
  */
 import { createInterface } from "node:readline";
@@ -9,7 +10,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { EngineName } from "#shared/domain/position.ts";
 import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
-import { type Contents, monotonicMs, type Entry, type SessionSettings } from "./history.ts";
+import { type Contents, monotonicMs, type Entry, type Miss, type SessionSettings } from "./history.ts";
 import { SETTINGS } from "./settings.ts";
 import { identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
 
@@ -31,6 +32,9 @@ const WRITE_EVERY_MS = 200;
 const CATCH_UP_TIMEOUT_MS = 60_000;
 const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
 
+const READ_EVERY_MS = { kept: 100, fresh: 500 };
+const READS_PER_ENTRY = 50;
+
 const LOGIN_EVERY_MS = 2_000;
 const REFUSALS = new Set([
   "28000",
@@ -44,6 +48,8 @@ const codeOf = (error: unknown) => String((error as { code?: string }).code);
 const now = () => monotonicMs() - originMs;
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
 let lastId = restarts * IDS_PER_START;
+/** The row of the table `t` whose acknowledgement has arrived last, from any server. */
+let newestId: number | null = null;
 
 function sessionOn<T>(via: string, work: (query: Query) => Promise<T>): Promise<T> {
   const port = engine === "postgres" ? (via in servers ? 5432 : 6432) : 3306;
@@ -74,8 +80,43 @@ async function logIn(via: string): Promise<void> {
   }
 }
 
+/**
+ * Each read looks for the newest acknowledged row. The writers are in this process, so no clocks have to be compared. These
+ * sessions never write, because a commit would hang on a primary that has lost its replicas, and hide its stale reads.
+ */
+async function read(session: Miss["session"]): Promise<void> {
+  const errors = errorsOf("connector");
+  const whoAnswers = engine === "postgres" ? "host(inet_server_addr())" : "@@hostname";
+  let count = 0;
+  const noteCount = (): void => {
+    note({ kind: "reads", atMs: now(), count });
+    count = 0;
+  };
+  const readOnce = async (query: Query): Promise<void> => {
+    const [id, sentMs] = [newestId, now()];
+    if (id === null) return;
+    const [row = {}] = await query(`SELECT ${whoAnswers} AS server, count(*) AS hits FROM t WHERE id = ${id}`);
+    if (Number(row["hits"]) !== 1) {
+      const server = Object.keys(servers).find((name) => servers[name] === row["server"]) ?? String(row["server"]);
+      note({ kind: "miss", session, server, id, sentMs, atMs: now() });
+    }
+    if ((count += 1) === READS_PER_ENTRY) noteCount();
+    errors.forget();
+  };
+  const keepReading = async (query: Query): Promise<void> => {
+    for (; process.stdin.readable; await pause(READ_EVERY_MS.kept)) await readOnce(query);
+  };
+  for (; process.stdin.readable; await pause(READ_EVERY_MS[session]))
+    await sessionOn("connector", session === "kept" ? keepReading : readOnce).catch(errors.add);
+  noteCount();
+}
+
 /** `statementsOf` gets the id of a write, and how many this client has tried before. */
-async function write(via: string, statementsOf: (id: number, count: number) => string[]): Promise<void> {
+async function write(
+  via: string,
+  statementsOf: (id: number, count: number) => string[],
+  onAcknowledged?: (id: number) => void,
+): Promise<void> {
   let count = 0;
   const errors = errorsOf(via);
   const session = async (query: Query): Promise<void> => {
@@ -85,6 +126,7 @@ async function write(via: string, statementsOf: (id: number, count: number) => s
       try {
         for (const sql of statementsOf(id, (count += 1))) await query(sql);
         note({ kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now(), ...identity });
+        onAcknowledged?.(id);
         errors.forget();
       } catch (error) {
         if (via === "connector" || !READ_ONLY.has(codeOf(error))) throw error;
@@ -105,13 +147,20 @@ async function rowsOf(server: string): Promise<({ server: string } & Contents)[]
 }
 
 createInterface({ input: process.stdin }).on("line", (line) => Object.assign(servers, JSON.parse(line)));
-const plain = (via: string) => write(via, (id) => [`INSERT INTO t VALUES (${id})`]);
+const plain = (via: string) =>
+  write(
+    via,
+    (id) => [`INSERT INTO t VALUES (${id})`],
+    (id) => (newestId = id),
+  );
 if (isLight) await plain("connector");
 else
   await Promise.all([
     ...["connector", ...members].map(logIn),
     ...["connector", "connector", ...Object.keys(servers)].map(plain),
     write("connector", (id, count) => awkwardWrite(engine, id, count)),
+    read("kept"),
+    read("fresh"),
   ]);
 for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {
   const copies = (await Promise.all(members.map(rowsOf))).flat();

@@ -70,10 +70,15 @@ export interface Layout {
   sites?: boolean;
   /** For disturbances alone: without backups. */
   disturbances?: boolean;
-  /** Both tolerate the same disturbances. */
-  timing?: "default" | "economy";
+  /** `default` and `economy` tolerate the same disturbances. */
+  timing?: "fast" | "medium" | "default" | "economy";
   durability: Durability;
   firewall: boolean;
+}
+
+/** These timings replace a synchronous primary before its lease ends, and tolerate hardly any disturbance. */
+export function isQuickTiming({ timing }: Pick<Layout, "timing">): boolean {
+  return timing === "fast" || timing === "medium";
 }
 
 export class Dataservice extends Installation {
@@ -139,13 +144,13 @@ export class Dataservice extends Installation {
       await mon2.type("rex coordinator setup --standby - --apply", await this.rex("coordinator backup - 2>/dev/null"));
       await this.rex("set auto_rejoin true");
       if (this.layout.durability === "sync") await this.rex("set durability sync 1");
-      if (this.layout.timing) await this.rex(`set timing ${this.layout.timing}`);
     } else {
       // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
       await makeProductionReady(this, { standby: "mon2", except: ["alerts", "sessions"] });
       for (const host of this.members) await host.type(backupLines());
       if (this.mayLose) await this.rex("set durability async");
     }
+    if (this.layout.timing) await this.rex(`set timing ${this.layout.timing}`);
     this.#hasStandby = true;
     await this.#untilWell();
     await this.#administer(DATABASES[this.engine].schema, "app");

@@ -10,7 +10,8 @@ import { CHILD_FAULTS } from "./children.ts";
 import { HABITS } from "./habits.ts";
 
 const SERVER = "-x 'postgres|mariadbd|mysqld'";
-const PORTS = [3306, 5432, 7432, 8787];
+const PEER_PORT = 7432;
+const PORTS = [3306, 5432, PEER_PORT, 8787];
 
 /** Everybody but the clients, who can thus write to a primary that is cut off. */
 const peersOf = (host: Machine, { members, coordinators }: Dataservice) =>
@@ -79,6 +80,20 @@ export const FAULTS = {
   "power-off-others": (host, { service: { hosts } }) => powerOff(hosts.all.filter((each) => each !== host)),
   reboot: (host) => host.reboot(),
   isolate: (host, { service }) => cut(service, host, peersOf(host, service)),
+  /**
+   * The connector hears only this host, and so misses the failover. The clients still reach the other servers directly, where
+   * they stand in for the clients of another connector.
+   */
+  "isolate-with-connector": (host, { service }) => {
+    const { at, coordinators, hosts } = service;
+    const others = peersOf(host, service);
+    const repairs = [
+      hosts.network.drop([at.app1], others, { ports: [PEER_PORT] }),
+      hosts.network.cut([at.app1], coordinators),
+      hosts.network.cut([host], others),
+    ];
+    return () => repairs.forEach((repair) => repair());
+  },
   "cut-link": (host, { service, random }) => cut(service, host, [random.pick(peersOf(host, service))]),
   "cut-from-coordinators": (host, { service }) => cut(service, host, service.coordinators),
   "isolate-coordinators": (_, { service }) => cut(service, service.coordinators, [...service.members, service.at.app1]),

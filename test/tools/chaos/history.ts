@@ -16,6 +16,17 @@ export interface Write {
   life: string;
 }
 
+/** A read through the connector's writers' port that did not find the row `id`. */
+export interface Miss {
+  kind: "miss";
+  /** Whether the session stays open and only reads, or was opened for this read. */
+  session: "kept" | "fresh";
+  server: string;
+  id: number;
+  sentMs: number;
+  atMs: number;
+}
+
 /** What a session finds. A run changes only `changing`. */
 export interface SessionSettings {
   zone: string;
@@ -110,11 +121,16 @@ export type Entry =
       boundMs: number;
       /** Rows may be lost, if that is reported. */
       mayLose?: boolean;
+      /** The timing gives up the guarantee for reads, so stale reads are only counted. */
+      mayReadStale?: boolean;
       budget?: Budget;
       settings?: SessionSettings;
     }
   | Write
   | Login
+  | Miss
+  /** One client has had `count` more reads answered, including its misses. The other reads get no entry of their own. */
+  | { kind: "reads"; atMs: number; count: number }
   /** `rex config` was typed to give `changing` this value, or has reported success. */
   | { kind: "change"; atMs: number; value: string; isDone: boolean }
   /** A client's error, unless it repeats the last. The write may have been committed all the same. */

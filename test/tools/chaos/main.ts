@@ -8,8 +8,8 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import type { EngineName } from "#shared/domain/position.ts";
 import { provide } from "../../support/harness/provide.ts";
 import type { Check } from "./check.ts";
-import { Dataservice, type Layout, whyNoChaos } from "./dataservice.ts";
-import { readHistory, type Entry } from "./history.ts";
+import { Dataservice, isQuickTiming, type Layout, whyNoChaos } from "./dataservice.ts";
+import { entriesOf, readHistory, type Entry } from "./history.ts";
 import { CALM_EPISODES, EPISODES, SITE_EPISODES } from "./plan.ts";
 import { PLANTED, PLANTED_SEED, plantedCopy } from "./planted.ts";
 import { reportOf, textOf } from "./report.ts";
@@ -23,6 +23,7 @@ interface Options extends Layout {
   out?: string;
   check?: string;
   plant?: Check;
+  strictReads?: true;
   json?: true;
   sources?: string;
 }
@@ -47,7 +48,7 @@ const say = (text: string) => process.stderr.write(`${text}\n`);
 
 const options = new Command("npm run chaos --")
   .description(
-    "Installs the packages on six test hosts, injects faults while clients write, and checks the clients' history. It needs root. Exit status 1: a check has failed; 2: the run itself has.",
+    "Installs the packages on six test hosts, injects faults while clients write and read, and checks the clients' history. It needs root. Exit status 1: a check has failed; 2: the run itself has.",
   )
   .addOption(
     new Option("--engine <name>", "the database server").choices(["postgres", "mariadb", "mysql"]).default("postgres"),
@@ -67,7 +68,13 @@ const options = new Command("npm run chaos --")
       .default("sync"),
   )
   .option("--no-firewall", "with --disturbances: the members have no lease firewall")
-  .addOption(new Option("--timing <name>", "with --disturbances: as `set timing`").choices(["default", "economy"]))
+  .addOption(
+    new Option(
+      "--timing <name>",
+      "as `set timing`: economy only with --disturbances, fast and medium only without",
+    ).choices(["fast", "medium", "default", "economy"]),
+  )
+  .option("--strict-reads", "a stale read fails even with sync and the timing fast or medium, which allow it")
   .option("--sources <checkout>", "make the packages of another version, after `npm ci` there", typedPath)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
   .option("--check <history>", "run nothing, and check the history.jsonl of an earlier run", typedPath)
@@ -83,7 +90,9 @@ const options = new Command("npm run chaos --")
 
 try {
   if (options.plant) Object.assign(options, PLANTED[options.plant], { seed: PLANTED_SEED });
-  const report = reportOf(options.check === undefined ? await chaos(options) : readHistory(options.check));
+  const history = options.check === undefined ? await chaos(options) : readHistory(options.check);
+  if (options.strictReads) for (const start of entriesOf(history, "start")) start.mayReadStale = false;
+  const report = reportOf(history);
   process.stdout.write(`${options.json ? JSON.stringify(report) : textOf(report)}\n`);
   process.exitCode = report.violations.length === 0 ? 0 : 1;
 } catch (error) {
@@ -94,7 +103,8 @@ try {
 
 async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]> {
   if (!rest.disturbances && !rest.firewall) throw new Error("--no-firewall needs --disturbances");
-  if (!rest.disturbances && rest.timing) throw new Error("--timing needs --disturbances");
+  if (!rest.disturbances && rest.timing === "economy") throw new Error("--timing economy needs --disturbances");
+  if (rest.disturbances && isQuickTiming(rest)) throw new Error("--disturbances needs the timing default or economy");
   const missing = whyNoChaos() ?? (engine === "mysql" ? provide(engine) : null);
   if (missing !== null) throw new Error(`no test hosts: ${missing}`);
   const out = rest.out ?? mkdtempSync("/var/tmp/interrex-chaos-");

@@ -206,6 +206,11 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
     ...singles("router", ["kill-connector"]),
     // Its clients wait until it is replaced.
     { name: "router:freeze-connector", steps: [step("freeze-connector", "router", beyond)] },
+    // The only connector is on the wrong side, so its clients wait for the repair.
+    {
+      name: "primary:isolate-with-connector",
+      steps: [{ fault: "isolate-with-connector", role: "primary", afterMs: 0, lastsMs: 25_000, ...beyond }],
+    },
     ...Object.entries(overlapping).map(([name, steps]) => ({ name, steps })),
     // Longer than the minute within which an alarm is due.
     {

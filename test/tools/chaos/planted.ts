@@ -116,6 +116,7 @@ export const PLANTED: Record<Check, Planted> = {
   },
   "lost-write": SPLIT_BRAIN,
   "two-writers": SPLIT_BRAIN,
+  "stale-read": { patches: [LEASE_LASTS_TOO_LONG], only: ["primary:isolate-with-connector"], minutes: 0 },
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },
   harm: { patches: [LEASE_ENDS_EARLY], only: ["pause-primary"], minutes: 0 },
   "not-healed": { patches: [NOBODY_REJOINS], only: ["primary:kill-server"], minutes: 0 },

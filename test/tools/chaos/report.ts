@@ -2,6 +2,7 @@
 import { alarmsOf } from "./alarms.ts";
 import { lostWrites, outagesOf, silencesOf, violationsOf, type Violation } from "./check.ts";
 import { lengthErrors } from "./check-incidents.ts";
+import { staleReads } from "./check-reads.ts";
 import { clockOf, entriesOf, type Entry } from "./history.ts";
 import { trendsOf } from "./resources.ts";
 
@@ -34,6 +35,8 @@ export function reportOf(history: readonly Entry[]) {
     commandsFailed: entriesOf(history, "refused").length,
     writesAcknowledged: entriesOf(history, "write").length,
     writesLost: entriesOf(history, "rows").length === 0 ? null : lostWrites(history).length,
+    readsChecked: entriesOf(history, "reads").reduce((sum, { count }) => sum + count, 0),
+    staleReads: staleReads(history).length,
     tablesCompared: Object.keys(entriesOf(history, "rows")[0]?.checksums ?? {}).length,
     logins: entriesOf(history, "login").length,
     recoveries: entriesOf(history, "recovery").length,
@@ -74,6 +77,8 @@ export function textOf(report: Report): string {
     row("operators' commands that failed", report.commandsFailed),
     row("writes acknowledged", report.writesAcknowledged),
     row("writes lost", report.writesLost ?? "unknown"),
+    row("reads checked", report.readsChecked),
+    row("stale reads", report.staleReads),
     row("tables and views compared", report.tablesCompared),
     row("logins with their settings checked", report.logins),
     row("recoveries to a time", report.recoveries),

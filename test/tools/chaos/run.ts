@@ -20,7 +20,7 @@ import { standingAt } from "./alarms.ts";
 import { Auditor } from "./auditor.ts";
 import { heldBackMs, violationsOf } from "./check.ts";
 import type { ClientOptions } from "./clients.ts";
-import { outageBoundMs, type Dataservice } from "./dataservice.ts";
+import { isQuickTiming, outageBoundMs, type Dataservice } from "./dataservice.ts";
 import { lastLogins } from "./check-sessions.ts";
 import { FAULTS } from "./faults.ts";
 import { SETTINGS } from "./settings.ts";
@@ -69,7 +69,7 @@ export class Run {
 
   constructor(service: Dataservice, options: RunOptions) {
     [this.#service, this.#options] = [service, options];
-    const { engine, members, hosts } = service;
+    const { engine, members, hosts, layout } = service;
     this.#note({
       kind: "start",
       engine,
@@ -77,6 +77,7 @@ export class Run {
       time: new Date().toISOString(),
       members: members.map(({ name }) => name),
       mayLose: service.mayLose,
+      mayReadStale: layout.durability === "sync" && isQuickTiming(layout),
       boundMs: outageBoundMs(),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
       settings: SETTINGS[engine].tuned,
@@ -180,7 +181,10 @@ export class Run {
       if (!this.#isLight)
         for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
       if (count > 0 && this.#now >= minutes * 60_000) return;
-      const [episode, own] = [plan.next().value, random.fork(String(count))];
+      let episode = plan.next().value;
+      // G8 does not hold with a quick timing. The plan never has two disturbances in a row.
+      if (episode.disturbance && !only && isQuickTiming(this.#service.layout)) episode = plan.next().value;
+      const own = random.fork(String(count));
       judge = await (episode.disturbance ? this.#disturb(episode.disturbance, own) : this.#play(episode, own));
     }
   }
