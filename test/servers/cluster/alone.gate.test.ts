@@ -2,14 +2,13 @@
  * The coordinator vanishes, for everybody or for the primary alone. Nothing happens: the primary writes on in its epoch,
  * through the connector, and nobody is promoted.
  */
-import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
-import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { finishRun, now, untilSteady, untilWritesSince } from "../../support/harness/scenarios/actors.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../support/harness/cluster.ts";
+import { Line } from "../../support/harness/line.ts";
 import { Probe } from "../../support/harness/probe.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -84,56 +83,6 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
   const after = await cluster.untilPrimary({ afterEpoch: epoch });
   expect(after.primary).toBe(primary);
 });
-
-/** Passes on what comes, until it is cut: then nothing goes through and nobody is told. */
-class Line {
-  readonly #sockets = new Set<Socket>();
-  readonly #server;
-  #isCut = false;
-  #hasAnswered = false;
-
-  constructor(port: number) {
-    this.#server = createServer((caller) => {
-      this.#sockets.add(caller);
-      caller.on("error", () => caller.destroy());
-      if (this.#isCut) return;
-      const onward = connect(port, "127.0.0.1");
-      this.#sockets.add(onward);
-      for (const socket of [caller, onward]) {
-        socket.on("error", () => socket.destroy());
-        socket.on("close", () => (caller.destroy(), onward.destroy()));
-      }
-      caller.pipe(onward).pipe(caller);
-      onward.once("data", () => (this.#hasAnswered = true));
-    });
-  }
-
-  /** Settles when an answer has come through it. */
-  async answered(): Promise<void> {
-    await until(
-      "the agent speaks to the coordinator through the line",
-      { deadlineMs: DEADLINE_MS, everyMs: 50 },
-      () => this.#hasAnswered,
-    );
-  }
-
-  async open(): Promise<string> {
-    this.#server.listen(0, "127.0.0.1");
-    await once(this.#server, "listening");
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
-  }
-
-  cut(): void {
-    this.#isCut = true;
-    for (const socket of this.#sockets) socket.unpipe().pause();
-  }
-
-  async close(): Promise<void> {
-    for (const socket of this.#sockets) socket.destroy();
-    this.#server.close();
-    await once(this.#server, "close");
-  }
-}
 
 // Spec: ALONE-5
 test("a primary that alone cannot reach the coordinator speaks to it through its peers", async ({ ownStage }) => {
