@@ -84,7 +84,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "ONE-3",
     what: "a takeover does not wait for the electorate",
     file: INSTALLATION,
-    search: "return [phase.primary, ...electorate.members];",
+    search: "return [phase.primary, ...electorate.members, ...primarysList];",
     replace: "return [phase.primary];",
   },
   {

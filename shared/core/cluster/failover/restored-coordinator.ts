@@ -417,7 +417,13 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
     // The forgotten policy may have been MAINTENANCE. So a member's lease does not expire until it has confirmed the
     // new policy.
     endlessBelow: policyVersion,
-    electorate: { ...electorate, version: Math.max(electorate.version, known.electorateVersion) + 1 },
+    // The primary may have its list from another coordinator, under a version that this one has used for a different
+    // list. It may then be writing without the promise of a member that is listed here. Spec: ALONE-6
+    electorate: {
+      ...electorate,
+      version: Math.max(electorate.version, known.electorateVersion) + 1,
+      ...(primary !== null && { unconfirmed: electorate.members }),
+    },
     syncVersion: Math.max(syncVersion, known.syncVersion),
     ...durabilityFromMembers(ctx, known),
   };

@@ -198,7 +198,10 @@ export function electableElsewhere(state: ClusterState, hosts: Record<HostName, 
   const { phase, electorate, members } = state.durable;
   if (phase.kind === "reigning" && phase.opened && !isRestoring(state)) {
     const poll = hosts[phase.primary]?.poll;
-    if (!poll || isLeaseHolder(state, poll)) return [phase.primary, ...electorate.members];
+    // A removal that never reached the primary may be unknown to the other coordinator too, so the primary's own list
+    // counts as well.
+    const primarysList = poll?.installation?.electorate ?? [];
+    if (!poll || isLeaseHolder(state, poll)) return [phase.primary, ...electorate.members, ...primarysList];
   }
   const [newest] = Object.values(hosts)
     .filter(({ poll }) => poll.electorateVersion > electorate.version)
