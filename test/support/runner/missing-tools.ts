@@ -44,6 +44,8 @@ const TOOLS = [
   ["chromium", "chromium"],
   ["/usr/sbin/haproxy", "haproxy"],
   ["promtool", "prometheus"],
+  ["spin", "spin"],
+  ["gcc", "gcc"],
   ["/usr/lib/postgresql/15/bin/postgres", "postgresql-15"],
   ["/usr/lib/postgresql/15/bin/repmgrd", "postgresql-15-repmgr"],
   ["/usr/lib/postgresql/15/lib/pg_cron.so", "postgresql-15-cron"],

@@ -1,0 +1,187 @@
+/**
+ * The bounds within which each model is searched. One search with everything at once would not end, so each combines
+ * a few mechanisms. A rule is removed in a search that is just large enough to show why it is needed.
+ */
+import type { ModelName } from "./source.ts";
+
+export interface Search {
+  /** The small searches run in the gate, and the large ones in a shard. */
+  size: "small" | "large";
+  about: string;
+  /** Those that differ from the defaults at the top of the model. */
+  bounds: Record<string, number>;
+  /** States that must be reachable. */
+  goals?: string[];
+  /** Removing any one of these rules must violate a guarantee. */
+  needs?: string[];
+  /** Each key is a rule that can be removed without a violation, unless the rule in its value is removed too. */
+  secondGuards?: Record<string, string>;
+}
+
+export const SEARCHES: Record<ModelName, Search[]> = {
+  lease: [
+    {
+      size: "small",
+      about: "one failover, with promises and a clock that jumps",
+      bounds: { hasClockJumps: 1 },
+      goals: ["seekFailover", "seekWriteOnPromises"],
+      needs: [
+        "fencesAtLeaseEnd",
+        "waitsForFence",
+        "waitsForMargin",
+        "needsWitness",
+        "waitsAgainAfterRestart",
+        "grantsOnlyInReign",
+        "leaseCountsFromSending",
+        "releasesAfterStop",
+        "needsAllPromises",
+        "promiseCountsFromAsking",
+        "keepsPromise",
+        "storesPromise",
+      ],
+    },
+    {
+      size: "small",
+      about: "two failovers in a pair",
+      bounds: { members: 2, epochs: 3 },
+      needs: ["opensOnlyWithLease", "staysReleased", "remembersTimeout"],
+    },
+    {
+      size: "small",
+      about: "a member leaves the electorate and returns",
+      bounds: { listChanges: 2 },
+      goals: ["seekAddedWinner"],
+      needs: ["electsOnlyConfirmed", "waitsAgainAfterConfirming", "keepsListAfterTimeout"],
+    },
+    {
+      size: "small",
+      about: "long promises",
+      bounds: { members: 2, longExtra: 2 },
+      goals: ["seekLongPromise"],
+      needs: ["returnsOnlyNewest", "ignoresOvertakenPromise", "bindsAfterReturn"],
+    },
+    {
+      size: "small",
+      about: "reads through a connector, with revocation",
+      bounds: { members: 2, hasConnector: 1, hasRevocation: 1 },
+      goals: ["seekReadAtSuccessor"],
+      needs: [
+        "proofEndsWithLease",
+        "capsInheritedProof",
+        "proofCountsFromAsking",
+        "checksEachChunk",
+        "agentProofEndsWithLease",
+        "revokesAfterLease",
+        "shutsFormerPrimary",
+      ],
+      secondGuards: { neverRevivesLease: "refusesOldPrimary", refusesOldPrimary: "neverRevivesLease" },
+    },
+    { size: "large", about: "two failovers among three members", bounds: { epochs: 3 } },
+    { size: "large", about: "a longer lease, with a change of the electorate", bounds: { ttl: 2, listChanges: 1 } },
+    { size: "large", about: "long promises of two replicas", bounds: { longExtra: 1 } },
+    { size: "large", about: "reads, with three members", bounds: { hasConnector: 1, hasRevocation: 1 } },
+  ],
+  release: [
+    {
+      size: "small",
+      about: "a release, and two successors",
+      bounds: {},
+      goals: ["seekPromptSuccessor", "seekPromptStart"],
+      needs: [
+        "holdsBackStart",
+        "holdsBackInElections",
+        "holdsBackPromotion",
+        "needsLaterEpoch",
+        "remembersStart",
+        "needsOwnNonce",
+        "countsAgentRoutes",
+        "assumesEarlierRoutes",
+        "agentWaitsToStart",
+        "provesOnlyAfterOwnNonce",
+        "ignoresOlderRoutes",
+      ],
+    },
+    { size: "large", about: "longer proofs", bounds: { ttl: 2 } },
+  ],
+  sync: [
+    {
+      size: "small",
+      about: "two failovers, with a late poll",
+      bounds: { epochs: 3, hasLatePoll: 1 },
+      goals: ["seekFailover", "seekRevocation"],
+      needs: [
+        "needsReadQuorum",
+        "dropsOnlyOnFreshPoll",
+        "opensWithSet",
+        "needsFreshPosition",
+        "electsMostAdvanced",
+        "refusesOldOperation",
+        "refusesOldEpoch",
+      ],
+    },
+    {
+      size: "small",
+      about: "a change of the sync set",
+      bounds: { setChanges: 1 },
+      needs: ["keepsOlderSets", "coversOnlyWithLog", "refusesOlderSet"],
+      secondGuards: { revokesEverySet: "needsReadQuorum" },
+    },
+    {
+      size: "small",
+      about: "a change from a set that needs both replicas",
+      bounds: { setChanges: 1, firstK: 2 },
+      needs: ["storesSetFirst"],
+    },
+    {
+      size: "small",
+      about: "a suspicion that is called off",
+      bounds: { falseAlarms: 1, hasLatePoll: 1 },
+      needs: ["needsThisFreeze"],
+    },
+    {
+      size: "large",
+      about: "two failovers, with a change of the sync set",
+      bounds: { epochs: 3, setChanges: 1, hasLatePoll: 1 },
+    },
+    { size: "large", about: "two writes, and two changes of the sync set", bounds: { writes: 2, setChanges: 2 } },
+    {
+      size: "large",
+      about: "two failovers, when both replicas must acknowledge",
+      bounds: { epochs: 3, writes: 2, firstK: 2, falseAlarms: 1 },
+    },
+  ],
+  takeover: [
+    {
+      size: "small",
+      about: "one takeover, with a slow reply",
+      bounds: { hasSlowReply: 1 },
+      goals: ["seekTakeover", "seekRestoration"],
+      needs: [
+        "takesHigherNumber",
+        "obeysOnlyHighest",
+        "awaitsPrimary",
+        "awaitsElectorate",
+        "waitsAgainAfterTakeover",
+        "checksVouchers",
+      ],
+    },
+    {
+      size: "small",
+      about: "one takeover, with a change of the electorate",
+      bounds: { listChanges: 1 },
+      needs: ["stepsDown", "awaitsAllAfterRelease"],
+    },
+    {
+      size: "large",
+      about: "a takeover and its reversal, without a link between the coordinators",
+      bounds: { takeovers: 2, listChanges: 1, hasLink: 0 },
+      needs: ["awaitsPrimarysList"],
+    },
+    {
+      size: "large",
+      about: "the same, with two changes of the electorate",
+      bounds: { takeovers: 2, listChanges: 2, hasLink: 0 },
+      needs: ["distrustsRestoredList"],
+    },
+  ],
+};
