@@ -656,7 +656,7 @@ export interface LiveHost {
    * The newest nonces sent to this host, each with its time, the lease's serial at that time, and the epoch of the
    * reply's route for writers if it had one.
    */
-  issued: { nonce: string; serial: number; at: number; wallMs: number; routeEpoch: Epoch | undefined }[];
+  issued: { nonce: string; serial: number; at: number; wallMs: number; routeEpoch: Epoch | null }[];
   witness: Witness | null;
   /** The newest nonce of this coordinator instance that the running agent has returned; null before the first. */
   returned: string | null;

@@ -19,8 +19,8 @@ export const READ_FAULTS: readonly Fault[] = [
     rule: "READ-5",
     what: "a former primary is started although a connector may still lead to it",
     file: OLD_ROUTES,
-    search: "return isStopped && phase.kind",
-    replace: "return false && phase.kind",
+    search: "return isStopped(ctx, name) && ctx.lease",
+    replace: "return false && ctx.lease",
     world: "reads-synchronous",
   },
   {

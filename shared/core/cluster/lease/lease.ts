@@ -207,7 +207,7 @@ export function updateWitness(host: LiveHost | undefined, poll: Poll, serial: nu
 /**
  * Creates the nonce for a reply. It must be unique, but not secret: it only shows which reply an agent has received.
  */
-export function issueNonce(ctx: StepContext, host: string, routeEpoch?: Epoch): string {
+export function issueNonce(ctx: StepContext, host: string, routeEpoch: Epoch | null = null): string {
   const { live, lease } = ctx;
   const nonceCounter = live.nonceCounter + 1;
   const nonce = `${live.generation}.${nonceCounter}`;

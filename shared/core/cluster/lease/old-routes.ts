@@ -13,7 +13,8 @@ import { isLeftStopped, type Poll, type Route } from "../../../domain/messages.t
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { emitOnce, setHost, type StepContext } from "../context.ts";
 import { hasReported } from "../datasources.ts";
-import { hasReleased } from "../identity/duplicate-agents.ts";
+import { hasReleased, parseNonceCounter } from "../identity/duplicate-agents.ts";
+import { isDemoted } from "../operations/demotion.ts";
 import { lastPollAt } from "../silence.ts";
 import type { Admission, ClusterState, LiveHost, PhaseOf } from "../state.ts";
 import { findIssuedNonce, totalWaitMs } from "./lease.ts";
@@ -29,15 +30,16 @@ export function recordAdmission(ctx: StepContext, host: HostName, route: Route |
 
 /** The newest reply with a route for writers that this host has received, which it shows by returning the nonce. */
 export function findConfirmedRoute(known: LiveHost | undefined, poll: Poll): LiveHost["confirmedRoute"] {
-  const { at = 0, routeEpoch } = findIssuedNonce(known, poll) ?? {};
-  return routeEpoch === undefined ? (known?.confirmedRoute ?? null) : { at, epoch: routeEpoch };
+  const { at = 0, routeEpoch = null } = findIssuedNonce(known, poll) ?? {};
+  return routeEpoch === null ? (known?.confirmedRoute ?? null) : { at, epoch: routeEpoch };
 }
 
-/** Whether this member's stopped server must not be started yet, because it was the primary before the present one. */
+/**
+ * Whether this member's stopped server must not be started yet, because it is a former primary, and another member has
+ * had a lease since. That successor may have opened, even if it has died again.
+ */
 export function mustStayStopped(ctx: StepContext, name: MemberName): boolean {
-  const { phase } = ctx.durable;
-  const isStopped = ctx.live.hosts[name]?.poll.server?.report.state === "stopped";
-  return isStopped && phase.kind === "reigning" && phase.primary !== name && mustWaitForConnectors(ctx, name);
+  return isStopped(ctx, name) && ctx.lease?.member !== name && mustWaitForConnectors(ctx, name);
 }
 
 /**
@@ -58,13 +60,18 @@ export function mustWaitForOldRoutes(ctx: StepContext, { epoch, primary }: Phase
 }
 
 /** Whether a former primary's server is stopped, and neither its agent nor a command is about to start it. */
-function staysStopped({ durable, live }: ClusterState, name: MemberName): boolean {
-  const poll = live.hosts[name]?.poll;
-  const isStarted = durable.commands[name]?.kind === "start";
-  return poll?.server?.report.state === "stopped" && isLeftStopped(poll.releaseCause) && !isStarted;
+function staysStopped(state: ClusterState, name: MemberName): boolean {
+  const poll = state.live.hosts[name]?.poll;
+  // A poll that returns no nonce of this instance may be from before a start that an earlier instance has ordered.
+  if (!poll || parseNonceCounter(state.live, poll.nonce) === null) return false;
+  return isStopped(state, name) && isLeftStopped(poll.releaseCause) && state.durable.commands[name]?.kind !== "start";
 }
 
-/** Whether a connector may still open sessions for writers on this member. The silent ones are logged once. */
+function isStopped({ live }: ClusterState, name: MemberName): boolean {
+  return live.hosts[name]?.poll.server?.report.state === "stopped";
+}
+
+/** Whether a connector may still lead sessions for writers to this member. The silent ones are logged once. */
 function mustWaitForConnectors(ctx: StepContext, member: MemberName): boolean {
   const { identities, settings, epoch, operation } = ctx.durable;
   const awaited = Object.keys(identities).filter((host) => mayLeadTo(ctx, host, member));
@@ -91,7 +98,11 @@ function mayLeadTo(state: ClusterState, host: HostName, member: MemberName): boo
   // A connector that knows a later epoch ignores all routes of this one, whoever gives them.
   if (confirmed && confirmed.epoch > reign.epoch) return false;
   const admission = findAdmission(state, host, member);
-  if (live.at < admission.until && (!confirmed || confirmed.at <= admission.at)) return true;
+  // A later route of the same epoch admits no new session, but leaves open ones their proof. So it is enough only if
+  // the server can have none: a stop or a demotion has ended them.
+  const hasNoSession = isStopped(state, member) || isDemoted(state);
+  const hasLeft = !!confirmed && confirmed.at > admission.at && hasNoSession;
+  if (live.at < admission.until && !hasLeft) return true;
   const { routedHosts } = live.hosts[member]?.poll ?? {};
   const isRoutedByAgent = routedHosts === "unknown" || routedHosts?.includes(host) === true;
   return isRoutedByAgent && live.at < lastPollAt(state, member) + (totalWaitMs(state) ?? 0);

@@ -326,6 +326,8 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
   const host = hosts[holder];
   if (!host) return null;
   if (host.poll.server?.phase !== "open") return 0;
+  // Until the primary has returned a nonce of this instance, its poll may be of any age.
+  if (host.sentAt === 0) return null;
   if (hasNoExpiry(ctx)) return ttlMs;
   const isInherited = leaseAt === 0;
   const reportedEndAt = isInherited ? host.handledAt + (host.poll.leaseRemainingMs ?? 0) : Infinity;

@@ -441,6 +441,9 @@ describe("the set of an epoch that nobody began", () => {
 
   test("is dropped when it has: whoever it names need not be read, and a successor is found", () => {
     const cluster = electedAndLost();
+    // The first poll may have been sent before the end. The second returns the nonce of a reply from after it.
+    poll(cluster, "db2");
+    expect(epochsOf(cluster)).toEqual([1, 2]);
     poll(cluster, "db2");
     expect(epochsOf(cluster)).toEqual([1]);
     live(cluster, 10_000, { silent: ["db1"] });
@@ -450,6 +453,7 @@ describe("the set of an epoch that nobody began", () => {
   test("is kept when it was begun, or may have been by an agent that has forgotten", () => {
     const begun = electedAndLost();
     poll(begun, "db2", { attempted: 2, ownEpoch: 2, released: 2, releaseCause: "lease-lost" });
+    poll(begun, "db2");
     expect(epochsOf(begun)).toEqual([1, 2]);
     const forgotten = electedAndLost();
     const { durable } = forgotten.state;
@@ -457,6 +461,7 @@ describe("the set of an epoch that nobody began", () => {
     if (!db2) throw new Error("no db2");
     const identities = { ...durable.identities, db2: { ...db2, assumedEpoch: 2 } };
     setDurable(forgotten, { identities });
+    poll(forgotten, "db2");
     poll(forgotten, "db2");
     expect(epochsOf(forgotten)).toEqual([1, 2]);
   });

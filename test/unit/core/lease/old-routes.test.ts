@@ -1,5 +1,7 @@
 /** A connector that has missed the end of a reign must not find the old primary running beside its successor. Spec: READ-5 */
 import { describe, expect, test } from "vitest";
+import { newContext } from "#shared/core/cluster/context.ts";
+import { mustStayStopped } from "#shared/core/cluster/lease/old-routes.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { GivenRoutes } from "#shared/core/shell/given-routes.ts";
 import {
@@ -11,6 +13,7 @@ import {
   pass,
   phaseOf,
   poll,
+  REPLICAS,
   ROUTER,
   runningCluster,
   send,
@@ -114,6 +117,55 @@ test.each([
   liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
   expect(cluster.atMs - fromMs).toBeGreaterThanOrEqual(validMs + 500);
   expect(reasonsOf(told, "epoch-minted")).toHaveLength(1);
+});
+
+test("a closed route of the old epoch is not enough beside a running server, where a session may be open", () => {
+  const cluster = settled();
+  ask(cluster, { kind: "datasource-fail", member: "db1" });
+  for (const _ of [1, 2]) {
+    pass(cluster, 10);
+    poll(cluster, ROUTER);
+  }
+  killServer(cluster, "db1");
+  say(cluster, "db1", { server: { report: IN_RECOVERY } });
+  live(cluster, 2_000, ROUTER_SILENT);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
+  live(cluster, 300);
+  expect(hasOpenSuccessor(cluster)).toBe(true);
+});
+
+test("the old primary also stays stopped when its successor has died", () => {
+  const cluster = settled();
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
+  for (const name of REPLICAS) killServer(cluster, name);
+  live(cluster, 100, ROUTER_SILENT);
+  expect(phaseOf(cluster).kind).not.toBe("reigning");
+  expect(mustStayStopped(newContext(cluster.state), "db1")).toBe(true);
+});
+
+test("a restarted coordinator does not trust a first report that the old server is stopped", () => {
+  const cluster = settled();
+  const others = { silent: [ROUTER, "db1"] };
+  killServer(cluster, "db1");
+  poll(cluster, "db1");
+  restartCoordinator(cluster);
+  poll(cluster, "db1");
+  live(cluster, 3_000, others);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
+  live(cluster, 300, ROUTER_SILENT);
+  expect(hasOpenSuccessor(cluster)).toBe(true);
+});
+
+// Spec: DOOR-1
+test("a restarted coordinator gives no proof on the primary's first poll, which may be of any age", () => {
+  const cluster = settled();
+  restartCoordinator(cluster);
+  pass(cluster, 100);
+  poll(cluster, "db1");
+  expect(() => routeOf(cluster, "read-write")).toThrow("nothing is said of read-write");
+  poll(cluster, "db1");
+  expect(routeOf(cluster, "read-write").validMs).toBeGreaterThan(0);
 });
 
 // Spec: DOOR-1

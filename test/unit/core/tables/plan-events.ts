@@ -227,7 +227,11 @@ const commonEvents: Record<CommonEventKind, (cluster: Cluster) => ClusterStep[]>
   },
   "fresh-incarnation-hears-everybody": (cluster) => {
     begin(cluster);
-    return Object.keys(cluster.polls).map((host) => poll(cluster, host));
+    // It gives a route once the primary has returned a nonce, and starts a former primary once that route is confirmed.
+    return [1, 2, 3].flatMap(() => {
+      pass(cluster, 1);
+      return Object.keys(cluster.polls).map((host) => poll(cluster, host));
+    });
   },
   "primary-healthy": (cluster) => [poll(cluster, reigning(cluster))],
   "primary-server-died": (cluster) => [poll(cluster, reigning(cluster), releasedPatch(ownEpoch(cluster)))],
