@@ -228,7 +228,7 @@ const commonEvents: Record<CommonEventKind, (cluster: Cluster) => ClusterStep[]>
   "fresh-incarnation-hears-everybody": (cluster) => {
     begin(cluster);
     // It gives a route once the primary has returned a nonce, and starts a former primary once that route is confirmed.
-    return [1, 2, 3].flatMap(() => {
+    return [1, 2, 3, 4].flatMap(() => {
       pass(cluster, 1);
       return Object.keys(cluster.polls).map((host) => poll(cluster, host));
     });
