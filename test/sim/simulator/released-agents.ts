@@ -1,8 +1,9 @@
 /** Agents of released versions, as their peers and the coordinator see them. They run today's machine, without what protocol 5 adds. */
 import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
 
-export function releasedPoll({ routedHosts: _, ...poll }: Poll, protocol: number): Poll {
-  return { ...poll, protocol };
+export function releasedPoll(poll: Poll, protocol: number): Poll {
+  const { routedHosts: _, ...known } = poll;
+  return { ...known, protocol };
 }
 
 /** Without `asker` no promise is a long one. */
