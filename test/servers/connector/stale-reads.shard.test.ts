@@ -1,5 +1,7 @@
 /** With the default timing, a read through the writers' port is never answered by a primary that has been replaced. */
-import { execFileSync, spawnSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { FIRST_PRIMARY, type RealCluster, ROUTER, type StartOptions } from "../../support/harness/cluster.ts";
@@ -63,10 +65,10 @@ async function pollThroughLine(cluster: RealCluster, host: string): Promise<Line
   return line;
 }
 
-/** The agent chooses the port for its peers itself, and listens on no other. */
-function findPeerPort({ agentPid }: RealHost): number {
-  const listeners = execFileSync("ss", ["-Hltnp"], { encoding: "utf8" });
-  return Number(new RegExp(String.raw`:(\d+) .*pid=${agentPid},`).exec(listeners)?.[1]);
+/** The agent chooses the port for its peers itself, and logs it when it starts. */
+function findPeerPort({ plan }: RealHost): number {
+  const log = readFileSync(join(plan.directory, "agent.log"), "utf8");
+  return Number(/"peer":\{[^}]*"port":(\d+)/.exec(log)?.[1]);
 }
 
 // Spec: G9, READ-4
