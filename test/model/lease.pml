@@ -10,44 +10,50 @@
  *
  * This coordinator is more reckless than the real one. It never waits for the promises that members report, does not
  * ask the old primary's server, and elects any member of the electorate. Safety must not depend on those precautions.
+ *
+ * The file lists the rules, the state, and what each message does. "The steps" at its end say when each can happen.
  */
 #include "common.pml"
 
 /* The bounds of a search. Times are in ticks. */
 byte epochs = 2, listChanges = 0, hasConnector = 0, hasRevocation = 0, hasClockJumps = 0;
 byte ttl = 1, fenceBound = 1, margin = 1, longExtra = 0;
-byte seekFailover, seekWriteOnPromises, seekAddedWinner, seekLongPromise, seekReadAtSuccessor;
+byte seekFailover, seekWriteOnPromises, seekAddedWinner, seekLongPromise, seekReadOnPromises;
 
-bool fencesAtLeaseEnd = true;      /* LEASE-1: A server is stopped when its lease has ended. */
-bool neverRevivesLease = true;     /* LEASE-3: A lease that has ended is not extended. */
-bool waitsForFence = true;         /* LEASE-4: The wait for an expiry includes the time to stop the server. */
-bool waitsForMargin = true;        /* LEASE-4: It includes a margin for the drift of clocks. */
-bool needsWitness = true;          /* LEASE-4: A second clock must have counted it. */
+bool fencesAtLeaseEnd = true; /* LEASE-1: A server is stopped when its lease has ended. */
+bool neverRevivesLease = true; /* LEASE-3: A lease that has ended is not extended. */
+bool waitsForFence = true; /* LEASE-4: The wait for an expiry includes the time to stop the server. */
+bool waitsForMargin = true; /* LEASE-4: It includes a margin for the drift of clocks. */
+bool needsWitness = true; /* LEASE-4: A second clock must have counted it. */
 bool waitsAgainAfterRestart = true; /* LEASE-5: A restarted coordinator counts the whole wait again. */
-bool grantsOnlyInReign = true;     /* LEASE-8: No lease is granted in a reign that was ended. */
+bool grantsOnlyInReign = true; /* LEASE-8: No lease is granted in a reign that was ended. */
 bool leaseCountsFromSending = true; /* POLL-1: The holder counts a lease from sending its poll. */
-bool opensOnlyWithLease = true;    /* OPEN-1: A promotion is refused if its lease has run out. */
-bool releasesAfterStop = true;     /* PROOF-2: An epoch is released only when the server has stopped. */
-bool staysReleased = true;         /* PROOF-3: A member never opens in an epoch that it has released. */
-bool needsAllPromises = true;      /* ALONE-4: The whole electorate must promise. A majority is not enough. */
+bool opensOnlyWithLease = true; /* OPEN-1: A promotion is refused if its lease has run out. */
+bool releasesAfterStop = true; /* PROOF-2: An epoch is released only when the server has stopped. */
+bool staysReleased = true; /* PROOF-3: A member never opens in an epoch that it has released. */
+
+bool needsAllPromises = true; /* ALONE-4: The whole electorate must promise. A majority is not enough. */
 bool promiseCountsFromAsking = true; /* ALONE-4: The primary counts a promise from sending its request. */
-bool keepsPromise = true;          /* ALONE-4: A member that has promised refuses a promotion after a timeout. */
-bool storesPromise = true;         /* ALONE-4: A promise outlives a reboot. */
-bool remembersTimeout = true;      /* ALONE-4: Releasing an epoch that never opened does not end the one before it. */
-bool refusesOldPrimary = true;     /* ALONE-4: A member that knows a later epoch promises nothing. */
-bool electsOnlyConfirmed = true;   /* ALONE-6: An added member is elected only after the primary has confirmed the list. */
+bool keepsPromise = true; /* ALONE-4: A member that has promised refuses a promotion after a timeout. */
+bool storesPromise = true; /* ALONE-4: A promise outlives a reboot. */
+bool remembersTimeout = true; /* ALONE-4: Releasing an epoch that never opened does not end the one before it. */
+bool refusesOldPrimary = true; /* ALONE-4: A member that knows a later epoch promises nothing. */
+
+bool electsOnlyConfirmed = true; /* ALONE-6: An added member is electable only once the primary has confirmed that. */
 bool waitsAgainAfterConfirming = true; /* ALONE-6: With that confirmation the wait for the expiry starts again. */
 bool keepsListAfterTimeout = true; /* ALONE-6: After a timeout nobody is added to the electorate. */
-bool returnsOnlyNewest = true;     /* ALONE-8: The return of a long promise does not shorten a later one. */
-bool ignoresOvertakenPromise = true; /* ALONE-8: A long promise that was in transit during a return is an ordinary one. */
-bool bindsAfterReturn = true;      /* ALONE-8: A returned promise still binds like an ordinary one. */
-bool proofEndsWithLease = true;    /* DOOR-1: The coordinator proves a route only for what is left of the lease. */
-bool capsInheritedProof = true;    /* DOOR-1: After its restart, also no longer than it will wait itself. */
+
+bool returnsOnlyNewest = true; /* ALONE-8: The return of a long promise does not shorten a later one. */
+bool ignoresOvertakenPromise = true; /* ALONE-8: A long promise in transit during a return is an ordinary one. */
+bool bindsAfterReturn = true; /* ALONE-8: A returned promise still binds like an ordinary one. */
+
+bool proofEndsWithLease = true; /* DOOR-1: The coordinator proves a route only for what is left of the lease. */
+bool capsInheritedProof = true; /* DOOR-1: After its restart, also no longer than it will wait itself. */
 bool proofCountsFromAsking = true; /* DOOR-1: A connector counts a proof from sending its request. */
-bool checksEachChunk = true;       /* DOOR-2: The proof is checked for each chunk of data, not only for new sessions. */
-bool agentProofEndsWithLease = true; /* DOOR-6: The primary's agent proves a route only for what is left of its lease. */
-bool revokesAfterLease = true;     /* READ-4: `revoked` waits for the lease and the margin. The quick timings do not. */
-bool shutsFormerPrimary = true;    /* READ-5: A former primary takes no connections while a proof may lead to it. */
+bool checksEachChunk = true; /* DOOR-2: The proof is checked for each chunk of data, not only for new sessions. */
+bool agentProofEndsWithLease = true; /* DOOR-6: The primary's agent proves a route only for the rest of its lease. */
+bool revokesAfterLease = true; /* READ-4: `revoked` waits for the lease and the margin. The quick timings do not. */
+bool shutsFormerPrimary = true; /* READ-5: A former primary takes no connections while a proof may lead to it. */
 
 /*
  * Clocks drift in the worst way. The primary and the connector are as slow as the margin allows, so a lease lasts HELD
@@ -61,7 +67,7 @@ bool shutsFormerPrimary = true;    /* READ-5: A former primary takes no connecti
 typedef Member {
   byte open;                     /* The epoch in which its server accepts writes, or 0. */
   byte released;                 /* It will never write in this epoch or an earlier one. */
-  byte lease, fencing;           /* What is left of its lease, and for how long it has been stopping the server since. */
+  byte lease, fencing;           /* What is left of its lease, and for how long it has been stopping its server. */
   byte list, listVersion;        /* The electorate, as it came with a lease. */
   byte heard[N], heardLong[N];   /* How long a lease the ordinary and the long promise of each member would justify. */
   byte promise;                  /* What is left of the promise that this member has given. */
@@ -69,13 +75,14 @@ typedef Member {
 }
 Member db[N];
 
-/* The coordinator stores all of this before it replies, except for the last two lines. */
+/* The coordinator stores all of this before it replies, except for the timers and `isInherited`. */
 typedef Reign { byte primary; bit isOpened, isReleased, isRevoked, isAfterTimeout }
 Reign reign[5];
 byte epoch = 1, electorate, unconfirmed, version;
-bit isEnded, isByTimeout;
+bit isEnded, isByTimeout;        /* The reign is over, and only clocks say so. */
 byte wait, witnessWait;          /* The wait for the lease's expiry, on its own clock and on that of a witness. */
-bit isInherited; byte reportedLease;
+bit isInherited;                 /* It has granted nothing since its restart. */
+byte reportedLease;              /* What is left of the lease by the primary's last poll. */
 #define PRIMARY reign[epoch].primary
 #define IS_SERVING (!isEnded && reign[epoch].isOpened)
 
@@ -90,7 +97,8 @@ byte newest = 1, newestPrimary;
  * after any delay, several times, or never. Its timers run from when the request was sent.
  */
 mtype = { POLL, GRANT, PROMISE, ROUTE };
-typedef Message { mtype kind; byte from, to, inEpoch, released, lease, list, listVersion, left, longLeft; bit promotes, isAfterTimeout }
+typedef Message { mtype kind; byte from, to, inEpoch, released, lease, list, listVersion, left, longLeft;
+  bit promotes, isAfterTimeout }
 Message quick, slow;
 
 inline erase(msg) {
@@ -132,12 +140,14 @@ inline answerPoll(msg, isLeaseDue) {
     reign[epoch].isOpened = 1; reportedLease = isInherited * msg.lease;
     /* Until now the primary may have lived on a shorter list. Spec: ALONE-6. Code: recordConfirmation. */
     IF(unconfirmed && msg.listVersion >= version,
-      printf("the primary has confirmed the electorate\n"); unconfirmed = 0; IF(waitsAgainAfterConfirming, restartWait()))
+      printf("the primary has confirmed the electorate\n"); unconfirmed = 0;
+      IF(waitsAgainAfterConfirming, restartWait()))
   :: else
   fi;
   /* The command to promote always comes with a lease. Spec: OPEN-1. Code: grantLease, openingGoal. */
   if
-  :: isLeaseDue && msg.from == PRIMARY && (!isEnded || !grantsOnlyInReign) && (msg.inEpoch == epoch || !reign[epoch].isOpened) ->
+  :: isLeaseDue && msg.from == PRIMARY && (!isEnded || !grantsOnlyInReign) &&
+    (msg.inEpoch == epoch || !reign[epoch].isOpened) ->
     printf("the coordinator grants db%d a lease for epoch %d\n", msg.from, epoch);
     restartWait();
     msg.kind = GRANT; msg.to = msg.from; msg.inEpoch = epoch; msg.released = 0; msg.lease = 0;
@@ -158,7 +168,9 @@ inline stopServer(m) {
 /* A revoked primary does not count as a writer, because it can complete no commit. sync.pml checks that. */
 inline openServer(e) {
   printf("db%d opens in epoch %d\n", me, e);
-  EACH_MEMBER { GUARANTEE(e >= newest && (!db[i].open || reign[db[i].open].isRevoked), "G1: two servers accept writes\n") }
+  EACH_MEMBER {
+    GUARANTEE(e >= newest && (!db[i].open || reign[db[i].open].isRevoked), "G1: two servers accept writes\n")
+  }
   GOAL(seekFailover, me != newestPrimary && reign[e].isAfterTimeout, "found: a failover after a timeout\n");
   GOAL(seekAddedWinner, version == 2 && electorate == EVERYBODY && me != newestPrimary && reign[e].isAfterTimeout,
     "found: a failover after a member was removed and added again\n");
@@ -168,7 +180,10 @@ inline openServer(e) {
 #define MAY_EXTEND(m) (db[m].open && (db[m].lease > 0 || !neverRevivesLease))
 #define extendLease(ticks) IF(ticks > db[me].lease, db[me].lease = ticks; db[me].fencing = 0)
 
-/* Spec: LEASE-3, OPEN-1, OPEN-3, ALONE-4. Code: recordDecisions, extendLease, recordElectorate, promote, refuseOpening. */
+/*
+ * A member extends its lease, or opens its server, or refuses that and releases the epoch so that another can be elected.
+ * Spec: LEASE-3, OPEN-1, OPEN-3, ALONE-4. Code: recordDecisions, extendLease, recordElectorate, promote, refuseOpening.
+ */
 inline obeyGrant(msg) {
   printf("db%d gets the lease for epoch %d, with %d ticks left\n", me, msg.inEpoch, msg.left);
   IF(msg.listVersion > db[me].listVersion,
@@ -193,11 +208,14 @@ inline obeyGrant(msg) {
 /* Nothing that the primary of the last epoch does can matter, because it has no successor. That saves many states. */
 #define HAS_FUTURE(m) (db[m].open < epochs)
 
-/* Spec: ALONE-4. Code: requestPromises, findPromiseRefusal. */
+/* Only a primary with a running lease asks for promises. Spec: ALONE-4. Code: requestPromises, findPromiseRefusal. */
 #define MAY_PROMISE(holder) (MAY_EXTEND(holder) && HAS_FUTURE(holder) && HAS(db[holder].list, me) \
   && (!refusesOldPrimary || (!db[me].open && db[holder].open >= db[me].released)))
 
-/* A request that is late only makes the promise end later, so just the answer can be slow. Spec: ALONE-4, ALONE-8. Code: buildPromise. */
+/*
+ * A request that is late only makes the promise end later, so just the answer can be slow.
+ * Spec: ALONE-4, ALONE-8. Code: buildPromise.
+ */
 inline givePromise(msg, holder, extra) {
   erase(msg); printf("db%d promises db%d not to take over for %d ticks\n", me, holder, WAIT + extra);
   db[me].promise = MAX(db[me].promise, WAIT + extra);
@@ -218,7 +236,8 @@ inline hearPromise(msg) {
 #define PROMISED_BY(m) (HAS(db[me].list, m) -> MIN(HELD, MAX(db[me].heard[m], db[me].heardLong[m])) : HELD)
 #define NEXT ((me + 1) % N)
 #define PREVIOUS ((me + 2) % N)
-#define PROMISED (needsAllPromises -> MIN(PROMISED_BY(NEXT), PROMISED_BY(PREVIOUS)) : MAX(PROMISED_BY(NEXT), PROMISED_BY(PREVIOUS)))
+#define PROMISED (needsAllPromises -> \
+  MIN(PROMISED_BY(NEXT), PROMISED_BY(PREVIOUS)) : MAX(PROMISED_BY(NEXT), PROMISED_BY(PREVIOUS)))
 
 #define PROMISING(holder, extra) \
   :: d_step { MAY_PROMISE(holder) -> givePromise(quick, holder, extra); hearPromise(quick); erase(quick) } \
@@ -240,7 +259,8 @@ inline acceptRoute(msg) {
  * shorter still, because it counts from when that poll was sent. Spec: DOOR-1. Code: provenForMs.
  */
 #define COUNTED (wait > WAIT - ttl -> wait - (WAIT - ttl) + margin : 0)
-#define PROVEN (!proofEndsWithLease -> HELD : (!isInherited -> COUNTED : (capsInheritedProof -> MIN(reportedLease, COUNTED) : reportedLease)))
+#define PROVEN (!proofEndsWithLease -> \
+  HELD : (!isInherited -> COUNTED : (capsInheritedProof -> MIN(reportedLease, COUNTED) : reportedLease)))
 
 /* Spec: DOOR-6. Code: buildPrimaryRoute. */
 #define OWN_PROOF (agentProofEndsWithLease -> db[me].lease : HELD)
@@ -250,15 +270,23 @@ inline acceptRoute(msg) {
 proctype member(byte me) {
   do
   /* A poll is answered at once, or loses its reply, or comes when no extension is due, or is slow. */
-  :: d_step { HAS_FUTURE(me) -> sendPoll(quick); answerPoll(quick, true); IF(quick.kind == GRANT, obeyGrant(quick)); erase(quick) }
+  :: d_step { HAS_FUTURE(me) ->
+       sendPoll(quick); answerPoll(quick, true); IF(quick.kind == GRANT, obeyGrant(quick)); erase(quick) }
   :: d_step { HAS_FUTURE(me) -> sendPoll(quick); answerPoll(quick, true); printf("the reply is lost\n"); erase(quick) }
-  :: d_step { HAS_FUTURE(me) || seekReadAtSuccessor -> sendPoll(quick); answerPoll(quick, false) }
+  :: d_step { HAS_FUTURE(me) -> sendPoll(quick); answerPoll(quick, false) }
   :: d_step { HAS_FUTURE(me) && me == PRIMARY -> sendPoll(slow); printf("that poll is delayed\n") }
   :: d_step { slow.kind == GRANT && slow.to == me -> obeyGrant(slow) }
 
-  /* The server can die, or be told to stop, at any time. Spec: FENCE-2, PROOF-6. Code: fenceDeadServer, fenceEndedReign. */
-  :: d_step { db[me].open && HAS_FUTURE(me) -> IF(releasesAfterStop, stopServer(me)); db[me].released = MAX(db[me].released, db[me].open) }
-  /* After a reboot a promise starts again. A lease ends, as in the step above. Spec: ALONE-4, LEASE-6. Code: restartPromise. */
+  /*
+   * The server can die, or be told to stop, at any time.
+   * Spec: FENCE-2, PROOF-6. Code: fenceDeadServer, fenceEndedReign.
+   */
+  :: d_step { db[me].open && HAS_FUTURE(me) ->
+       IF(releasesAfterStop, stopServer(me)); db[me].released = MAX(db[me].released, db[me].open) }
+  /*
+   * After a reboot a promise starts again. A lease ends, as in the step above.
+   * Spec: ALONE-4, LEASE-6. Code: restartPromise.
+   */
   :: d_step { db[me].promise && !db[me].open -> printf("db%d reboots\n", me);
        db[me].promise = storesPromise * (db[me].promise > WAIT -> WAIT + longExtra : WAIT) }
 
@@ -269,9 +297,13 @@ proctype member(byte me) {
   :: d_step { MAY_EXTEND(me) && HAS_FUTURE(me) && PROMISED > db[me].lease ->
        printf("db%d extends its lease by itself, to %d ticks\n", me, PROMISED);
        GOAL(seekWriteOnPromises, wait == 0, "found: a primary writes on promises after its lease has expired\n");
-       GOAL(seekLongPromise, wait == 0 && !db[me].heard[1] && !db[me].heard[2], "found: a primary writes on a long promise alone\n");
+       GOAL(seekLongPromise, wait == 0 && !db[me].heard[1] && !db[me].heard[2],
+         "found: a primary writes on a long promise alone\n");
        extendLease(PROMISED) }
-  /* The coordinator asks the primary to give up a long promise. Spec: ALONE-8. Code: longPromisesFor, computeLongPromiseEnd. */
+  /*
+   * The coordinator asks the primary to give up a long promise.
+   * Spec: ALONE-8. Code: longPromisesFor, computeLongPromiseEnd.
+   */
   :: d_step { db[me].promise > WAIT -> printf("the primary returns the long promise of db%d\n", me);
        EACH_MEMBER { db[i].heardLong[me] = 0 }
        IF(ignoresOvertakenPromise && slow.kind == PROMISE, slow.longLeft = 0);
@@ -280,14 +312,25 @@ proctype member(byte me) {
   :: d_step { db[me].isPromiseReturned -> printf("db%d learns that its long promise was returned\n", me);
        db[me].isPromiseReturned = 0; db[me].promise = bindsAfterReturn * WAIT }
 
-  /* A connector that gets no route from the coordinator asks the primary's agent. Spec: DOOR-6. Code: buildPrimaryRoute. */
-  :: d_step { hasConnector && db[me].lease && HAS_FUTURE(me) -> sendRoute(quick, me, db[me].open, OWN_PROOF); acceptRoute(quick); erase(quick) }
+  /*
+   * A connector that gets no route from the coordinator asks the primary's agent.
+   * Spec: DOOR-6. Code: buildPrimaryRoute.
+   */
+  :: d_step { hasConnector && db[me].lease && HAS_FUTURE(me) ->
+       sendRoute(quick, me, db[me].open, OWN_PROOF); acceptRoute(quick); erase(quick) }
   :: d_step { hasConnector && db[me].lease && HAS_FUTURE(me) -> sendRoute(slow, me, db[me].open, OWN_PROOF) }
-  /* A former primary serves again when no proof leads to it. release.pml checks how that is known. Spec: READ-5. Code: mayLeadTo. */
-  :: d_step { db[me].isShut && (isEnded || PRIMARY != me) && !(routeTo == me && routeLeft) && !(slow.kind == ROUTE && slow.left) ->
+  /*
+   * A former primary serves again when no proof leads to it. release.pml checks how that is known.
+   * Spec: READ-5. Code: mayLeadTo.
+   */
+  :: d_step { db[me].isShut && (isEnded || PRIMARY != me) && !(routeTo == me && routeLeft) &&
+       !(slow.kind == ROUTE && slow.left) ->
        printf("db%d takes connections again, read-only\n", me); db[me].isShut = 0 }
 
-  /* The coordinator removes a member from the electorate, or adds it. Spec: ALONE-6. Code: updateElectorate, setElectorate. */
+  /*
+   * The coordinator removes a member from the electorate, or adds it.
+   * Spec: ALONE-6. Code: updateElectorate, setElectorate.
+   */
   :: d_step { IS_SERVING && me != PRIMARY && version < listChanges && epoch < epochs ->
        electorate = electorate ^ BIT(me); unconfirmed = (unconfirmed | BIT(me)) & electorate; version++;
        printf("the electorate changes: db%d is on it: %d\n", me, HAS(electorate, me)) }
@@ -313,15 +356,20 @@ proctype coordinator() {
   /* Spec: LEASE-4, PROOF-4. Code: isExpired, hasTimedOut. */
   :: d_step { !isEnded && epoch < epochs && HAS_COUNTED(0) ->
        printf("the coordinator ends epoch %d: expired\n", epoch); isEnded = 1; isByTimeout = 1 }
-  /* With synchronous durability the coordinator freezes the replicas, and needs no fence. Spec: SYNC-6, READ-4. Code: isRevoked, haveProofsEnded. */
+  /*
+   * With synchronous durability the coordinator freezes the replicas, and needs no fence.
+   * Spec: SYNC-6, READ-4. Code: isRevoked, haveProofsEnded.
+   */
   :: d_step { hasRevocation && IS_SERVING && epoch < epochs && (HAS_COUNTED(FENCE_WAIT) || !revokesAfterLease) ->
-       printf("the coordinator ends epoch %d: revoked\n", epoch); isEnded = 1; isByTimeout = 1; reign[epoch].isRevoked = 1 }
+       printf("the coordinator ends epoch %d: revoked\n", epoch); isEnded = 1; isByTimeout = 1;
+       reign[epoch].isRevoked = 1 }
   /* A restart loses the timers, and nothing else. Spec: LEASE-5. Code: newLiveState. */
   :: d_step { !isEnded && epoch < epochs -> printf("the coordinator restarts\n");
        wait = waitsAgainAfterRestart * WAIT; witnessWait = wait; isInherited = hasConnector; reportedLease = 0 }
   :: d_step { hasClockJumps -> printf("the coordinator's clock jumps forward\n"); wait = 0 }
   /* Spec: DOOR-1. Code: readWriteRoute. */
-  :: d_step { hasConnector && IS_SERVING && PROVEN -> sendRoute(quick, PRIMARY, epoch, PROVEN); acceptRoute(quick); erase(quick) }
+  :: d_step { hasConnector && IS_SERVING && PROVEN ->
+       sendRoute(quick, PRIMARY, epoch, PROVEN); acceptRoute(quick); erase(quick) }
   :: d_step { hasConnector && IS_SERVING && PROVEN -> sendRoute(slow, PRIMARY, epoch, PROVEN) }
   od
 }
@@ -330,9 +378,10 @@ proctype connector() {
   do
   :: d_step { slow.kind == ROUTE -> acceptRoute(slow) }
   /* A client reads. Spec: DOOR-2. Code: isCoveredByProof. */
-  :: d_step { routeEpoch && (routeLeft || !checksEachChunk) && !db[routeTo].isShut -> printf("a client reads at db%d\n", routeTo);
+  :: d_step { routeEpoch && (routeLeft || !checksEachChunk) && !db[routeTo].isShut ->
+       printf("a client reads at db%d\n", routeTo);
        GUARANTEE(routeTo == newestPrimary, "G9: a replaced primary answers a read\n");
-       GOAL(seekReadAtSuccessor, routeTo != 0, "found: a client reads at the successor\n") }
+       GOAL(seekReadOnPromises, !wait && db[routeTo].lease, "found: a client reads at a primary that lives on promises\n") }
   od
 }
 
@@ -348,6 +397,9 @@ inline tickMember(m) {
   IF(db[m].open && !db[m].lease && fencesAtLeaseEnd && db[m].fencing >= fenceBound, stopServer(m))
 }
 
+#define COUNTS_IN_TRANSIT (slow.kind == PROMISE -> promiseCountsFromAsking : \
+  (slow.kind == ROUTE -> proofCountsFromAsking : leaseCountsFromSending))
+
 init {
   atomic {
     CONFIGURE;
@@ -360,7 +412,6 @@ init {
        printf("-- a tick passes\n");
        COUNT_DOWN(wait); COUNT_DOWN(witnessWait); COUNT_DOWN(reportedLease); COUNT_DOWN(routeLeft);
        tickMember(0); tickMember(1); tickMember(2);
-       IF((slow.kind == PROMISE -> promiseCountsFromAsking : (slow.kind == ROUTE -> proofCountsFromAsking : leaseCountsFromSending)),
-         COUNT_DOWN(slow.left); COUNT_DOWN(slow.longLeft)) }
+       IF(COUNTS_IN_TRANSIT, COUNT_DOWN(slow.left); COUNT_DOWN(slow.longLeft)) }
   od
 }

@@ -10,22 +10,23 @@
  *
  * Here a standby may take over at any moment, even from a healthy coordinator. Leases and promises are simplified,
  * because lease.pml checks their details: all timers have the same length, and stopping a server takes no time.
+ * Promises matter only if `ttl` is at least 2, because a single tick ends every lease.
  */
 #include "common.pml"
 
-/* The bounds of a search. */
-byte epochs = 2, takeovers = 1, listChanges = 0, ttl = 1, hasSlowReply = 0, hasLink = 1;
-byte seekTakeover, seekRestoration;
+/* The bounds of a search. With `startsCalm`, no time passes and no server stops until the last takeover has begun. */
+byte epochs = 2, takeovers = 1, listChanges = 0, ttl = 2, hasSlowReply = 0, hasLink = 1, startsCalm = 0;
+byte seekTakeover, seekWriteOnPromises, seekRestoration;
 
-bool takesHigherNumber = true;     /* ONE-1: A coordinator that takes over has a higher number. */
-bool obeysOnlyHighest = true;      /* ONE-2: A member drops a reply with a lower number than it has seen. */
-bool stepsDown = true;             /* ONE-2: A coordinator that is shown a higher number refuses all polls. */
-bool awaitsPrimary = true;         /* ONE-3: The primary must confirm a takeover. */
-bool awaitsElectorate = true;      /* ONE-3: So must its electorate. */
-bool awaitsPrimarysList = true;    /* ONE-3: That includes those who are only on the list that the primary has. */
+bool takesHigherNumber = true; /* ONE-1: A coordinator that takes over has a higher number. */
+bool obeysOnlyHighest = true; /* ONE-2: A member drops a reply with a lower number than it has seen. */
+bool stepsDown = true; /* ONE-2: A coordinator that is shown a higher number refuses all polls. */
+bool awaitsPrimary = true; /* ONE-3: The primary must confirm a takeover. */
+bool awaitsElectorate = true; /* ONE-3: So must its electorate. */
+bool awaitsPrimarysList = true; /* ONE-3: That includes those who are only on the list that the primary has. */
 bool awaitsAllAfterRelease = true; /* ONE-3: If the primary does not hold its reign, all members must. */
 bool waitsAgainAfterTakeover = true; /* ONE-3: The new coordinator counts the whole wait for the lease again. */
-bool checksVouchers = true;        /* ONE-5: A voucher of a state that it does not know shows a coordinator that it is outdated. */
+bool checksVouchers = true; /* ONE-5: A voucher of an unknown state shows that a copy is outdated. */
 bool distrustsRestoredList = true; /* ALONE-6: After that, the primary must confirm the whole electorate again. */
 
 typedef Member {
@@ -41,7 +42,8 @@ typedef Coordinator {
   byte known[4];                 /* For each installation number, the last version that this state descends from. */
   byte epoch, primary, electorate, unconfirmed, listVersion, wait;
   bit isOpened, isEnded, isByTimeout, isRestoring;
-  byte named, primarysList; bit isPrimaryHolding /* During a takeover: who has named its number, and what the primary has reported. */
+  /* During a takeover: who has named its number, and what the primary has reported. */
+  byte named, primarysList; bit isPrimaryHolding
 }
 /* The third entry stays empty. */
 Coordinator co[3];
@@ -49,18 +51,21 @@ byte takeoversMade, listChangesMade;
 
 /* Any poll can be answered at once, or lose its reply. One reply with a lease at a time can be delayed or repeated. */
 mtype = { POLL, REPLY };
-typedef Message { mtype kind; byte host, number, inEpoch, released, list, listVersion, left, voucherNumber, voucherVersion; bit promotes, isAfterTimeout }
+typedef Message { mtype kind;
+  byte host, number, inEpoch, released, list, listVersion, left, voucherNumber, voucherVersion;
+  bit promotes, isAfterTimeout }
 Message quick, slow;
 
 inline erase(msg) {
-  msg.kind = 0; msg.host = 0; msg.number = 0; msg.inEpoch = 0; msg.released = 0; msg.list = 0; msg.listVersion = 0; msg.left = 0;
-  msg.voucherNumber = 0; msg.voucherVersion = 0; msg.promotes = 0; msg.isAfterTimeout = 0
+  msg.kind = 0; msg.host = 0; msg.number = 0; msg.inEpoch = 0; msg.released = 0; msg.list = 0; msg.listVersion = 0;
+  msg.left = 0; msg.voucherNumber = 0; msg.voucherVersion = 0; msg.promotes = 0; msg.isAfterTimeout = 0
 }
 
 /* Spec: ONE-2, ID-9. Code: buildMemberPoll. */
 inline sendPoll(msg) {
   erase(msg); msg.kind = POLL; msg.host = me; msg.number = db[me].number; msg.left = ttl;
-  msg.inEpoch = db[me].open; msg.released = db[me].released; msg.list = db[me].list; msg.listVersion = db[me].listVersion;
+  msg.inEpoch = db[me].open; msg.released = db[me].released; msg.list = db[me].list;
+  msg.listVersion = db[me].listVersion;
   msg.voucherNumber = db[me].voucherNumber; msg.voucherVersion = db[me].voucherVersion
 }
 
@@ -73,34 +78,41 @@ inline forgetReports(c) { co[c].named = 0; co[c].primarysList = 0; co[c].isPrima
 inline copyState(c, from) {
   for (i : 0 .. 3) { co[c].known[i] = co[from].known[i] } i = N;
   co[c].number = co[from].number; co[c].epoch = co[from].epoch; co[c].primary = co[from].primary;
-  co[c].electorate = co[from].electorate; co[c].unconfirmed = co[from].unconfirmed; co[c].listVersion = co[from].listVersion;
+  co[c].electorate = co[from].electorate; co[c].unconfirmed = co[from].unconfirmed;
+  co[c].listVersion = co[from].listVersion;
   co[c].isOpened = co[from].isOpened; co[c].isEnded = co[from].isEnded; co[c].isByTimeout = co[from].isByTimeout;
   co[c].isRestoring = co[from].isRestoring
 }
 
 /* The members that the other coordinator could open. Spec: ONE-3. Code: electableElsewhere. */
 #define MUST_CONFIRM(c) (IS_SERVING(c) && !co[c].isRestoring && (co[c].isPrimaryHolding || !awaitsAllAfterRelease) -> \
-  awaitsPrimary * BIT(co[c].primary) | awaitsElectorate * ((co[c].electorate | co[c].primarysList) & ~BIT(co[c].primary)) : EVERYBODY)
+  awaitsPrimary * BIT(co[c].primary) | \
+    awaitsElectorate * ((co[c].electorate | co[c].primarysList) & ~BIT(co[c].primary)) : EVERYBODY)
 
 /* Spec: ONE-3. Code: confirmTakeover, beginToDecide. */
 inline recordConfirmation(c, msg) {
   IF(msg.number == co[c].number, co[c].named = co[c].named | BIT(msg.host));
-  IF(msg.host == co[c].primary, co[c].isPrimaryHolding = msg.inEpoch >= co[c].epoch; co[c].primarysList = awaitsPrimarysList * msg.list);
+  IF(msg.host == co[c].primary, co[c].isPrimaryHolding = msg.inEpoch >= co[c].epoch;
+    co[c].primarysList = awaitsPrimarysList * msg.list);
   IF((MUST_CONFIRM(c) & ~co[c].named) == 0,
     printf("coordinator %d has taken over\n", c);
     co[c].standing = DECIDING; forgetReports(c); co[c].wait = waitsAgainAfterTakeover * ttl; NEW_VERSION(c))
 }
 
-/* This is the poll of lease.pml in short. Spec: PROOF-1, ALONE-6, LEASE-7. Code: advanceReigning, recordConfirmation, grantLease. */
+/*
+ * This is the poll of lease.pml in short.
+ * Spec: PROOF-1, ALONE-6, LEASE-7. Code: advanceReigning, recordConfirmation, grantLease.
+ */
 inline decide(c, msg) {
-  IF(msg.released >= co[c].epoch && !co[c].isEnded, printf("coordinator %d knows that epoch %d is released\n", c, co[c].epoch);
-    co[c].isEnded = 1);
+  IF(msg.released >= co[c].epoch && !co[c].isEnded,
+    printf("coordinator %d knows that epoch %d is released\n", c, co[c].epoch); co[c].isEnded = 1);
   IF(msg.released >= co[c].epoch && co[c].isOpened, co[c].isByTimeout = 0);
   IF(!co[c].isEnded && msg.inEpoch == co[c].epoch,
     co[c].isOpened = 1; co[c].isByTimeout = 0; IF(msg.listVersion >= co[c].listVersion, co[c].unconfirmed = 0));
   IF(!co[c].isEnded && (msg.inEpoch == co[c].epoch || !co[c].isOpened),
     printf("coordinator %d grants db%d a lease for epoch %d\n", c, msg.host, co[c].epoch);
-    co[c].wait = ttl; msg.kind = REPLY; msg.inEpoch = co[c].epoch; msg.promotes = !co[c].isOpened; msg.isAfterTimeout = co[c].isByTimeout;
+    co[c].wait = ttl; msg.kind = REPLY; msg.inEpoch = co[c].epoch; msg.promotes = !co[c].isOpened;
+    msg.isAfterTimeout = co[c].isByTimeout;
     msg.list = co[c].electorate; msg.listVersion = co[c].listVersion;
     msg.voucherNumber = co[c].number; msg.voucherVersion = co[c].known[co[c].number])
 }
@@ -108,10 +120,12 @@ inline decide(c, msg) {
 /* Spec: ONE-2, ONE-5. Code: deferToOtherCoordinator, supersedeIfHigher, isVoucherAhead, processPoll. */
 inline answerPoll(c, msg) {
   printf("coordinator %d gets a poll of db%d, which names number %d\n", c, msg.host, msg.number);
-  IF(stepsDown && msg.number > co[c].number, printf("coordinator %d becomes the standby\n", c); co[c].standing = STANDBY; forgetReports(c);
+  IF(stepsDown && msg.number > co[c].number, printf("coordinator %d becomes the standby\n", c);
+    co[c].standing = STANDBY; forgetReports(c);
     /* A state that will never be used again is emptied, to keep the search small. */
     IF(takeoversMade == takeovers, copyState(c, 2)));
-  IF(co[c].standing != STANDBY && checksVouchers && msg.voucherVersion > co[c].known[msg.voucherNumber] && !co[c].isRestoring,
+  IF(co[c].standing != STANDBY && checksVouchers && msg.voucherVersion > co[c].known[msg.voucherNumber] &&
+    !co[c].isRestoring,
     printf("coordinator %d sees that its state is outdated\n", c); co[c].isRestoring = 1);
   IF(co[c].standing == TAKING_OVER, recordConfirmation(c, msg));
   IF(DECIDES(c) && msg.host == co[c].primary, decide(c, msg));
@@ -129,18 +143,21 @@ inline stopServer(m) {
 inline obeyGrant(msg) {
   printf("db%d gets the lease for epoch %d from number %d\n", me, msg.inEpoch, msg.number);
   IF(msg.voucherNumber > db[me].voucherNumber || msg.voucherVersion > db[me].voucherVersion,
-    db[me].voucherNumber = msg.voucherNumber; db[me].voucherVersion = msg.voucherVersion; db[me].voucherEpoch = msg.inEpoch);
+    db[me].voucherNumber = msg.voucherNumber; db[me].voucherVersion = msg.voucherVersion;
+    db[me].voucherEpoch = msg.inEpoch);
   IF(msg.listVersion > db[me].listVersion, db[me].list = msg.list; db[me].listVersion = msg.listVersion);
   if
   :: msg.inEpoch == db[me].open -> db[me].lease = MAX(db[me].lease, msg.left)
   :: msg.promotes && msg.inEpoch > db[me].open ->
     if
     :: db[me].open || msg.inEpoch <= db[me].released || !msg.left || (msg.isAfterTimeout && db[me].promise) ->
-      IF(db[me].open, stopServer(me)); printf("db%d refuses to open\n", me); db[me].released = MAX(db[me].released, msg.inEpoch)
+      IF(db[me].open, stopServer(me)); printf("db%d refuses to open\n", me);
+      db[me].released = MAX(db[me].released, msg.inEpoch)
     :: else ->
       printf("db%d opens in epoch %d\n", me, msg.inEpoch);
       EACH_MEMBER { GUARANTEE(!db[i].open, "G1: two servers accept writes\n") }
-      GOAL(seekTakeover, me != 0 && msg.number > 0 && msg.isAfterTimeout, "found: a standby takes over, and replaces a lost primary\n");
+      GOAL(seekTakeover, me != 0 && msg.number > 0 && msg.isAfterTimeout,
+        "found: a standby takes over, and replaces a lost primary\n");
       db[me].open = msg.inEpoch; db[me].lease = msg.left
     fi
   :: else
@@ -154,9 +171,11 @@ inline obeyReply(msg) {
     IF(msg.inEpoch, obeyGrant(msg)))
 }
 
+#define IS_CALM (startsCalm && takeoversMade < takeovers)
 #define POLLING(c) \
   :: d_step { co[c].standing != STANDBY -> sendPoll(quick); answerPoll(c, quick); obeyReply(quick); erase(quick) } \
-  :: d_step { co[c].standing != STANDBY -> sendPoll(quick); answerPoll(c, quick); printf("the reply is lost\n"); erase(quick) } \
+  :: d_step { co[c].standing != STANDBY -> \
+       sendPoll(quick); answerPoll(c, quick); printf("the reply is lost\n"); erase(quick) } \
   :: d_step { hasSlowReply && DECIDES(c) && co[c].primary == me -> \
        sendPoll(slow); answerPoll(c, slow); printf("the reply is delayed\n"); IF(!slow.inEpoch, erase(slow)) }
 #define PROMISES(m) (m == me || !HAS(db[me].list, m) || (!db[m].open && db[m].released <= db[me].open))
@@ -165,10 +184,12 @@ proctype member(byte me) {
   do
   POLLING(0) POLLING(1)
   :: d_step { slow.kind == REPLY && slow.host == me -> obeyReply(slow) }
-  :: d_step { db[me].open -> stopServer(me) }
+  :: d_step { db[me].open && !IS_CALM -> stopServer(me) }
   /* Spec: ALONE-4. Code: extendLeaseByPromises. */
   :: d_step { db[me].open && PROMISES(0) && PROMISES(1) && PROMISES(2) ->
        printf("db%d extends its lease on the promises of the members with the mask %d\n", me, db[me].list & ~BIT(me));
+       GOAL(seekWriteOnPromises, co[1].standing == TAKING_OVER && !co[0].wait,
+         "found: the primary outlives its lease on promises during a takeover\n");
        db[me].lease = ttl; EACH_MEMBER { IF(i != me && HAS(db[me].list, i), db[i].promise = ttl) } skip }
   od
 }
@@ -177,7 +198,8 @@ proctype member(byte me) {
   /* Spec: ALONE-6. Code: updateElectorate. */ \
   :: d_step { DECIDES(c) && IS_SERVING(c) && m < members && m != co[c].primary && listChangesMade < listChanges -> \
        listChangesMade++; co[c].listVersion++; NEW_VERSION(c); \
-       co[c].electorate = co[c].electorate ^ BIT(m); co[c].unconfirmed = (co[c].unconfirmed | BIT(m)) & co[c].electorate; \
+       co[c].electorate = co[c].electorate ^ BIT(m); \
+       co[c].unconfirmed = (co[c].unconfirmed | BIT(m)) & co[c].electorate; \
        printf("coordinator %d changes its electorate: db%d is on it: %d\n", c, m, HAS(co[c].electorate, m)) } \
   /* After a release any member can be elected. Spec: PROOF-1, ALONE-6. Code: isElectable, startEpoch. */ \
   :: d_step { DECIDES(c) && co[c].isEnded && m < members && co[c].epoch < epochs && \
@@ -198,18 +220,24 @@ proctype coordinator(byte c) {
   CHOOSING(0) CHOOSING(1) CHOOSING(2)
 
   /* The standby copies the state whenever the link allows. Spec: STANDBY-1. Code: mayCopy, toStandbyCopy. */
-  :: d_step { hasLink && co[c].standing == STANDBY && co[OTHER].standing == DECIDING && co[OTHER].number >= co[c].number && takeoversMade < takeovers ->
+  :: d_step { hasLink && co[c].standing == STANDBY && co[OTHER].standing == DECIDING &&
+       co[OTHER].number >= co[c].number && takeoversMade < takeovers ->
        printf("coordinator %d copies the other's state\n", c); copyState(c, OTHER) }
-  /* Numbers come from the time of day, so the later takeover has the higher one. Spec: ONE-1, STANDBY-2. Code: beginTakeover. */
+  /*
+   * Numbers come from the time of day, so the later takeover has the higher one.
+   * Spec: ONE-1, STANDBY-2. Code: beginTakeover.
+   */
   :: d_step { co[c].standing == STANDBY && takeoversMade < takeovers ->
        takeoversMade++; IF(takesHigherNumber, co[c].number = takeoversMade);
        printf("coordinator %d begins a takeover with number %d\n", c, co[c].number);
        co[c].standing = TAKING_OVER; co[c].isPrimaryHolding = 1 }
   /*
    * An outdated coordinator waits until every member has had its reply and has reported again, so that no older reply
-   * can still count. It then continues with the primary that it finds. Spec: ID-9. Code: restoreFromMembers, rebuildFromMembers.
+   * can still count. It then continues with the primary that it finds.
+   * Spec: ID-9. Code: restoreFromMembers, rebuildFromMembers.
    */
-  :: d_step { co[c].standing == DECIDING && co[c].isRestoring && HAS_REPORTED(0) && HAS_REPORTED(1) && HAS_REPORTED(2) ->
+  :: d_step { co[c].standing == DECIDING && co[c].isRestoring &&
+       HAS_REPORTED(0) && HAS_REPORTED(1) && HAS_REPORTED(2) ->
        printf("coordinator %d rebuilds its state from the members' reports\n", c);
        IF(slow.kind == REPLY, erase(slow));
        co[c].isRestoring = 0; co[c].isEnded = 1; co[c].isOpened = 1; co[c].isByTimeout = 0; NEW_VERSION(c);
@@ -217,12 +245,14 @@ proctype coordinator(byte c) {
          co[c].known[db[i].voucherNumber] = MAX(co[c].known[db[i].voucherNumber], db[i].voucherVersion);
          co[c].epoch = MAX(co[c].epoch, db[i].voucherEpoch);
          /* Spec: ALONE-6. Code: adoptNewerVersion. */
-         IF(db[i].listVersion > co[c].listVersion, co[c].listVersion = db[i].listVersion; co[c].unconfirmed = co[c].electorate) }
+         IF(db[i].listVersion > co[c].listVersion, co[c].listVersion = db[i].listVersion;
+           co[c].unconfirmed = co[c].electorate) }
        co[c].listVersion++; IF(distrustsRestoredList, co[c].unconfirmed = co[c].electorate);
        EACH_MEMBER { IF(db[i].open == co[c].epoch, co[c].primary = i; co[c].isEnded = 0; co[c].wait = ttl) }
        /* A primary of an older epoch gets no lease, and the coordinator waits until it has stopped. */
        EACH_MEMBER { IF(db[i].open && db[i].open < co[c].epoch, stopServer(i)) }
-       GOAL(seekRestoration, co[c].primary != 0 && !co[c].isEnded, "found: an outdated standby learns of a failover from the members\n") }
+       GOAL(seekRestoration, co[c].primary != 0 && !co[c].isEnded,
+         "found: an outdated standby learns of a failover from the members\n") }
   od
 }
 
@@ -237,8 +267,9 @@ init {
   }
   do
   /* Spec: LEASE-1. Code: enforceDeadlines. */
-  :: d_step {
+  :: d_step { !IS_CALM ->
        printf("-- a tick passes\n"); COUNT_DOWN(co[0].wait); COUNT_DOWN(co[1].wait); COUNT_DOWN(slow.left);
-       EACH_MEMBER { COUNT_DOWN(db[i].promise); COUNT_DOWN(db[i].lease); IF(db[i].open && !db[i].lease, stopServer(i)) } skip }
+       EACH_MEMBER { COUNT_DOWN(db[i].promise); COUNT_DOWN(db[i].lease);
+         IF(db[i].open && !db[i].lease, stopServer(i)) } skip }
   od
 }

@@ -6,7 +6,7 @@ import { type Model, MODELS, readModel } from "./source.ts";
 import { compile, listMissingPrograms, MEMORY_LIMIT_MIB } from "./spin.ts";
 
 const HELP = `npm run model                              check all models within small bounds (about two minutes)
-npm run model -- --large                   within larger bounds (about ten minutes)
+npm run model -- --large                   within larger bounds (about five minutes)
 npm run model -- sync                      only this model: ${MODELS.join(", ")}
 npm run model -- --list                    the bounds that can be set, and the rules that can be removed
 npm run model -- --without ALONE-6         remove each part of this rule, or the one switch of this name
