@@ -20,7 +20,7 @@ bool holdsBackInElections = true; /* READ-5: That also holds if its successor's 
 bool holdsBackPromotion = true; /* READ-5: If the former primary may be running, the promotion waits instead. */
 bool needsLaterEpoch = true; /* READ-5: A server that may have started is left only through a later epoch. */
 bool remembersStart = true; /* READ-5: A server that was told to start does not count as stopped. */
-bool needsOwnNonce = true; /* READ-5: Nor does one whose poll was sent before the coordinator's restart. */
+bool needsCurrentReport = true; /* READ-5: Nor does one whose poll was sent before its last command had ended. */
 bool countsAgentRoutes = true; /* READ-5: The proofs that the primary's agent has given count too. */
 bool assumesEarlierRoutes = true; /* READ-5: A restarted coordinator assumes that it has just given a proof. */
 bool agentWaitsToStart = true; /* READ-5: An agent that restarts waits before it starts such a server. */
@@ -32,17 +32,17 @@ bool ignoresOlderRoutes = true; /* DOOR-3: A connector ignores the routes of an 
  */
 mtype = { OPEN, STOPPED, READ_ONLY };
 mtype server = OPEN;
-bit isLeftStopped, isStartPending;
+bit isLeftStopped, isStartPending, isCommandRunning;
 /* How long a route that the agent has given may run, and its own wait before a start. */
 byte routedLeft, startWait;
 
 /*
  * The coordinator. It stores the first two lines.
- * `isReportOwn` says that db0's poll returns a nonce of this instance.
+ * `isReportCurrent` says that db0's poll was sent after its last command was stored, and lists none as running.
  */
 byte epoch = 1;
 bit isEnded, isPromotionSent, hasSuccessorLease, isStartOrdered;
-bit isHeard = 1, isReportedStopped, isReportOwn = 1;
+bit isHeard = 1, isReportedStopped, isReportCurrent = 1;
 byte provableLeft;               /* How long a proof would be that it gave now. */
 byte admittedLeft, reportedRoutedLeft;   /* How long its own last proof may run, and the agent's. */
 /* The route that the connector has confirmed, and whether it is later than that proof. */
@@ -56,14 +56,14 @@ bit isAccepting, hasSession, isNonceLater;
 bit isReplaced;
 
 /* Each of these messages can be delayed or lost: a poll of db0, a route from its agent, and a poll of the connector. */
-bit hasLatePoll, lateIsOpen, lateIsStopped, lateIsRouted;
+bit hasLatePoll, lateIsOpen, lateIsStopped, lateIsRouted, lateIsCurrent;
 byte lateRouteLeft;
 bit isLateRouteNewest;           /* The connector has had no reply to a poll that it sent after asking the agent. */
 bit isConnectorPollOvertaken;    /* Its next poll was sent before it asked the agent. */
 
 /* Whether db0's server is known to stay stopped. Spec: READ-5. Code: staysStopped. */
 #define STAYS_STOPPED (isReportedStopped && isLeftStopped && (!isStartOrdered || !remembersStart) && \
-  (isReportOwn || !needsOwnNonce))
+  (isReportCurrent || !needsCurrentReport))
 /*
  * Whether the connector may still lead to db0. One that knows a later epoch cannot. One that has only confirmed a later
  * reply opens no more sessions, which is enough while the server stays stopped. Spec: READ-5. Code: mayLeadTo.
@@ -71,8 +71,8 @@ bit isConnectorPollOvertaken;    /* Its next poll was sent before it asked the a
 #define HAS_LEFT (hasConfirmedLater && (needsLaterEpoch -> STAYS_STOPPED : isReportedStopped))
 #define MAY_LEAD (confirmedEpoch <= 1 && ((admittedLeft && !HAS_LEFT) || (countsAgentRoutes && reportedRoutedLeft)))
 
-inline recordPoll(isStopped, isRouted, isOwn) {
-  isHeard = 1; isReportedStopped = isStopped; reportedRoutedLeft = (isRouted) * ttl; isReportOwn = isOwn
+inline recordPoll(isStopped, isRouted, isCurrent) {
+  isHeard = 1; isReportedStopped = isStopped; reportedRoutedLeft = (isRouted) * ttl; isReportCurrent = isCurrent
 }
 
 /* Spec: DOOR-1, DOOR-3. Code: acceptRoute. */
@@ -113,7 +113,8 @@ proctype member() {
   :: d_step { server == OPEN -> printf("db0 releases epoch 1, and leaves its server stopped\n"); stopServer(1) }
   :: d_step { server == OPEN ->
        printf("db0 releases epoch 1, and is about to start its server\n"); stopServer(0); isStartPending = 1 }
-  :: d_step { isStartPending -> printf("the server of db0 runs read-only\n"); server = READ_ONLY; isStartPending = 0 }
+  :: d_step { isStartPending -> printf("the server of db0 runs read-only\n"); server = READ_ONLY; isStartPending = 0;
+       isCommandRunning = 0 }
   /*
    * The new agent does not know which routes its predecessor has given.
    * Spec: READ-5. Code: msUntilStart, GivenRoutes.
@@ -132,9 +133,10 @@ proctype member() {
   :: d_step { server == OPEN -> printf("db0 polls\n"); recordPoll(0, routedLeft > 0, 1); provableLeft = ttl }
   /* A release ends the reign. Spec: PROOF-1. Code: recordPoll, advanceReigning. */
   :: d_step { server != OPEN ->
-       printf("db0 polls\n"); recordPoll(server == STOPPED, routedLeft > 0, 1); IF(epoch == 1, isEnded = 1) }
+       printf("db0 polls\n"); recordPoll(server == STOPPED, routedLeft > 0, !isCommandRunning);
+       IF(epoch == 1, isEnded = 1) }
   :: d_step { printf("db0 sends a poll that is delayed\n"); hasLatePoll = 1; lateIsOpen = server == OPEN;
-       lateIsStopped = server == STOPPED; lateIsRouted = routedLeft > 0 }
+       lateIsStopped = server == STOPPED; lateIsRouted = routedLeft > 0; lateIsCurrent = !isCommandRunning }
   od
 }
 
@@ -154,14 +156,15 @@ proctype coordinator() {
   :: d_step { isReportedStopped && server == STOPPED &&
          (!MAY_LEAD || !hasSuccessorLease || !holdsBackStart || (isEnded && !holdsBackInElections)) ->
        printf("the coordinator tells db0 to start its server\n"); isStartOrdered = 1; isStartPending = 1;
+       isCommandRunning = 1; lateIsCurrent = 0;
        GOAL(seekPromptStart, isReplaced && admittedLeft,
          "found: the old primary is started before the last proof would have run out\n") }
   /*
    * Another command, such as a freeze, replaces the start once the server runs.
    * Spec: POLL-6. Code: findOrIssueCommand.
    */
-  :: d_step { isStartOrdered && isHeard && isReportOwn && !isReportedStopped ->
-       printf("db0 gets another command\n"); isStartOrdered = 0 }
+  :: d_step { isStartOrdered && isHeard && !isReportedStopped ->
+       printf("db0 gets another command\n"); isStartOrdered = 0; lateIsCurrent = 0 }
   /*
    * A new instance accepts the first poll that it gets, however old.
    * Spec: LEASE-5, POLL-2. Code: newLiveState, findAdmission.
@@ -170,7 +173,7 @@ proctype coordinator() {
        admittedLeft = assumesEarlierRoutes * ttl; confirmedEpoch = 0; hasConfirmedLater = 0; nonceEpoch = 0;
        isNonceLater = 0 }
   :: d_step { hasLatePoll && !isHeard ->
-       printf("the delayed poll of db0 arrives\n"); recordPoll(lateIsStopped, lateIsRouted, 0);
+       printf("the delayed poll of db0 arrives\n"); recordPoll(lateIsStopped, lateIsRouted, lateIsCurrent);
        IF(!lateIsOpen && epoch == 1, isEnded = 1);
        provableLeft = (lateIsOpen && !provesOnlyAfterOwnNonce) * ttl }
   od

@@ -8,7 +8,7 @@ import { isDeciding } from "./identity/installation.ts";
 import { recordFurthestPosition } from "./identity/lost-log.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
 import { restartExpiryWait, hasNoExpiry, estimateSentAt, updateWitness } from "./lease/lease.ts";
-import { findConfirmedRoute } from "./lease/old-routes.ts";
+import { findConfirmedRoute } from "./failover/old-routes.ts";
 import { findTrustedRelease } from "./lease/relocated-agents.ts";
 import { recordRepairs, trackUnresponsiveTime } from "./durability/observed.ts";
 import { retryWithSpace } from "./disk-space.ts";

@@ -93,7 +93,7 @@ export const SEARCHES: Record<ModelName, Search[]> = {
         "holdsBackPromotion",
         "needsLaterEpoch",
         "remembersStart",
-        "needsOwnNonce",
+        "needsCurrentReport",
         "countsAgentRoutes",
         "assumesEarlierRoutes",
         "agentWaitsToStart",

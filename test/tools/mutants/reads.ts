@@ -1,8 +1,8 @@
 /** The planted faults in what keeps reads through the writers' port current. */
 import type { Fault } from "./fault.ts";
 
-const OLD_ROUTES = "shared/core/cluster/lease/old-routes.ts";
-const TESTS = ["test/unit/core/lease/old-routes.test.ts"];
+const OLD_ROUTES = "shared/core/cluster/failover/old-routes.ts";
+const TESTS = ["test/unit/core/failover/old-routes.test.ts"];
 
 export const READ_FAULTS: readonly Fault[] = [
   {

@@ -23,7 +23,7 @@ import {
   send,
   WAIT_MS,
 } from "./builders.ts";
-import { restartCoordinator } from "./living.ts";
+import { killServer, live, restartCoordinator, say } from "./living.ts";
 import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
 // Spec: SYNC-1
@@ -60,6 +60,22 @@ test("a restarted coordinator proves no route beyond its own wait for the lease,
     answer.kind === "reply" ? answer.reply.routes.find(({ service }) => service === "read-write") : undefined;
   expect(cluster.state.live.leaseAt).toBe(0);
   expect(cluster.atMs + (route?.validMs ?? 0)).toBeLessThanOrEqual(MEDIUM_SETTINGS.ttlMs);
+});
+
+// Spec: READ-5
+test("a report that the old server is stopped does not show that it has no session, if its agent is about to start it", () => {
+  const cluster = runningCluster();
+  live(cluster, WAIT_MS);
+  ask(cluster, { kind: "datasource-fail", member: "db1" });
+  for (const _ of [1, 2]) {
+    pass(cluster, 10);
+    poll(cluster, ROUTER);
+  }
+  killServer(cluster, "db1");
+  say(cluster, "db1", { releaseCause: "lease-lost" });
+  poll(cluster, "db1");
+  live(cluster, 2_000, { silent: [ROUTER, "db1"] });
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
 });
 
 function pollTwice(cluster: Cluster, hosts: readonly string[]): void {

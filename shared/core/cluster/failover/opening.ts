@@ -7,7 +7,7 @@ import { hasUnappliedLog } from "./candidates.ts";
 import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { fencePrimary } from "./end-of-reign.ts";
-import { mustWaitForOldRoutes } from "../lease/old-routes.ts";
+import { mustWaitForOldRoutes } from "./old-routes.ts";
 import { retireOldPrimary } from "./retire.ts";
 import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";

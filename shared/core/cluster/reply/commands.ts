@@ -32,7 +32,7 @@ import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustInquireEarly } from "../failover/inquiry.ts";
 import { hasDiverged, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
 import { isRemovalConfirmed } from "../lease/electorate.ts";
-import { mustStayStopped, mustWaitForOldRoutes } from "../lease/old-routes.ts";
+import { mustStayStopped, mustWaitForOldRoutes } from "../failover/old-routes.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
 import { isWaitingForDelay } from "../replication.ts";
 import type { AbortCode } from "../events.ts";

@@ -15,7 +15,7 @@ import { isShortLease, isTolerantLease, RENEWAL_MS, SHORT_LEASE_POLL_MS } from "
 import { nextDeadlineAt } from "./deadlines.ts";
 import { isDeciding, isStandby } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
-import { owesRouteConfirmation } from "../lease/old-routes.ts";
+import { owesRouteConfirmation } from "../failover/old-routes.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, LiveHost, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";

@@ -27,7 +27,7 @@ import {
   issueNonce,
   longestValidity,
 } from "../lease/lease.ts";
-import { recordAdmission } from "../lease/old-routes.ts";
+import { recordAdmission } from "../failover/old-routes.ts";
 import { longPromisesFor } from "../lease/promises.ts";
 import { computeNextPollMs } from "./poll-interval.ts";
 import { isDraining, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";

@@ -139,7 +139,11 @@ describe("a coordinator that has heard nobody yet", () => {
   test("relies on the holder's own report, which is never longer than its lease", () => {
     const cluster = settled();
     restartCoordinator(cluster);
-    poll(cluster, "db1", { leaseRemainingMs: 4_000 });
+    // Only the second poll returns a nonce, which shows that it is not from before the restart.
+    for (const _ of [1, 2]) {
+      pass(cluster, 10);
+      poll(cluster, "db1", { leaseRemainingMs: 4_000 });
+    }
     const { validMs } = routeOf(cluster, "read-write");
     expect(validMs).toBeLessThanOrEqual(4_000);
     for (const name of ["db2", "db3", "db4"]) poll(cluster, name, { server: { report: IN_RECOVERY } });

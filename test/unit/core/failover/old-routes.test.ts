@@ -1,7 +1,7 @@
 /** A connector that has missed the end of a reign must not find the old primary running beside its successor. Spec: READ-5 */
 import { describe, expect, test } from "vitest";
 import { newContext } from "#shared/core/cluster/context.ts";
-import { mustStayStopped } from "#shared/core/cluster/lease/old-routes.ts";
+import { mustStayStopped } from "#shared/core/cluster/failover/old-routes.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { GivenRoutes } from "#shared/core/shell/given-routes.ts";
 import {
@@ -17,6 +17,7 @@ import {
   ROUTER,
   runningCluster,
   send,
+  setDurable,
   STOPPED,
   WAIT_MS,
 } from "../builders.ts";
@@ -144,17 +145,31 @@ test("the old primary also stays stopped when its successor has died", () => {
   expect(mustStayStopped(newContext(cluster.state), "db1")).toBe(true);
 });
 
-test("a restarted coordinator does not trust a first report that the old server is stopped", () => {
+test("a server does not count as stopped while its agent carries out a command", () => {
   const cluster = settled();
-  const others = { silent: [ROUTER, "db1"] };
+  killServer(cluster, "db1");
+  say(cluster, "db1", {
+    results: [{ id: "1.db1.start", op: 1, outcome: "accepted", code: "", value: "", detail: "" }],
+  });
+  live(cluster, 2_000, ROUTER_SILENT);
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
+});
+
+test.each([
+  ["after", true],
+  ["before", false],
+])("a restarted coordinator gets a report of a stopped server from %s the member's last command", (_, opens) => {
+  const cluster = settled();
   killServer(cluster, "db1");
   poll(cluster, "db1");
+  const { commands, version } = cluster.state.durable;
+  const id = `${version + 1}.db1.freeze`;
+  const freeze = { kind: "freeze", proof: "released", id, op: 2, epoch: 1, deadlineMs: 2_000 } as const;
+  if (!opens) setDurable(cluster, { commands: { ...commands, db1: freeze } });
   restartCoordinator(cluster);
   poll(cluster, "db1");
-  live(cluster, 3_000, others);
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
-  live(cluster, 300, ROUTER_SILENT);
-  expect(hasOpenSuccessor(cluster)).toBe(true);
+  live(cluster, 3_000, { silent: [ROUTER, "db1"] });
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: opens });
 });
 
 // Spec: DOOR-1

@@ -17,7 +17,7 @@ import { hasReleased, parseNonceCounter } from "../identity/duplicate-agents.ts"
 import { isDemoted } from "../operations/demotion.ts";
 import { lastPollAt } from "../silence.ts";
 import type { Admission, ClusterState, LiveHost, PhaseOf } from "../state.ts";
-import { findIssuedNonce, totalWaitMs } from "./lease.ts";
+import { findIssuedNonce, totalWaitMs } from "../lease/lease.ts";
 
 /** Records that the reply to `host` lets its connector open sessions on the primary, if this route does. */
 export function recordAdmission(ctx: StepContext, host: HostName, route: Route | null): void {
@@ -62,9 +62,14 @@ export function mustWaitForOldRoutes(ctx: StepContext, { epoch, primary }: Phase
 /** Whether a former primary's server is stopped, and neither its agent nor a command is about to start it. */
 function staysStopped(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
-  // A poll that returns no nonce of this instance may be from before a start that an earlier instance has ordered.
-  if (!poll || parseNonceCounter(state.live, poll.nonce) === null) return false;
-  return isStopped(state, name) && isLeftStopped(poll.releaseCause) && state.durable.commands[name]?.kind !== "start";
+  if (!poll || !isStopped(state, name) || !isLeftStopped(poll.releaseCause)) return false;
+  // A start that is under way may not show in the report yet.
+  if (poll.results.some(({ outcome }) => outcome === "accepted")) return false;
+  // A restarted coordinator accepts a poll of any age, even one from before a start. So the poll must know the version
+  // with which the member's last command was stored, and which begins its id. A restored coordinator has no commands.
+  const command = state.durable.commands[name];
+  if (!command) return parseNonceCounter(state.live, poll.nonce) !== null;
+  return command.kind !== "start" && poll.version >= Number.parseInt(command.id, 10);
 }
 
 function isStopped({ live }: ClusterState, name: MemberName): boolean {
@@ -100,7 +105,7 @@ function mayLeadTo(state: ClusterState, host: HostName, member: MemberName): boo
   const admission = findAdmission(state, host, member);
   // A later route of the same epoch admits no new session, but leaves open ones their proof. So it is enough only if
   // the server can have none: a stop or a demotion has ended them.
-  const hasNoSession = isStopped(state, member) || isDemoted(state);
+  const hasNoSession = staysStopped(state, member) || isDemoted(state);
   const hasLeft = !!confirmed && confirmed.at > admission.at && hasNoSession;
   if (live.at < admission.until && !hasLeft) return true;
   const { routedHosts } = live.hosts[member]?.poll ?? {};
