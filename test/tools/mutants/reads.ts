@@ -37,7 +37,7 @@ export const READ_FAULTS: readonly Fault[] = [
     rule: "READ-5",
     what: "a server that its agent is about to start counts as stopped",
     file: OLD_ROUTES,
-    search: " && isLeftStopped(poll.releaseCause)",
+    search: " || !isLeftStopped(poll.releaseCause)",
     replace: "",
     tests: TESTS,
   },

@@ -5,6 +5,7 @@ import {
   ask,
   endedPatch,
   IN_RECOVERY,
+  pass,
   poll,
   releasedPatch,
   ROUTER,
