@@ -61,7 +61,7 @@ const SUBCOMMANDS = {
         { indent: "  ", minWidths: [9] },
       ),
       "economy polls rarely, to fit Cloudflare's free plan.",
-      "With sync, fast and medium allow stale reads through the writers' port in a failover.",
+      "Under fast and medium, a synchronous failover can leave reads through the writers' port stale.",
     ],
     example: "set timing fast",
   },
@@ -172,7 +172,6 @@ async function setTiming(session: Session, name: TimingName): Promise<void> {
   const lines = [
     `The timing ${name} ${describeTiming(name)} for a lost host.`,
     `An asynchronous primary that is cut off can lose ${formatSeconds(TIMINGS[name].ttlMs)} of commits.`,
-    ...(keepsReadsCurrent(TIMINGS[name]) ? [] : [describeStaleReads(TIMINGS[name])]),
     "`settings` compares the timing with the silences of these hosts.",
   ];
   session.screen.note(`${lines.join("\n")}\n`);
@@ -232,11 +231,12 @@ async function changeSettings(session: Session, change: SettingsChange, { isQuie
     withConsoleNames(request),
   );
   if (isQuiet) return;
-  if (session.json) writeJson(session, settings);
-  else
-    session.screen.write(
-      keys.map((key) => `${toSettingName(key)} is now ${formatSettingValue(key, settings[key])}\n`).join(""),
-    );
+  if (session.json) return writeJson(session, settings);
+  session.screen.write(
+    keys.map((key) => `${toSettingName(key)} is now ${formatSettingValue(key, settings[key])}\n`).join(""),
+  );
+  if ((keys.includes("ttlMs") || keys.includes("suspicionMs")) && !keepsReadsCurrent(settings))
+    session.screen.note(`suspicion_ms is less than ttl_ms. ${describeStaleReads(settings)}\n`);
 }
 
 /** Rewrites the setting names in an error from the API's spelling (`ttlMs`) to the console's (`ttl_ms`). */

@@ -37,7 +37,8 @@ const ROWS = {
     type: "duration",
     default: 12_000,
     min: 1_000,
-    meaning: "how long a lease runs: the right of a primary to write",
+    meaning:
+      "how long a lease runs: the right of a primary to write. More than suspicion_ms allows stale reads with sync",
   },
   fenceMs: {
     type: "duration",

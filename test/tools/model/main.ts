@@ -11,7 +11,7 @@ npm run model -- sync                      only this model: ${MODELS.join(", ")}
 npm run model -- --list                    the bounds that can be set, and the rules that can be removed
 npm run model -- --without ALONE-6         remove each part of this rule, or the one switch of this name
 npm run model -- --without SYNC-3 --trace  also print the shortest counterexample, step by step
-npm run model -- lease --set ttl=2         one search with bounds of your own; --set and --without can be repeated
+npm run model -- lease --set ttl=2         one search with bounds of your own, and without all rules that --without names
 
 A model is searched unchanged, and must violate no guarantee. It must reach its goals, such as a failover. Then each
 safety rule is removed, which must give a counterexample, unless it is listed as a second guard.
@@ -107,7 +107,10 @@ function findRules(models: Model[], wanted: string): string[] {
   const found = models.flatMap(({ rules }) =>
     rules.filter(({ name, id }) => name === wanted || id === wanted.toUpperCase()),
   );
-  if (found.length === 0) throw new UsageError(`No rule "${wanted}" can be removed. --list shows those that can.`);
+  if (found.length === 0)
+    throw new UsageError(
+      `No rule "${wanted}" can be removed from ${models.map(({ name }) => name).join(", ")}. --list shows each model's rules.`,
+    );
   return found.map(({ name }) => name);
 }
 

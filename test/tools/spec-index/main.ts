@@ -1,7 +1,7 @@
 /** `npm run -s spec [-- RULE...]`: the rules of docs/internals/spec/, where the code decides each, and what tests it. */
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { readPages, rulesIn } from "./rules.ts";
+import { PAGES, readPages, rulesIn } from "./rules.ts";
 import { readTags, type Tag } from "./tags.ts";
 
 const HELP = `npm run -s spec                       every rule, with the code that decides it and its tests
@@ -24,7 +24,7 @@ function list(wanted: string[]): void {
   const rules = [...readPages(ROOT)].flatMap(([file, page]) => rulesIn(file, page));
   const unknown = wanted.filter((id) => !rules.some((rule) => rule.id === id));
   if (unknown.length > 0) {
-    console.error(`no such rule: ${unknown.join(", ")}`);
+    console.error(`no such rule: ${unknown.join(", ")}. The guarantees, such as G1, are in ${PAGES}/README.md`);
     process.exitCode = 2;
     return;
   }
