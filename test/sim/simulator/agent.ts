@@ -80,7 +80,9 @@ export class Agent {
     this.#host = host;
     const { world, random, scenario } = ports;
     this.#kernel = new KernelTools(ports, host, this);
-    this.connector = scenario.hasConnectors ? new Connector(world) : null;
+    const { hasConnectors, routers = [] } = scenario;
+    const hasConnector = hasConnectors === "only-routers" ? routers.includes(host.name) : hasConnectors;
+    this.connector = hasConnector ? new Connector(world) : null;
     this.engine = new Engine({
       world,
       random,
@@ -190,7 +192,8 @@ export class Agent {
     this.#shell = new AgentShell(this.#shellPorts(first), first);
     const { course, hasReaders } = this.#ports.scenario;
     if (!hasReaders) this.#host.writers = READ_WRITE.initial;
-    if (course || hasReaders) this.listeners = new Listeners(this.#host, this.#shell, this.#askPeer);
+    if (course || (hasReaders && this.connector))
+      this.listeners = new Listeners(this.#host, this.#shell, this.#askPeer);
     this.#shell.start();
   }
 
@@ -420,6 +423,7 @@ export class Agent {
     const isNew = scenario.course !== undefined && (isAlone || poll.seq === 1 || poll.unansweredMs !== undefined);
     const cancel = this.#after(scenario.settings.pollTimeoutMs * (isNew ? 2 : 1), () => settle(null));
     this.#seq = poll.seq;
+    this.#host.lastPoll = poll;
     checkers.polled(this.#host, poll);
     if (!hasToken(network, name)) return;
     const polled = coordinator.pair?.polledBy(name, poll) ?? [coordinator];

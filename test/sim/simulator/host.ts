@@ -1,5 +1,5 @@
 /** One machine: its clocks, disk, server and agent, and the guardian that fences if the agent cannot. */
-import type { HostOrder } from "#shared/domain/messages.ts";
+import type { HostOrder, Poll } from "#shared/domain/messages.ts";
 import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
@@ -37,6 +37,8 @@ export class Host {
   storedWriters: string | null = null;
   /** The route of its connector's port for writers. In worlds with readers it outlives the agent, as a real one does. */
   writers = READ_WRITE.initial;
+  /** The newest poll that its agent has sent. */
+  lastPoll: Poll | null = null;
   isOn = true;
   isPaused = false;
   isAsleep = false;

@@ -14,6 +14,7 @@ import { REAL_MACHINES, type Machines } from "./machines.ts";
 import { Network } from "./network.ts";
 import { seededRandom } from "./random.ts";
 import { scenarioOf, type Scenario, withVersions } from "./scenario.ts";
+import { Script } from "./script.ts";
 import { FIRST_BRANCH } from "./log.ts";
 import { Server, type Write } from "./server.ts";
 import { restWithoutOperator } from "./unattended.ts";
@@ -101,7 +102,8 @@ function runChaos(stage: Stage, isBroken: () => boolean): void {
   if (scenario.isWatched) runOtherManager({ ...stage, random: seededRandom(seed).fork("other manager") }, strike);
   else strike();
   attackTakeover({ ...stage, random: seededRandom(seed).fork("strikes") });
-  world.runUntil(scenario.chaosUntilMs, isBroken);
+  scenario.script?.(new Script(stage));
+  world.runUntil(Math.max(world.nowMs, scenario.chaosUntilMs), isBroken);
 }
 
 function watchArchive(stage: Stage): void {

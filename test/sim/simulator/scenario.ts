@@ -10,6 +10,7 @@ import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import { RATE_ERROR } from "./clock.ts";
 import { FAIR_WEATHER, type Weather } from "./network.ts";
 import { seededRandom, type Random } from "./random.ts";
+import type { Script } from "./script.ts";
 
 export const FAULT_KINDS = [
   "agent-partition",
@@ -149,6 +150,8 @@ export type Course = "disturbances" | "disturbed-coordinator" | "long-outages" |
 export interface Scenario {
   /** What happens in place of random faults (`tolerance.ts`). */
   course?: Course;
+  /** A fixed sequence of faults, which begins with the chaos (`counterexamples.ts`). */
+  script?: (script: Script) => void;
   /** The longest disturbance of a course; by default what the timing tolerates. */
   maxDisturbanceMs?: number;
   /** The protocol versions of the hosts whose agents are of earlier releases. */
@@ -211,8 +214,8 @@ export interface Scenario {
   hasStalls?: true;
   /** A switch prepares and drains at once, so that most faults meet its handover. */
   hasQuickSwitches?: true;
-  /** Whether every host has a connector, and a tool that restores backups. */
-  hasConnectors?: true;
+  /** Whether every host has a connector, and a tool that restores backups, or only the routers. */
+  hasConnectors?: true | "only-routers";
   /** Whether clients read through the writers' port of every connector. */
   hasReaders?: true;
   /** Whether every host has a backup tool, and reports on an archive. */

@@ -4,6 +4,7 @@ import { CHANGING_CONFIG, CHANGING_CONFIG_AMONG_FAULTS } from "./changing-config
 import { CHANGING_DURABILITY } from "./changing-durability.ts";
 import { CHANGING_SETTINGS } from "./changing-settings.ts";
 import { COPIED_COORDINATORS } from "./copied-coordinators.ts";
+import { COUNTEREXAMPLE_WORLDS } from "./counterexamples.ts";
 import { STANDBY_WORLDS } from "./standby.ts";
 import { COPIED_MACHINES } from "./copied-machines.ts";
 import { DEFECTS } from "./defects.ts";
@@ -310,6 +311,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   },
   ...TOLERANCE_WORLDS,
   ...READ_WORLDS,
+  ...COUNTEREXAMPLE_WORLDS,
   continued: { ...QUIET, ...CONTINUED },
   // Long promises are given, used and returned. They must be safe alone.
   "long-promises": {

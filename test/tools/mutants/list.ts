@@ -1,6 +1,7 @@
 /** The planted faults: at least one for each rule that the machines enforce. */
 import { COMMAND_FAULTS } from "./commands.ts";
 import { COORDINATOR_FAULTS } from "./coordinators.ts";
+import { COUNTEREXAMPLE_FAULTS } from "./counterexamples.ts";
 import { DURABILITY_FAULTS } from "./durability.ts";
 import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
@@ -2155,6 +2156,7 @@ export const FAULTS: readonly Fault[] = [
   ...SITE_FAULTS,
   ...REACH_FAULTS,
   ...READ_FAULTS,
+  ...COUNTEREXAMPLE_FAULTS,
   ...COMMAND_FAULTS,
   ...AGENT_FAULTS,
   ...WATCH_FAULTS,

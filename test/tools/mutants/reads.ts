@@ -68,13 +68,4 @@ export const READ_FAULTS: readonly Fault[] = [
     replace: "return false ?",
     world: "reads-synchronous",
   },
-  {
-    id: "proof-counted-from-arrival",
-    rule: "DOOR-1",
-    what: "a poll that arrives late prolongs the connectors' proofs",
-    file: "shared/core/cluster/reply/reply.ts",
-    search: "Math.min(leaseAt, host.sentAt)",
-    replace: "leaseAt",
-    tests: TESTS,
-  },
 ];
