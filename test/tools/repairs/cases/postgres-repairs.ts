@@ -20,7 +20,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isArchiveBlocked, unblockArchive } from "../../../../agent/engine/postgres/archive/restore-command.ts";
 import { findRunningPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { MIB } from "../../../../agent/os/disks.ts";
-import { serverProcesses, signal, readProcessTitle } from "../../../../agent/os/processes.ts";
+import { serverProcesses, signal, readParentPid, readProcessTitle } from "../../../../agent/os/processes.ts";
 import { FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { moveToDisk, run } from "../../../support/servers/disks.ts";
 import { type Case, type Fault, Finding, type Setup } from "../case.ts";
@@ -135,6 +135,8 @@ function findTool({ testbed, member }: Scene, title: RegExp): number | undefined
     try {
       if (!title.test(readProcessTitle(pid)) || !readlinkSync(`/proc/${pid}/cwd`).startsWith(dataOf(testbed, member)))
         return false;
+      // pg_basebackup forks a process with the same title for the WAL, which may be the first to write that much.
+      if (title.test(readProcessTitle(readParentPid(pid) ?? 1))) return false;
       return Number(/^wchar: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]) > 1_000_000;
     } catch {
       return false;

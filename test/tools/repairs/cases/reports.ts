@@ -70,13 +70,14 @@ async function killWithoutCoordinator(testbed: Testbed): Promise<Fault> {
   await cluster.coordinator.kill();
   await sleep(COORDINATOR_AWAY_MS);
   await testbed.cluster.host(primary).kill();
+  const killedWallMs = Date.now();
   await cluster.coordinator.start();
   await waitForSuccessor(testbed, primary);
   const verify = async (): Promise<void> => {
     const { fromWallMs = 0 } = (await lastIncident(testbed, primary)) ?? {};
-    const later = historyOf(writer).filter(({ wallMs }) => wallMs > fromWallMs && wallMs < fromWallMs + 5_000);
+    const later = historyOf(writer).filter(({ wallMs }) => wallMs > fromWallMs && wallMs < killedWallMs);
     // The client writes five times a second.
-    if (later.length > 15) throw new Finding(`${later.length} writes were acknowledged in the incident's first 5 s`);
+    if (later.length > 15) throw new Finding(`the old primary acknowledged ${later.length} writes during the incident`);
   };
   return { verify };
 }
