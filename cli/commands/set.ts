@@ -116,7 +116,10 @@ export const SET: CommandSpec = {
     if (setting.what === "durability") {
       // The settings are changed before the durability, so that an invalid value changes nothing.
       if (setting.settings) await changeSettings(session, setting.settings, { isQuiet: session.json });
-      return submitAndFollow(session, { label: "set durability", command: setting.value });
+      await submitAndFollow(session, { label: "set durability", command: setting.value });
+      if (setting.value.durability === "sync" && !session.json)
+        warnOfStaleReads(session, await getClient(session).settings(requireService(session)));
+      return;
     }
     const policy = setting.value;
     await submitAndFollow(session, { label: "set policy", command: { command: "set-policy", policy } });
@@ -235,7 +238,11 @@ async function changeSettings(session: Session, change: SettingsChange, { isQuie
   session.screen.write(
     keys.map((key) => `${toSettingName(key)} is now ${formatSettingValue(key, settings[key])}\n`).join(""),
   );
-  if ((keys.includes("ttlMs") || keys.includes("suspicionMs")) && !keepsReadsCurrent(settings))
+  if (keys.includes("ttlMs") || keys.includes("suspicionMs")) warnOfStaleReads(session, settings);
+}
+
+function warnOfStaleReads(session: Session, settings: Settings): void {
+  if (!keepsReadsCurrent(settings))
     session.screen.note(`suspicion_ms is less than ttl_ms. ${describeStaleReads(settings)}\n`);
 }
 

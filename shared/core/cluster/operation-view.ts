@@ -3,7 +3,9 @@ import { estimateCopyRemainingMs } from "../../domain/copy-progress.ts";
 import { formatDuration } from "../../domain/durations.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { configOperation } from "./config/view.ts";
+import { findAwaitedConnectors } from "./failover/old-routes.ts";
 import { startingOldPrimary } from "./failover/slow-candidates.ts";
+import { totalWaitMs } from "./lease/lease.ts";
 import { findRunningCopy } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
 import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";
@@ -29,8 +31,7 @@ export interface CopyView {
 export function operationView(state: ClusterState): OperationView | null {
   const { operation, plan, durabilityChange, phase } = state.durable;
   if (operation === null) return configOperation(state);
-  const starting = startingOldPrimary(state);
-  const waitsFor = starting === null ? describeWait(state.durable) : `the server of ${starting} to start`;
+  const waitsFor = describeOldPrimaryWait(state) ?? describeWait(state.durable);
   return {
     op: operation.op,
     kind: operation.kind,
@@ -52,6 +53,15 @@ export function copyView(state: ClusterState): { copy?: CopyView } {
   if (progress === null) return {};
   const { copiedBytes, totalBytes } = progress;
   return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: estimateCopyRemainingMs(progress) } };
+}
+
+function describeOldPrimaryWait(state: ClusterState): string | null {
+  const starting = startingOldPrimary(state);
+  if (starting !== null) return `the server of ${starting} to start`;
+  const awaited = findAwaitedConnectors(state);
+  if (awaited === null) return null;
+  const limit = formatDuration(totalWaitMs(state) ?? 0);
+  return `the routes to ${awaited.member} to expire on silent connectors (${awaited.hosts.join(", ")}), for up to ${limit} in all`;
 }
 
 function describeWait({ plan, durabilityChange, phase, watch }: DurableState): string | null {

@@ -151,3 +151,24 @@ test.each([POSTGRES, MARIADB])(
     expect(await recovered).toMatchObject({ status: 0 });
   },
 );
+
+// Spec: READ-5
+test("ls names the connector that a switch waits for, and does not advise to start the old primary", async () => {
+  const cluster = await startCluster(POSTGRES);
+  const agent = await freezeAll("pausing the agent", () => [cluster.host(ROUTER).agentPid ?? []].flat());
+  const switched = cluster.rex(["switch"]);
+  await until("the wait", async () => (await cluster.status()).operation?.waitsFor?.includes("silent connectors"));
+  const notes = (await cluster.rex(["ls"])).stderr.replaceAll(/\s+/g, " ");
+  thawAll(agent);
+  expect(notes).toContain(`the routes to ${FIRST_PRIMARY} to expire on silent connectors (${ROUTER})`);
+  expect(notes).toContain("Do not start it by hand.");
+  expect(notes).not.toContain("Start it");
+  expect(await switched).toMatchObject({ status: 0 });
+});
+
+// Spec: READ-4
+test("set durability sync warns if the timing allows stale reads", async () => {
+  const cluster = await startCluster(POSTGRES, { create: { durability: "async" } });
+  await cluster.rex(["set", "timing", "medium"]);
+  expect((await cluster.rex(["set", "durability", "sync", "1"])).stderr).toContain("can then be stale for up to 3 s");
+});

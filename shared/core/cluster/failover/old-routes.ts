@@ -78,13 +78,32 @@ function isStopped({ live }: ClusterState, name: MemberName): boolean {
 
 /** Whether a connector may still lead sessions for writers to this member. The silent ones are logged once. */
 function mustWaitForConnectors(ctx: StepContext, member: MemberName): boolean {
-  const { identities, settings, epoch, operation } = ctx.durable;
-  const awaited = Object.keys(identities).filter((host) => mayLeadTo(ctx, host, member));
-  const hosts = awaited.filter(
-    (host) => ctx.live.at - lastPollAt(ctx, host) > settings.pollMs + settings.pollTimeoutMs,
-  );
+  const { identities, epoch, operation } = ctx.durable;
+  const hosts = listSilentConnectors(ctx, member);
   if (hosts.length > 0) emitOnce(ctx, { kind: "connectors-awaited", epoch, member, hosts }, operation?.op);
-  return awaited.length > 0;
+  return Object.keys(identities).some((host) => mayLeadTo(ctx, host, member));
+}
+
+/** The hosts whose connectors may still lead to this member, and whose poll is overdue. */
+function listSilentConnectors(state: ClusterState, member: MemberName): HostName[] {
+  const { identities, settings } = state.durable;
+  const isOverdue = (host: HostName): boolean =>
+    state.live.at - lastPollAt(state, host) > settings.pollMs + settings.pollTimeoutMs;
+  return Object.keys(identities).filter((host) => isOverdue(host) && mayLeadTo(state, host, member));
+}
+
+/** The former primary whose start, or whose successor's promotion, the operation under way holds back; null if none. */
+export function findAwaitedConnectors(state: ClusterState): { member: MemberName; hosts: HostName[] } | null {
+  const { phase, plan, members } = state.durable;
+  if (phase.kind !== "reigning") return null;
+  const isHeldBack = (name: MemberName): boolean => {
+    if (state.lease?.epoch !== phase.epoch) return !staysStopped(state, name);
+    return isStopped(state, name) && name === (plan?.kind === "recover" ? plan.member : plan?.primary);
+  };
+  const waits = Object.keys(members)
+    .filter((name) => name !== phase.primary && isHeldBack(name))
+    .map((member) => ({ member, hosts: listSilentConnectors(state, member) }));
+  return waits.find(({ hosts }) => hosts.length > 0) ?? null;
 }
 
 /** Whether a host should poll again soon, because it has yet to confirm that it has left a former primary. */

@@ -26,6 +26,7 @@ import type { ClusterState, MemberRecord } from "../state.ts";
 
 /** After this many failed starts, the operator is told that the server does not stay up. */
 const FAILED_STARTS_TO_REPORT = 2;
+const START_PLANNED = "The operation under way starts it again. Do not start it by hand.";
 
 /**
  * Returns the problem of a member that is not ONLINE. Returns null if there is none, or if a problem of the whole
@@ -160,8 +161,13 @@ export function unmarkedProblem(state: ClusterState, { name: member, role }: Mem
   if (role === "primary" || state.durable.phase.kind !== "reigning") return null;
   if (!isReporting(state, member)) return buildProblem(MEMBER_PROBLEMS, "agent-silent", { member });
   const server = state.live.hosts[member]?.poll.server?.report.state;
-  if (server === "stopped") return buildProblem(MEMBER_PROBLEMS, "dataserver-stopped", { member });
-  return server === "unresponsive" ? buildProblem(MEMBER_PROBLEMS, "no-answer", { member }) : null;
+  if (server === "unresponsive") return buildProblem(MEMBER_PROBLEMS, "no-answer", { member });
+  if (server !== "stopped") return null;
+  const problem = buildProblem(MEMBER_PROBLEMS, "dataserver-stopped", { member });
+  const { plan } = state.durable;
+  // The old primary of a switch may be kept stopped on purpose, because it could answer stale reads. Spec: READ-5
+  const isStartPlanned = member === (plan?.kind === "recover" ? plan.member : plan?.primary);
+  return isStartPlanned ? { ...problem, remedy: START_PLANNED, commands: [] } : problem;
 }
 
 /** A failed recovery, from the records of operations. */

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { newContext } from "#shared/core/cluster/context.ts";
 import { mustStayStopped } from "#shared/core/cluster/failover/old-routes.ts";
+import { operationView } from "#shared/core/cluster/operation-view.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { GivenRoutes } from "#shared/core/shell/given-routes.ts";
 import {
@@ -26,6 +27,7 @@ import { type Fault, killServer, live, liveUntil, restartCoordinator, say } from
 import { closedDurable, liveOf } from "../member-events.ts";
 
 const ROUTER_SILENT = { silent: [ROUTER] };
+const AWAITS_ROUTER = new RegExp(`^the routes to db1 to expire on silent connectors \\(${ROUTER}\\), for up to `);
 
 function hasOpenSuccessor(cluster: Cluster): boolean {
   const phase = phaseOf(cluster);
@@ -67,6 +69,15 @@ describe("after a crash", () => {
     expect(openedMs + startedMs).toBeGreaterThanOrEqual(validMs + 500);
     expect(openedMs + startedMs).toBeLessThan(validMs + 700);
     expect(awaited).toMatchObject([{ member: "db1", hosts: [ROUTER] }]);
+  });
+
+  test("a recovery says which connector it waits for", () => {
+    const cluster = settled();
+    killServer(cluster, "db1");
+    liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    live(cluster, 2_000, ROUTER_SILENT);
+    expect(operationView(cluster.state)?.waitsFor).toMatch(AWAITS_ROUTER);
   });
 
   test("a reply that a connector may not have received does not count", () => {
@@ -131,6 +142,7 @@ test("a closed route of the old epoch is not enough beside a running server, whe
   say(cluster, "db1", { server: { report: IN_RECOVERY } });
   live(cluster, 2_000, ROUTER_SILENT);
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: false });
+  expect(operationView(cluster.state)?.waitsFor).toMatch(AWAITS_ROUTER);
   live(cluster, 300);
   expect(hasOpenSuccessor(cluster)).toBe(true);
 });
