@@ -113,14 +113,7 @@ export const SET: CommandSpec = {
     if (setting.what === "force") return setForce(session, setting.value);
     if (setting.what === "timing") return setTiming(session, setting.value);
     if (setting.what === "settings") return changeSettings(session, setting.value);
-    if (setting.what === "durability") {
-      // The settings are changed before the durability, so that an invalid value changes nothing.
-      if (setting.settings) await changeSettings(session, setting.settings, { isQuiet: session.json });
-      await submitAndFollow(session, { label: "set durability", command: setting.value });
-      if (setting.value.durability === "sync" && !session.json)
-        warnOfStaleReads(session, await getClient(session).settings(requireService(session)));
-      return;
-    }
+    if (setting.what === "durability") return setDurability(session, setting.value, setting.settings);
     const policy = setting.value;
     await submitAndFollow(session, { label: "set policy", command: { command: "set-policy", policy } });
     if (!session.json) session.screen.write(`policy mode is now ${policy.toUpperCase()}\n`);
@@ -163,6 +156,22 @@ function describeTiming(name: TimingName): string {
     return async === sync ? async : `${async} (sync: ${sync})`;
   });
   return `tolerates ${tolerated}, waits up to ${waited}`;
+}
+
+async function setDurability(
+  session: Session,
+  command: DurabilityRequest,
+  change: SettingsChange | null,
+): Promise<void> {
+  // The settings are changed before the durability, so that an invalid value changes nothing.
+  if (change) await changeSettings(session, change, { isQuiet: session.json });
+  await submitAndFollow(session, { label: "set durability", command });
+  if (command.durability !== "sync" || session.json) return;
+  // The change has succeeded, so a failure of this request must not fail the command.
+  const settings = await getClient(session)
+    .settings(requireService(session))
+    .catch(() => null);
+  if (settings) warnOfStaleReads(session, settings);
 }
 
 async function setTiming(session: Session, name: TimingName): Promise<void> {

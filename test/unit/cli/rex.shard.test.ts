@@ -372,7 +372,7 @@ describe("set", () => {
     });
     await run(["set", "durability", "sync"]);
     await run(["set", "durability", "SYNC", "2", "degrade"]);
-    expect(api.requests.map((request) => request.split("commands ")[1])).toEqual([
+    expect(api.requests.flatMap((request) => request.split("commands ")[1] ?? [])).toEqual([
       '{"command":"set-durability","durability":"async"}',
       '{"command":"set-durability","durability":"sync","sync":{"k":1,"onLoss":"block"}}',
       '{"command":"set-durability","durability":"sync","sync":{"k":2,"onLoss":"degrade"}}',
