@@ -377,10 +377,11 @@ describe("set", () => {
       '{"command":"set-durability","durability":"sync","sync":{"k":1,"onLoss":"block"}}',
       '{"command":"set-durability","durability":"sync","sync":{"k":2,"onLoss":"degrade"}}',
     ]);
+    const sent = api.requests.length;
     for (const words of [["async", "1"], ["sync", "0"], ["sync", "lazy"], ["both"], []]) {
       expect((await run(["set", "durability", ...words])).err).toContain("is not understood");
     }
-    expect(api.requests).toHaveLength(3);
+    expect(api.requests).toHaveLength(sent);
   });
 
   it("force lasts for the session and travels with the commands that take it", async () => {
