@@ -16,7 +16,7 @@ import { until } from "../../os/wait.ts";
 import { Refusal } from "../refusal.ts";
 import { run, type RunProgramOptions } from "../../os/programs.ts";
 import { type Gtid, formatGtid, findLastGtid, parseGtids } from "./gtid.ts";
-import { isEnabled, quoteString, withConnection } from "../binlog/connection/connection.ts";
+import { isEnabled, quoteString } from "../binlog/connection/connection.ts";
 import { runQuery } from "../binlog/control.ts";
 import { findLoggingProblem, readDefaults } from "../binlog/server/defaults.ts";
 import { makeJob } from "../../os/job.ts";
@@ -26,7 +26,14 @@ import { findBackupProgram, NO_PASSWORD } from "./copy-source.ts";
 import { MARIADBD } from "./start.ts";
 import { relinkTables, linkedTablesDirectory } from "../binlog/rebuild/linked-tables.ts";
 import { measureDirectory } from "../../os/files.ts";
-import { watchGrowth, CLONE_FAILED, type Copier, type Copy, type RebuildContext } from "../binlog/rebuild/rebuild.ts";
+import {
+  watchGrowth,
+  withPrimary,
+  CLONE_FAILED,
+  type Copier,
+  type Copy,
+  type RebuildContext,
+} from "../binlog/rebuild/rebuild.ts";
 
 const QUERY_TIMEOUT_MS = 5_000;
 const REPORT_EVERY_MS = 1_000;
@@ -216,8 +223,8 @@ async function readStartGtids(control: RebuildContext, copyDirectory: string): P
  * Returns the source's GTID state, and the password that it accepted. Throws a Refusal unless the source is a primary:
  * on a replica that applies in parallel, the tables can be ahead of or behind the position that the backup records.
  */
-function queryPrimary({ upstreamTarget }: RebuildContext): Promise<{ log: Gtid[]; password: string }> {
-  return withConnection(upstreamTarget, async (connection) => {
+function queryPrimary(control: RebuildContext): Promise<{ log: Gtid[]; password: string }> {
+  return withPrimary(control, async (connection) => {
     const row = await connection.queryOne(
       "SELECT @@global.gtid_binlog_state AS log, @@global.read_only AS read_only",
       QUERY_TIMEOUT_MS,

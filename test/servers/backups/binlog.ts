@@ -12,6 +12,7 @@ import { Archive } from "../../../agent/backup/binlog/archive/read.ts";
 import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import type { Database } from "../../support/harness/database.ts";
+import { Line } from "../../support/harness/line.ts";
 import { AGENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { createExtraMember, emptyDirectory } from "../../support/harness/pristine.ts";
@@ -133,6 +134,20 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
     });
     emptyDirectory(member.dataDirectory);
     expect(await restore()).toMatchObject({ code: "clone-failed", detail: expect.stringContaining("purged") });
+
+    // If the primary is lost meanwhile, the backup is not blamed.
+    const line = new Line(primary.port);
+    const relayed = { ...primary, port: Number(new URL(await line.open()).port) };
+    emptyDirectory(member.dataDirectory);
+    const outcome = await engine.provision(relayed, STEP_MS, {
+      ...UNWATCHED_COPY,
+      restore: async (...args) => {
+        const label = await backups.restore(...args);
+        await line.close();
+        return label;
+      },
+    });
+    expect(outcome).toMatchObject({ detail: expect.stringContaining("the primary does not answer") });
   });
 
   return story;

@@ -19,7 +19,12 @@ import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { CopyOptions, EngineOutcome } from "../../engine.ts";
 import { rollBackOrStuck, CLONE_STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
-import { type ConnectionTarget, type ServerConnection, withConnection } from "../connection/connection.ts";
+import {
+  type ConnectionTarget,
+  isServerError,
+  type ServerConnection,
+  withConnection,
+} from "../connection/connection.ts";
 import { runQuery, type Control, isReadOnly } from "../control.ts";
 import type { ErrantSearchResult } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
@@ -240,14 +245,26 @@ async function takeRestored(control: RebuildContext, copier: Copier, fresh: stri
       );
     }
     await copy.complete(running);
-    try {
-      await withConnection(running.upstreamTarget, (primary) => copier.assertCanFollow(running, primary));
-    } catch (error) {
-      const why = `the backup cannot catch up with the primary (${(error as Error).message})`;
-      throw new Refusal(CLONE_FAILED, `${why}: make a new backup, or use \`provision\``);
-    }
+    await withPrimary(running, (primary) =>
+      copier.assertCanFollow(running, primary).catch(({ message }: Error) => {
+        const why = `the backup cannot catch up with the primary (${message})`;
+        throw new Refusal(CLONE_FAILED, `${why}: make a new backup, or use \`provision\``);
+      }),
+    );
   };
   return { ...copy, complete };
+}
+
+/** Connects to the primary. If it has failed meanwhile, the error says so, and does not blame the copy or the backup. */
+export function withPrimary<T>(control: RebuildContext, use: (primary: ServerConnection) => Promise<T>): Promise<T> {
+  return withConnection(control.upstreamTarget, async (primary) => {
+    await primary.query("DO 0").catch((error: Error) => {
+      if (isServerError(error)) throw error;
+      const why = `the primary does not answer (${error.message})`;
+      throw new Refusal(CLONE_FAILED, `${why}: repeat the command when a primary runs`);
+    });
+    return use(primary);
+  });
 }
 
 /** Returns the current time in a form that suits directory names. */
