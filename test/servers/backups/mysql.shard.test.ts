@@ -1,10 +1,11 @@
 /** Backups by MySQL's clone plugin. */
+import { beforeAll } from "vitest";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { tellBinlogStory } from "./binlog.ts";
 import { mysqlClients } from "./mysql-programs.ts";
 
-tellBinlogStory({
+const story = tellBinlogStory({
   database: MYSQL,
   tool: "clone",
   checked: "clone plugin",
@@ -16,4 +17,9 @@ tellBinlogStory({
     // The server may be restarting, which resets it.
     return () => runAsAgent(member, "SET GLOBAL clone_max_data_bandwidth = 0").catch(() => {});
   },
+});
+
+// MySQL first throttles a clone after 100 ms, in which a fast machine copies an empty server.
+beforeAll(async () => {
+  await story.sql("CREATE TABLE ballast (n int PRIMARY KEY) AUTOEXTEND_SIZE = 256M");
 });
