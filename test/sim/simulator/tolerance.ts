@@ -242,7 +242,8 @@ const FAILURES = {
   "server-and-agent-killed": ({ scenario }, host) => {
     host.crashAgent(Infinity);
     host.server.kill();
-    return (scenario.durability === "sync" ? 5_000 : 15_000) + extraWaitMs(scenario);
+    // A refused port does not prove that connectors have stopped reading, so even `sync` waits for the lease. Spec: READ-4
+    return 15_000 + extraWaitMs(scenario);
   },
   "host-silent": (ports, host) => {
     // The long promises of an outage are returned after it.
