@@ -1,6 +1,7 @@
 /** What a host's server has outside its data directory, and the host's own settings within it, outlive a rebuild. */
 import { execFileSync } from "node:child_process";
 import {
+  appendFileSync,
   chownSync,
   existsSync,
   mkdirSync,
@@ -13,7 +14,7 @@ import {
 import { dirname, join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 import { commonPoint, type Position } from "#shared/domain/position.ts";
-import type { EngineOutcome } from "../../../agent/engine/engine.ts";
+import { type EngineOutcome, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
 import type { RebuildOptions } from "../../../agent/engine/postgres/options.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
@@ -144,6 +145,47 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
     expect(await rebuild(old, next, allowed)).toMatchObject({ ok: true });
     expect(readdirSync(places(old).disk).toSorted()).toEqual(expect.arrayContaining(before));
     await expectJoined(old, next);
+  });
+
+  test("is the source of a new host after its clone, also when the first attempts fail", async () => {
+    const [old, next] = await make();
+    await diverge(old, next);
+    mustBeOk(await rebuild(old, next, { kind: "clone", command: CLONE_COMMAND }));
+    await expectJoined(old, next);
+    mustBeOk(await cluster.fence(next));
+    rmSync(next.member.dataDirectory, { recursive: true });
+    own(next.member.dataDirectory);
+    const provision = async (cloneCommand: string) => {
+      const control = cluster.controlOf(next);
+      control.connection.discard();
+      const engine = postgresEngine({ ...control.options, cloneCommand });
+      // The copy gets the source's port, which is taken on this host.
+      const editCopy = (fresh: string) =>
+        appendFileSync(
+          join(fresh, "postgresql.conf"),
+          `port = ${next.member.port}\nunix_socket_directories = '${next.member.socketDirectory}'\n`,
+        );
+      return engine
+        .provision(old.engine.endpoint, REBUILD_MS, { ...UNWATCHED_COPY, editCopy })
+        .finally(() => engine.close());
+    };
+
+    // The source's tablespace is now in `space.TIMESTAMP`, and `space` still holds its data from before the clone.
+    const { space } = places(old);
+    const refused = await provision(CLONE_COMMAND);
+    expect(refused.detail).toContain(`a tablespace needs ${space}: make that an empty directory`);
+    expect(readdirSync(space)).toHaveLength(1);
+
+    rmSync(space, { recursive: true });
+    own(space);
+    expect(await provision(`${CLONE_COMMAND} && exit 1`)).toMatchObject({ ok: false, code: "clone-failed" });
+    expect(readdirSync(space)).toEqual([]);
+
+    mustBeOk(await provision(CLONE_COMMAND));
+    mustBeOk(await next.engine.start(STEP_MS));
+    expect(await cluster.sql(next, "SELECT n FROM kept ORDER BY n")).toEqual([{ n: 1 }, { n: 2 }]);
+    const location = "SELECT pg_tablespace_location(oid) AS path FROM pg_tablespace WHERE spcname = 'space'";
+    expect(await cluster.sql(next, location)).toEqual([{ path: space }]);
   });
 
   test("is not rewound where the primary has a tablespace that has no place here", async () => {

@@ -4,6 +4,7 @@ import { copyConninfo } from "../connection/conninfo.ts";
 import { withoutTimeouts } from "../connection/session-settings.ts";
 import { buildApplicationName, type PostgresOptions } from "../options.ts";
 import { readMajorVersion } from "../server/version.ts";
+import type { NewTablespace } from "./new-tablespaces.ts";
 import { WAL_LINK, type ExternalPart } from "./parts.ts";
 
 /**
@@ -37,18 +38,19 @@ export interface CloneParams {
    * The locations of the primary's tablespaces, by OID. For any that is missing, this server's own location is assumed.
    */
   locations: ReadonlyMap<string, string>;
+  added?: readonly NewTablespace[];
 }
 
 /** Returns the environment variables for a clone command. */
-export function cloneVariables({ upstream, options, target, parts, locations }: CloneParams): Record<string, string> {
+export function cloneVariables(params: CloneParams): Record<string, string> {
+  const { upstream, options, target, parts, locations, added = [] } = params;
   const { binDirectory, replicationUser, passwordFile, applicationName } = options;
   const wal = parts.find(({ link }) => link === WAL_LINK);
   const mapping = parts
     .filter((part) => part !== wal)
-    .map(
-      ({ link, now, next }) =>
-        `${escapeMappingPath(locations.get(link.split("/")[1] ?? "") ?? now)}=${escapeMappingPath(next)}`,
-    );
+    .map(({ link, now, next }) => ({ source: locations.get(link.split("/")[1] ?? "") ?? now, target: next }))
+    .concat(added.filter((each) => each.source !== each.target))
+    .map((each) => `${escapeMappingPath(each.source)}=${escapeMappingPath(each.target)}`);
   const args = [...(wal ? [`--waldir=${wal.next}`] : []), ...mapping.map((each) => `--tablespace-mapping=${each}`)];
   return {
     PATH: `${binDirectory}:${process.env["PATH"] ?? ""}`,

@@ -25,6 +25,7 @@ import { readControlFile } from "../files/control-file.ts";
 import { formatLastOutput } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
 import { copyDirectoryAttributes } from "./files.ts";
+import { clearTargets, listUnusedTargets, placeNewTablespaces, remedyForTarget } from "./new-tablespaces.ts";
 import {
   linkPart,
   WAL_LINK,
@@ -67,6 +68,8 @@ interface Directories {
   old: string;
   /** The WAL directory and tablespaces outside the data directory, with their locations for the copy. */
   parts: ExternalPart[];
+  /** The operator's directories that the copy fills with tablespaces, on a host that has no data yet. */
+  filled: string[];
 }
 
 /**
@@ -163,6 +166,7 @@ function planDirectories(data: string, timestamp: string, oldAs: Clone["oldAs"] 
     fresh: `${data}.clone-${timestamp}`,
     old: `${data}.${oldAs}-${timestamp}`,
     parts,
+    filled: [],
   };
 }
 
@@ -192,7 +196,8 @@ function killCopyProcesses(fresh: string): void {
  * Removes all directories of a copy. Its data directory goes last, because after an interruption the next cleanup needs
  * the timestamp in that name to find the others.
  */
-async function removeCopy({ fresh, parts }: Directories): Promise<void> {
+async function removeCopy({ fresh, parts, filled }: Directories): Promise<void> {
+  await clearTargets(filled);
   await removeDirectories(parts);
   // The retries are for a process that was just killed and may still complete a write there.
   await rm(fresh, { recursive: true, force: true, maxRetries: 5 });
@@ -213,11 +218,12 @@ async function restoreBackup(control: Clone, restore: Restore, { fresh, parts }:
   return { label, onReplay };
 }
 
-async function runCommand(control: Clone, { fresh, parts }: Directories): Promise<void> {
+async function runCommand(control: Clone, { data, fresh, parts, filled }: Directories): Promise<void> {
   const { options, upstream, command, deadline, signal, onProgress } = control;
-  const locations = parts.some(({ link }) => link !== WAL_LINK)
-    ? await readSourceTablespaces(upstream, options)
-    : new Map();
+  const locations = await readSourceTablespaces(upstream, options);
+  const added = placeNewTablespaces(locations, parts);
+  // A server that has data may still be replaying, and could begin to use these directories itself.
+  if (isWithoutData(data)) filled.push(...listUnusedTargets(added));
   const copying = beforeTrial(deadline);
   const beganMs = performance.now();
   let copiedBytes = 0;
@@ -236,7 +242,7 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
     args: ["-c", command],
     owner: options,
     workingDirectory: fresh,
-    environment: cloneVariables({ upstream, options, target: fresh, parts, locations }),
+    environment: cloneVariables({ upstream, options, target: fresh, parts, locations, added }),
     deadline: copying,
     onOutput,
     signal,
@@ -244,14 +250,15 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
   assertNotCancelled(control);
   await assertUndamaged(control, toolOutput, CLONE_MESSAGES.ifDamaged);
   if (result.ok) return;
-  throw new Refusal(FAILED, `clone_command: ${formatLastOutput(result)}${remedyForOutput(result.output, parts)}`);
+  const remedy = remedyForTarget(result.output, added) ?? remedyForOutput(result.output, parts);
+  throw new Refusal(FAILED, `clone_command: ${formatLastOutput(result)}${remedy === null ? "" : `: ${remedy}`}`);
 }
 
-function remedyForOutput(output: string, parts: readonly ExternalPart[]): string {
+function remedyForOutput(output: string, parts: readonly ExternalPart[]): string | null {
   if (/could not open \w+ "\.\/.*Permission denied/.test(output))
-    return ": that path is in the data directory of the source: let the server's account read it there, or move it away";
+    return "that path is in the data directory of the source: let the server's account read it there, or move it away";
   const isOccupied = /exists but is not empty/.test(output) && parts.length > 0;
-  return isOccupied ? ": give pg_basebackup $INTERREX_BASEBACKUP_OPTIONS, or leave server.clone_command out" : "";
+  return isOccupied ? "give pg_basebackup $INTERREX_BASEBACKUP_OPTIONS, or leave server.clone_command out" : null;
 }
 
 /**

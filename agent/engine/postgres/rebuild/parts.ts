@@ -4,7 +4,7 @@
  */
 import { existsSync, lstatSync, mkdirSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { rm, rmdir, symlink } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+import { dirname, join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { readMounts } from "../../../os/mounts.ts";
 import { copyDirectoryAttributes } from "./files.ts";
@@ -57,9 +57,12 @@ export function listRemovableParts(old: string, dataDirectory: string): string[]
 /** Picks a path on the same disk: next to the directory, or inside it if it is a mount point. */
 function directoryOnSameDisk(directory: string, timestamp: string): string {
   const isMountPoint = statSync(directory).dev !== statSync(dirname(directory)).dev;
-  return isMountPoint
-    ? join(directory, `clone.${timestamp}`)
-    : join(dirname(directory), `${basename(directory).replace(TIMESTAMP_SUFFIX, "")}.${timestamp}`);
+  return isMountPoint ? join(directory, `clone.${timestamp}`) : `${withoutTimestamp(directory)}.${timestamp}`;
+}
+
+/** Returns the path that a directory had before a clone added its timestamp. */
+export function withoutTimestamp(directory: string): string {
+  return directory.replace(TIMESTAMP_SUFFIX, "");
 }
 
 /** Creates the directories for a copy. Throws if a symlink points to a directory that another account owns. */
