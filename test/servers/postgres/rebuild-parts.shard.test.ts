@@ -165,9 +165,11 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
           join(fresh, "postgresql.conf"),
           `port = ${next.member.port}\nunix_socket_directories = '${next.member.socketDirectory}'\n`,
         );
-      return engine
-        .provision(old.engine.endpoint, REBUILD_MS, { ...UNWATCHED_COPY, editCopy })
-        .finally(() => engine.close());
+      try {
+        return await engine.provision(old.engine.endpoint, REBUILD_MS, { ...UNWATCHED_COPY, editCopy });
+      } finally {
+        await engine.close();
+      }
     };
 
     // The source's tablespace is now in `space.TIMESTAMP`, and `space` still holds its data from before the clone.
