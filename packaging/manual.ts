@@ -7,12 +7,12 @@ const INDEX = "docs/README.md";
 
 function filesIn(folder: string): string[] {
   return readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })
-    .filter((name) => /\.(?:md|svg|png|yml|ini)$/.test(name))
+    .filter((name) => /\.(?:md|svg|png|yml|ini|pml)$/.test(name))
     .map((name) => join(folder, name))
     .toSorted();
 }
 
-/** The pages, their pictures, and the examples that they link to. */
+/** The pages, their pictures, and the examples and models that they link to. */
 export function manualFiles(): string[] {
   return [
     "README.md",
@@ -21,6 +21,7 @@ export function manualFiles(): string[] {
     "SECURITY.md",
     ...filesIn("docs"),
     ...filesIn("packaging/ansible"),
+    ...filesIn("test/model"),
   ];
 }
 
