@@ -75,7 +75,8 @@ test("the oldest session or prepared transaction is named, and its remedy ends i
     expect(holder?.found).toBe(found);
     await sql(quotedIn(holder?.remedy ?? "")[0] ?? "");
   }
-  await expect(open.query("COMMIT")).rejects.toThrow(/terminat|connection/i);
+  // If the server has already closed the socket, the driver reports the failed write instead of the server's error.
+  await expect(open.query("COMMIT")).rejects.toThrow(/terminat|connection|EPIPE|ECONNRESET/i);
   await prepared.end();
 });
 
