@@ -40,9 +40,10 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect([await followed, await delayOn(db2)]).toEqual([OK, 1]);
   });
 
-  // Spec: CHOOSE-8
-  if (kind === "mysql") {
-    test("an unusable relay log is discarded only if an open primary can send it again", async () => {
+  // The list is empty for MariaDB, because CI counts a skipped test as a failure. Spec: CHOOSE-8
+  test.each(kind === "mysql" ? [kind] : [])(
+    "an unusable relay log is discarded only if an open primary can send it again",
+    async () => {
       const { dataDirectory } = db2.member;
       await db1.sql("INSERT INTO app.kept VALUES (1)", "SET GLOBAL read_only = 1");
       await db2.sql("FLUSH LOCAL RELAY LOGS", "DO sleep(2)");
@@ -53,8 +54,8 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       await db1.sql("SET GLOBAL read_only = 0", "INSERT INTO app.kept VALUES (2)");
       await follow(db2, db1);
       expect(await delayOn(db2)).toBe(1);
-    });
-  }
+    },
+  );
 
   test("a clone keeps the replica's delay", async () => {
     expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS)).toMatchObject(OK);
