@@ -150,7 +150,7 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
   test("is the source of a new host after its clone, also when the first attempts fail", async () => {
     const [old, next] = await make();
     await diverge(old, next);
-    mustBeOk(await rebuild(old, next, { kind: "clone", command: CLONE_COMMAND }));
+    mustBeOk(await rebuild(old, next, { kind: "clone", command: CLONE_COMMAND } as RebuildOptions));
     await expectJoined(old, next);
     mustBeOk(await cluster.fence(next));
     rmSync(next.member.dataDirectory, { recursive: true });
