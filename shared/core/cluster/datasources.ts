@@ -281,6 +281,11 @@ function isExpectedToReplicate(
   return state === "online" || (reason.kind !== "log-removed" && poll.server?.report.state === "running");
 }
 
+/** Whether the running plan makes this member a replica: it is being recovered, or is the old primary of a switch. */
+export function isRejoinPlanned({ durable: { plan } }: ClusterState, name: MemberName): boolean {
+  return name === (plan?.kind === "recover" ? plan.member : plan?.primary);
+}
+
 /**
  * Whether the running switch or recovery involves this member. That plan has its own timeouts, and reports its own
  * result.

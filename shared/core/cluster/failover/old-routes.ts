@@ -12,7 +12,7 @@
 import { isLeftStopped, type Poll, type Route } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { emitOnce, setHost, type StepContext } from "../context.ts";
-import { hasReported } from "../datasources.ts";
+import { hasReported, isRejoinPlanned } from "../datasources.ts";
 import { hasReleased, parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { findIssuedNonce, totalWaitMs } from "../lease/lease.ts";
 import { isDemoted } from "../operations/demotion.ts";
@@ -94,11 +94,11 @@ function listSilentConnectors(state: ClusterState, member: MemberName): HostName
 
 /** The former primary whose start, or whose successor's promotion, the operation under way holds back; null if none. */
 export function findAwaitedConnectors(state: ClusterState): { member: MemberName; hosts: HostName[] } | null {
-  const { phase, plan, members } = state.durable;
+  const { phase, members } = state.durable;
   if (phase.kind !== "reigning") return null;
   const isHeldBack = (name: MemberName): boolean => {
     if (state.lease?.epoch !== phase.epoch) return !staysStopped(state, name);
-    return isStopped(state, name) && name === (plan?.kind === "recover" ? plan.member : plan?.primary);
+    return isStopped(state, name) && isRejoinPlanned(state, name);
   };
   const waits = Object.keys(members)
     .filter((name) => name !== phase.primary && isHeldBack(name))

@@ -12,7 +12,7 @@ import {
   STATE_PROBLEMS,
 } from "../../../domain/problems/members.ts";
 import { formatUtcIso } from "../../../domain/utc.ts";
-import { hasDiverged, hasReported, isReporting, activePrimary, streamsFrom } from "../datasources.ts";
+import { hasDiverged, hasReported, isRejoinPlanned, isReporting, activePrimary, streamsFrom } from "../datasources.ts";
 import { getMemberEngine, getEngineFacts } from "../engines.ts";
 import { findErrantTransactions, isOwnWriteUnknown } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
@@ -164,10 +164,8 @@ export function unmarkedProblem(state: ClusterState, { name: member, role }: Mem
   if (server === "unresponsive") return buildProblem(MEMBER_PROBLEMS, "no-answer", { member });
   if (server !== "stopped") return null;
   const problem = buildProblem(MEMBER_PROBLEMS, "dataserver-stopped", { member });
-  const { plan } = state.durable;
   // The old primary of a switch may be kept stopped on purpose, because it could answer stale reads. Spec: READ-5
-  const isStartPlanned = member === (plan?.kind === "recover" ? plan.member : plan?.primary);
-  return isStartPlanned ? { ...problem, remedy: START_PLANNED, commands: [] } : problem;
+  return isRejoinPlanned(state, member) ? { ...problem, remedy: START_PLANNED, commands: [] } : problem;
 }
 
 /** A failed recovery, from the records of operations. */

@@ -30,7 +30,7 @@ import { shouldFollowEarly } from "../failover/early-follow.ts";
 import { hasCompleteLog } from "../failover/final-log.ts";
 import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustInquireEarly } from "../failover/inquiry.ts";
-import { hasDiverged, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
+import { hasDiverged, isRejoinPlanned, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
 import { isRemovalConfirmed } from "../lease/electorate.ts";
 import { mustStayStopped, mustWaitForOldRoutes } from "../failover/old-routes.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
@@ -608,7 +608,7 @@ function sameEndpoint(a: Endpoint, b: Endpoint): boolean {
 function getCommandOp(ctx: StepContext, name: MemberName): number {
   const { phase, plan, commands } = ctx.durable;
   const phaseOp = phase.kind === "founding" ? 0 : phase.op;
-  const isPlanned = plan?.kind === "recover" ? plan.member === name : plan?.primary === name;
+  const isPlanned = isRejoinPlanned(ctx, name);
   // A member that has already had a command of this plan refuses lower operation numbers.
   return plan && (isPlanned || commands[name]?.op === plan.op) ? Math.max(plan.op, phaseOp) : phaseOp;
 }
