@@ -141,3 +141,5 @@ export const KNOWS_FAILOVER_MOVES = 6;
 export const KNOWS_FENCE_ORDER = 6;
 /** Agents find out whether a server that was made writable by hand has written. */
 export const KNOWS_OWN_WRITES = 6;
+
+// Version 7, since release 0.7.0
