@@ -101,6 +101,7 @@ export async function serve(deps: {
         requester: () => configuredFor(config, client.addresses.current),
         lookup,
         pollSoon,
+        pollOnTrouble: () => shell?.pollOnTrouble(),
         pollWithNews: () => shell?.pollWithNews(),
       })
     : {};

@@ -32,6 +32,7 @@ export interface ConnectorLinkOptions extends Pick<
   files: () => ConnectorFiles;
   /** Called when the connector needs routes, or has something to report. */
   pollSoon: () => void;
+  pollOnTrouble: () => void;
   /** Called when a switch is waiting for the connector's report. */
   pollWithNews: () => void;
   onSpawn: (pid: number) => void;
@@ -231,8 +232,8 @@ export class ConnectorLink {
   }
 
   #receive(from: ConnectorProcess, message: FromConnector): void {
-    const { pollSoon, pollWithNews, log } = this.#options;
-    if (message.kind === "trouble") pollSoon();
+    const { pollSoon, pollOnTrouble, pollWithNews, log } = this.#options;
+    if (message.kind === "trouble") pollOnTrouble();
     if (message.kind === "drained") from.isDrained = true;
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];

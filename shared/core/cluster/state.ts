@@ -15,6 +15,7 @@ import type { Durability, Policy, Role, State, StateReason } from "../../domain/
 import type { Loss } from "../../domain/loss.ts";
 import type { Command, ConnectorOrder, Endpoint, LogPoint, Peer, Poll, Reply, SyncSet } from "../../domain/messages.ts";
 import type { DataserviceName, HostName, MemberName, SiteName } from "../../domain/names.ts";
+import type { ExtraPolls } from "../../domain/pauses.ts";
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
@@ -773,6 +774,8 @@ export interface LiveState {
   phaseAt: number;
   /** When a step last logged an event. */
   eventAt: number;
+  /** The quick polls that each host has sent for one occasion, such as a step of a switch (reply/poll-interval.ts). */
+  extraPolls?: { occasion: string; hosts: Record<HostName, ExtraPolls> };
   /** When this instance first saw the current plan. `stepAt` is the same for its current step. */
   planAt: number;
   stepAt: number;

@@ -3,6 +3,8 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import { isInRecovery, type Reply } from "../../domain/messages.ts";
+import { computeMinPauseMs, countPoll, type ExtraPolls } from "../../domain/pauses.ts";
+import { DEFAULT_SETTINGS } from "../../domain/settings.ts";
 import { leaseRemainingMs } from "../member/lease.ts";
 import { buildMemberPoll, buildRouterPoll } from "../member/poll.ts";
 import { isCoordinatorOverdue } from "../member/promises.ts";
@@ -27,6 +29,10 @@ const OBSERVATION_AFTER_NUDGE = { freshMs: 60, timeoutMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
 const RECENT_MS = 30_000;
+/** A poll through the peers is several requests. Once that has not helped for `afterMs`, only one poll in `oneIn` is. */
+const RARE_DETOURS = { afterMs: 600_000, oneIn: 4 };
+/** After a late reply, the next one is awaited for this multiple of its delay, before the poll counts as lost. */
+const LATE_REPLY_FACTOR = 1.5;
 
 /** Why a poll is sent. */
 interface PollReason {
@@ -52,6 +58,9 @@ export class Polls {
   #silentSinceMs: number | null = null;
   /** The longest interval that a recent reply has named, and when. Shorter ones were meant for an operation. */
   #restingInterval: { ms: number; sinceMs: number } | null = null;
+  /** How long the last reply took, if it was late and no poll has been given up since. Otherwise 0. */
+  #lateByMs = 0;
+  #extraPolls: ExtraPolls | undefined;
   #isPolling = false;
   #mustPollAgain = false;
   #cancelNext: () => void = () => {};
@@ -87,6 +96,12 @@ export class Polls {
   pollForPeer(): void {
     this.#reason.isNudged = true;
     this.pollSoon();
+  }
+
+  /** Polls because a server has failed a client. That can go on for hours, so it has an allowance. Spec: POLL-7 */
+  pollOnTrouble(): void {
+    const sinceMs = this.#ports.clocks().monoMs - (this.#extraPolls?.atMs ?? -Infinity);
+    if (sinceMs >= computeMinPauseMs(this.#extraPolls)) this.pollSoon();
   }
 
   pollSoon(): void {
@@ -148,6 +163,8 @@ export class Polls {
     this.#mustPollAgain = false;
     this.#seq += 1;
     const sent = clocks();
+    const restingMs = Math.max(DEFAULT_SETTINGS.pollMs, this.#restingInterval?.ms ?? 0);
+    this.#extraPolls = countPoll(this.#extraPolls, sent.monoMs, restingMs);
     const since = this.#unansweredSince;
     const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
     const inputs = { seq: this.#seq, clocks: sent, ...unanswered, ...describeHost() };
@@ -167,9 +184,15 @@ export class Polls {
       this.#updateUnansweredSince(reply, sent);
       if (reply) this.#recordReply(reply, sent, reason);
       else this.#reason.hasNews ||= reason.hasNews;
-      this.#scheduleNext(reply !== null);
+      const lateUntilMs = isRefused
+        ? 0
+        : Math.min(LATE_REPLY_FACTOR * this.#lateByMs, this.#member.state.live.nextPollMs);
+      this.#lateByMs = 0;
+      this.#scheduleNext(reply !== null, lateUntilMs - (clocks().monoMs - sent.monoMs));
     };
-    poll(report, isCoordinatorOverdue(state, sent), onEnd, (reply) => this.#recordLateReply(reply, sent, reason));
+    const isLongOutage = sent.monoMs - (this.#failingSinceMs ?? Infinity) > RARE_DETOURS.afterMs;
+    const isAlone = isCoordinatorOverdue(state, sent) && (!isLongOutage || this.#seq % RARE_DETOURS.oneIn === 0);
+    poll(report, isAlone, onEnd, (reply) => this.#recordLateReply(reply, sent, reason));
   }
 
   /**
@@ -181,6 +204,11 @@ export class Polls {
     this.#failingSinceMs = this.#silentSinceMs = null;
     this.#updateUnansweredSince(reply, sent);
     this.#recordReply(reply, sent, reason);
+    this.#lateByMs = this.#ports.clocks().monoMs - sent.monoMs;
+    if (reply.answersSeq !== this.#seq || this.#isPolling || this.#mustPollAgain || this.#member.isStopped) return;
+    // The poll needs no retry after all. The pause counts from its sending, as the lease does.
+    this.#cancelNext();
+    this.#cancelNext = this.#ports.after(Math.max(0, reply.nextPollMs - this.#lateByMs), () => this.pollSoon());
   }
 
   #updateUnansweredSince(reply: Reply | null, sent: Clocks): void {
@@ -200,12 +228,14 @@ export class Polls {
     if (!this.#member.isStopped && reply.installation?.decides !== false) this.#config.setOrder(reply.config);
   }
 
-  #scheduleNext(isAnswered: boolean): void {
+  #scheduleNext(isAnswered: boolean, minRetryMs: number): void {
     const { state, isStopped } = this.#member;
     // Handling the reply may have started the next poll already.
     if (isStopped || this.#isPolling) return;
     if (this.#mustPollAgain && isAnswered) return this.pollSoon();
-    const delayMs = isAnswered ? state.live.nextPollMs : this.#computeRetryMs();
+    const delayMs = isAnswered
+      ? state.live.nextPollMs
+      : Math.max(this.#computeRetryMs(), this.#mustPollAgain ? 0 : minRetryMs);
     this.#cancelNext = this.#ports.after(delayMs, () => this.pollSoon());
   }
 

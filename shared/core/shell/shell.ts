@@ -92,6 +92,11 @@ export class AgentShell implements ShellHandle {
     this.#polls.pollSoon();
   }
 
+  /** Like `pollSoon`, for a connector whose server has failed a client. If that goes on, it polls less and less. */
+  pollOnTrouble(): void {
+    this.#polls.pollOnTrouble();
+  }
+
   /** Like `pollSoon`, and afterwards nudges the hosts that the coordinator needs next. */
   pollWithNews(): void {
     this.#polls.pollNow(true);

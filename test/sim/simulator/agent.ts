@@ -73,6 +73,7 @@ export class Agent {
   #profileOrder = 0;
   /** The newest poll's sequence number. A copied process continues the numbers of its original (`seqBefore`). */
   #seq = 0;
+  #isDetoured = false;
   #seqBefore = 0;
 
   constructor(ports: AgentPorts, host: Host) {
@@ -397,6 +398,11 @@ export class Agent {
     );
   }
 
+  /** The connector says that a server has failed a client. */
+  hearOfTrouble(): void {
+    this.act(() => this.#shell?.pollOnTrouble());
+  }
+
   /** A peer's nudge has arrived. */
   hearNudge(): void {
     this.act(() => this.#shell?.pollForPeer());
@@ -430,6 +436,7 @@ export class Agent {
     const refusing = new Set<Coordinator>();
     for (const each of polled) {
       const answer = (reply: Reply | null): void => {
+        if (reply) this.#isDetoured = false;
         if (reply && !isOver) coordinator.pair?.replied(name, each, reply);
         if (reply || refusing.add(each).size === polled.length) hear(reply);
       };
@@ -439,7 +446,11 @@ export class Agent {
           .receive(poll, (reply) => network.send(each.node, name, () => this.act(() => answer(reply)))),
       );
     }
-    if (scenario.hasTunnel && isAlone) this.#tunnel(poll, hear);
+    if (!scenario.hasTunnel || !(isAlone || this.#isDetoured)) return;
+    this.#tunnel(poll, (reply) => {
+      this.#isDetoured ||= scenario.keepsTunnel === true && !isOver;
+      hear(reply);
+    });
   }
 
   #hear<Heard extends Reply | null>(poll: Poll, reply: Heard, then: (reply: Heard) => void): void {

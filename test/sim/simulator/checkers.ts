@@ -39,6 +39,7 @@ export interface Violation {
     | "power"
     | "online"
     | "watch"
+    | "requests"
     | "G1"
     | "G2"
     | "G3"

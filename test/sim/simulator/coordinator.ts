@@ -87,6 +87,8 @@ export class Coordinator {
   readonly deadTokens = new Set<string>();
   /** Until then every poll is answered with an error. */
   failsUntilMs = 0;
+  /** How many polls have arrived. Cloudflare counts each, whatever the answer. */
+  requests = 0;
   /** At the first coordinator, if it has a standby. */
   pair: CoordinatorPair | null = null;
 
@@ -246,6 +248,7 @@ export class Coordinator {
 
   /** A poll arrives. `respond` sends the answer, null for an error. */
   receive(poll: Poll, respond: (reply: Reply | null) => void): void {
+    this.requests += 1;
     const zombie = this.#zombies[0];
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
     if (!incarnation) return;

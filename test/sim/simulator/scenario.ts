@@ -197,6 +197,8 @@ export interface Scenario {
   isUntimely: boolean;
   /** Whether a primary that gets no answer from the coordinator also polls through its peers. */
   hasTunnel: boolean;
+  /** Whether it keeps doing that while replies come only through its peers, as a real agent does. */
+  keepsTunnel?: true;
   /** Whether the coordinator has a standby. */
   hasStandby?: boolean;
   /**

@@ -11,10 +11,10 @@ type ScriptPorts = Omit<FaultPorts, "random"> & { routers: readonly Host[] };
 
 export class Script {
   readonly coordinator: Coordinator;
-  readonly #ports: ScriptPorts;
+  readonly ports: ScriptPorts;
 
   constructor(ports: ScriptPorts) {
-    this.#ports = ports;
+    this.ports = ports;
     this.coordinator = ports.coordinator;
   }
 
@@ -30,7 +30,7 @@ export class Script {
 
   /** A script that cannot continue no longer tests what it was written for, so that fails the run. */
   until(what: string, holds: () => boolean): void {
-    const { world, checkers } = this.#ports;
+    const { world, checkers } = this.ports;
     this.#run(STEP_TIMEOUT_MS, holds);
     if (checkers.violation !== null) return;
     if (holds()) world.note("script", what);
@@ -39,7 +39,7 @@ export class Script {
 
   /** Drops all messages from the first nodes to the second, until `heal` or the end of the chaos. */
   block(from: readonly string[], to: readonly string[]): void {
-    for (const a of from) for (const b of to) this.#ports.network.block(a, b, Infinity);
+    for (const a of from) for (const b of to) this.ports.network.block(a, b, Infinity);
   }
 
   /** These hosts then reach only each other. */
@@ -50,7 +50,7 @@ export class Script {
   }
 
   heal(): void {
-    this.#ports.network.healAll();
+    this.ports.network.healAll();
   }
 
   /** Waits until the host sends such a poll. Returns a function that delivers a copy of it to the first coordinator. */
@@ -59,7 +59,7 @@ export class Script {
     this.until(`${name} sends a poll ${what}`, () => host.lastPoll !== null && matches(host.lastPoll));
     const poll = host.lastPoll;
     return () => {
-      this.#ports.world.note("script", `the poll of ${name} ${what} arrives late`);
+      this.ports.world.note("script", `the poll of ${name} ${what} arrives late`);
       if (poll) this.coordinator.receive(poll, () => {});
     };
   }
@@ -86,11 +86,11 @@ export class Script {
   }
 
   get #hosts(): Host[] {
-    return [...this.#ports.hosts, ...this.#ports.routers];
+    return [...this.ports.hosts, ...this.ports.routers];
   }
 
   #run(ms: number, isOver: () => boolean): void {
-    const { world, checkers } = this.#ports;
+    const { world, checkers } = this.ports;
     world.runUntil(world.nowMs + ms, () => checkers.violation !== null || isOver());
   }
 }

@@ -613,6 +613,11 @@ export class Server {
     this.#heldReplay = how && isReplica ? { ...how, from: this.applied, sinceMs: this.#ports.world.nowMs } : null;
   }
 
+  /** Lets a replica whose replay is held apply a little more. */
+  replayOneByte(): void {
+    if (this.#heldReplay) this.#heldReplay = { ...this.#heldReplay, from: this.applied + 1 };
+  }
+
   /** Makes the server refuse its agent's connections for this reason; null admits them again. */
   refuseAgent(refusal: ProblemReport | null): void {
     if (this.process.kind !== "running" && refusal !== null) return;

@@ -161,7 +161,11 @@ export function emitStartProgress(ctx: StepContext, op: number, name: MemberName
 
 /** When a recovery must be checked even if no poll arrives, on the coordinator's clock (`live.at`). */
 export function recoveryDeadlines({ durable, live }: ClusterState): number[] {
-  return [live.stepAt + START_GRACE_MS, live.stepAt + TIMEOUT_MS, live.stepAt + durable.settings.recoverMs];
+  // A start or a copy that makes progress keeps moving `stepAt`, and a deadline so soon after it would keep hosts polling.
+  const { plan, settings } = durable;
+  const isVerifying = plan?.kind === "recover" && plan.step.kind === "verifying";
+  const isStopped = isVerifying && live.hosts[plan.member]?.poll.server?.report.state === "stopped";
+  return [...(isStopped ? [START_GRACE_MS] : []), TIMEOUT_MS, settings.recoverMs].map((ms) => live.stepAt + ms);
 }
 
 /** Reports that the recovery of a member begins. */

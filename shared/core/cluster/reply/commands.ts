@@ -15,6 +15,7 @@ import {
   isInRecovery,
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { computeMinPauseMs } from "../../../domain/pauses.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
@@ -678,6 +679,8 @@ function recordResults(ctx: StepContext, poll: Poll): void {
     emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
   }
   if (poll.server?.report.state !== "running" || !(poll.host in ctx.live.restarts)) return;
+  // A server that crashes after every start keeps its backoff once it has used up the host's polls. Spec: POLL-7
+  if (computeMinPauseMs(ctx.live.extraPolls?.hosts[poll.host]) > 0) return;
   const { [poll.host]: _, ...restarts } = ctx.live.restarts;
   ctx.live = { ...ctx.live, restarts };
 }

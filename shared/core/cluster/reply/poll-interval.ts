@@ -6,12 +6,16 @@
  * needed next (nudges.ts). All others poll a little faster than at rest, in case a nudge is lost.
  *
  * `pollInOperationMs` is 20 ms by default. At 50 ms, waiting for the next poll was the largest idle part of a failover.
- * Spec: POLL-7
+ *
+ * Any wait can last for hours, and Cloudflare counts every request. So each host has an allowance of quick polls, and
+ * slows down when that is used up. Whatever clients or an operator newly wait for gets a new allowance. Spec: POLL-7
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
+import { computeMinPauseMs, countPoll } from "../../../domain/pauses.ts";
 import { DEFAULT_SETTINGS } from "../../../domain/settings.ts";
 import { isShortLease, isTolerantLease, RENEWAL_MS, SHORT_LEASE_POLL_MS } from "../../../domain/short-lease.ts";
+import type { StepContext } from "../context.ts";
 import { nextDeadlineAt } from "./deadlines.ts";
 import { isDeciding, isStandby } from "../identity/installation.ts";
 import { expiryAt } from "../lease/lease.ts";
@@ -61,25 +65,74 @@ function isUnsettled(state: ClusterState, host: HostName): boolean {
 
 /** Whether a host would sleep through the steps that follow an event, unless it is nudged. */
 export function isSleepingTooLong(state: ClusterState, { poll, reply, handledAt }: LiveHost): boolean {
-  return isUnsettled(state, poll.host) && handledAt + (reply?.nextPollMs ?? 0) > state.live.at + UNSETTLED_POLL_MS;
+  if (!isUnsettled(state, poll.host) || minPauseMs(state, poll.host) > UNSETTLED_POLL_MS) return false;
+  return handledAt + (reply?.nextPollMs ?? 0) > state.live.at + UNSETTLED_POLL_MS;
+}
+
+/** Counts `poll` against its sender's allowance, and returns the pause until that host's next poll. */
+export function scheduleNextPoll(ctx: StepContext, poll: Poll): number {
+  const occasion = describeOccasion(ctx);
+  const hosts = ctx.live.extraPolls?.occasion === occasion ? ctx.live.extraPolls.hosts : {};
+  const counted = countPoll(hosts[poll.host], ctx.live.at, restingPollMs(ctx));
+  ctx.live = { ...ctx.live, extraPolls: { occasion, hosts: { ...hosts, [poll.host]: counted } } };
+  return computeNextPollMs(ctx, poll);
+}
+
+/**
+ * A text that changes when a failover or a switch advances, and with an operator's command. What the coordinator
+ * retries by itself, such as an election or a recovery, must not change it.
+ */
+function describeOccasion(state: ClusterState): string {
+  const { epoch, phase, plan, operation, confirmations } = state.durable;
+  const isExpired = phase.kind === "reigning" && state.live.at >= (expiryAt(state) ?? Infinity);
+  return [
+    epoch,
+    phase.kind === "reigning" && [phase.opened, phase.isSuspected, isExpired && promisedUntil(state) === null],
+    plan?.kind === "switch" && plan.step.kind,
+    operation?.requestedBy === "operator" && operation.op,
+    confirmations?.at(-1)?.version,
+  ].join();
+}
+
+/** The shortest pause that the host's allowance permits. */
+function minPauseMs(state: ClusterState, host: HostName): number {
+  const { lease, live } = state;
+  const pauseMs = computeMinPauseMs(live.extraPolls?.hosts[host]);
+  const primary = lease && lease.member !== host ? live.hosts[lease.member] : undefined;
+  if (!primary?.reply) return pauseMs;
+  // The primary may renew its lease early, and a member that heard of that late would delay a failover.
+  const untilPrimaryMs = primary.handledAt + primary.reply.nextPollMs - live.at;
+  return untilPrimaryMs > 0 ? Math.min(pauseMs, Math.ceil(untilPrimaryMs) + WITNESS_LAG_MS) : pauseMs;
 }
 
 /** Milliseconds until the sender of `poll` must poll again, at the latest at the next deadline. Spec: POLL-7 */
 export function computeNextPollMs(state: ClusterState, poll: Poll): number {
-  const { settings, members, identities } = state.durable;
-  const { pollInOperationMs } = settings;
-  const pollMs = Math.min(restingPollMs(state), isUnsettled(state, poll.host) ? UNSETTLED_POLL_MS : Infinity);
+  const pauseMs = minPauseMs(state, poll.host);
+  const intervalMs = Math.min(restingPollMs(state), Math.max(wantedPollMs(state, poll), pauseMs));
+  if (!isDeciding(state)) return intervalMs;
+  const { settings, members } = state.durable;
+  const untilDeadlineMs = Math.ceil((nextDeadlineAt(state) ?? Infinity) - state.live.at);
+  const renewalMs = untilRenewalMs(state, poll);
+  // Members keep every deadline, whatever their allowance. No decision waits for a router at a deadline.
+  const dueMs = poll.server
+    ? Math.min(untilDeadlineMs, Math.max(renewalMs, Math.min(pauseMs, UNSETTLED_POLL_MS)))
+    : Math.max(Math.min(untilDeadlineMs, renewalMs), pauseMs);
+  const sharedMs = isAwaited(state, poll) ? sharedIntervalMs(members, MAX_AWAITED_POLLS) : 0;
+  return Math.max(settings.pollInOperationMs, sharedMs, Math.min(intervalMs, dueMs));
+}
+
+/** The interval that would suit what is under way. It is infinite if nothing is. */
+function wantedPollMs(state: ClusterState, poll: Poll): number {
+  const { settings, identities } = state.durable;
+  const pollMs = isUnsettled(state, poll.host) ? UNSETTLED_POLL_MS : Infinity;
   if (!isDeciding(state)) return pollMs;
-  if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedIntervalMs(members, MAX_AWAITED_POLLS));
-  const deadline = nextDeadlineAt(state);
-  const untilDeadlineMs = deadline === null ? pollMs : deadline - state.live.at;
+  if (isAwaited(state, poll)) return settings.pollInOperationMs;
   const alertIntervalMs = Math.max(
-    ALERT_INTERVAL_FACTOR * pollInOperationMs,
+    ALERT_INTERVAL_FACTOR * settings.pollInOperationMs,
     sharedIntervalMs(identities, MAX_OTHER_POLLS),
     remainingMoveMs(state),
   );
-  const intervalMs = shouldPollFaster(state, poll) ? Math.min(pollMs, alertIntervalMs) : pollMs;
-  return Math.max(pollInOperationMs, Math.min(intervalMs, Math.ceil(untilDeadlineMs), untilRenewalMs(state, poll)));
+  return shouldPollFaster(state, poll) ? Math.min(pollMs, alertIntervalMs) : pollMs;
 }
 
 /**

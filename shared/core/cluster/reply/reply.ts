@@ -29,7 +29,7 @@ import {
 } from "../lease/lease.ts";
 import { recordAdmission } from "../failover/old-routes.ts";
 import { longPromisesFor } from "../lease/promises.ts";
-import { computeNextPollMs } from "./poll-interval.ts";
+import { scheduleNextPoll } from "./poll-interval.ts";
 import { isDraining, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
 import { isDeciding } from "../identity/installation.ts";
 import { coordinatorsFor } from "../identity/standby.ts";
@@ -85,7 +85,7 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     nonce,
     version,
     voucher: buildVoucher(ctx.durable),
-    nextPollMs: computeNextPollMs(ctx, poll),
+    nextPollMs: scheduleNextPoll(ctx, poll),
     policy,
     policyVersion,
     lease: null,
@@ -131,7 +131,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     nonce,
     version: ctx.durable.version,
     voucher: buildVoucher(ctx.durable),
-    nextPollMs: computeNextPollMs(ctx, poll),
+    nextPollMs: scheduleNextPoll(ctx, poll),
     policy: ctx.durable.policy,
     policyVersion: ctx.durable.policyVersion,
     lease,

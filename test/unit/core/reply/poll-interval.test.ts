@@ -112,3 +112,38 @@ describe("the pace", () => {
     expect(paceOf(cluster, "db2", begun)).toBe(pollInOperationMs);
   });
 });
+
+// Spec: POLL-7
+describe("a host that has used up its quick polls", () => {
+  /** Has db2 poll hundreds of times without a pause. */
+  function exhaust(cluster: Cluster, patch: PollPatch = {}): Cluster {
+    for (let count = 0; count < 700; count += 1) poll(cluster, "db2", patch);
+    return cluster;
+  }
+
+  test("slows down while the same thing is awaited, but the others do not", () => {
+    const cluster = runningCluster();
+    passWithout(cluster, 2_000, []);
+    poll(cluster, "db1", releasedPatch(1));
+    exhaust(cluster, endedPatch("db1"));
+    expect(paceOf(cluster, "db2", endedPatch("db1"))).toBeGreaterThan(10 * pollInOperationMs);
+    expect(paceOf(cluster, "db3", endedPatch("db1"))).toBe(pollInOperationMs);
+  });
+
+  test("is as quick as ever in the next failover", () => {
+    const cluster = runningCluster();
+    passWithout(cluster, 2_000, []);
+    poll(exhaust(cluster), "db1", releasedPatch(1));
+    expect(paceOf(cluster, "db2", endedPatch("db1"))).toBe(pollInOperationMs);
+  });
+
+  test("is as quick as ever when the lease expires", () => {
+    const cluster = runningCluster();
+    passWithout(cluster, 2_000, []);
+    const { leaseAt } = cluster.state.live;
+    passWithout(cluster, WAIT_MS - 700, ["db1"]);
+    exhaust(cluster).atMs = leaseAt + WAIT_MS;
+    const { clocks: _, ...begun } = begunPatch(2);
+    expect(paceOf(cluster, "db2", begun)).toBe(pollInOperationMs);
+  });
+});
