@@ -97,7 +97,7 @@ export const VALIDATE: CommandSpec = {
     if (session.json) writeJson(session, { ...readiness, production });
     else {
       session.screen.write(renderReadiness(readiness, width));
-      if (production) session.screen.write(renderProduction(readiness.dataservice, production, width));
+      if (production) session.screen.write(renderProduction(readiness, production, width));
     }
     return readiness.ready && !production?.some(({ lacks, isExcepted }) => lacks !== null && !isExcepted) ? 0 : 1;
   },

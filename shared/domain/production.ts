@@ -11,6 +11,9 @@ export const PRODUCTION_TOPICS = [
 ] as const;
 export type ProductionTopic = (typeof PRODUCTION_TOPICS)[number];
 
+/** The value of `lacks` while the reports are missing that would show whether a requirement is met. */
+export const UNKNOWN_LACK = "unknown";
+
 /** A shell command line. Words in capitals are placeholders for the operator to fill in. */
 export interface ShellCommand {
   /** The host on which to run the command; null for any host with the console. */

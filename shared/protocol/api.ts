@@ -230,6 +230,11 @@ export const zStatus = z.strictObject({
   policy: z.enum(["automatic", "manual", "maintenance"]),
   epoch: z.int(),
   primary: zName.nullable(),
+  /**
+   * Present if clients cannot write, or if a report that would confirm that they can is overdue. It is the code that an
+   * incident would have as its cause. Missing from an older coordinator, and from one that another has superseded.
+   */
+  writesInDoubt: z.string().optional(),
   coordinator: z.strictObject({
     name: z.string(),
     state: z.enum(["online", "restoring", "restored"]),

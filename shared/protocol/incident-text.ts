@@ -50,15 +50,13 @@ export function formatAvailability({ availability, incidents, resolutionMs }: In
   if (!availability) return "Incidents are recorded once Interrex manages a primary.";
   const { percent, fromWallMs, plannedMs, unplannedMs, unobservedMs } = availability;
   const unobservedNote =
-    unobservedMs > 0
-      ? ` The coordinator was away, or heard no member, for ${formatDurationInTwoUnits(unobservedMs)}.`
-      : "";
+    unobservedMs > 0 ? ` Not observed, and not counted as available: ${formatDurationInTwoUnits(unobservedMs)}.` : "";
   const upperBounds = incidents.filter(({ isAtMost, toWallMs }) => isAtMost && (toWallMs ?? Infinity) > fromWallMs);
   const format = (ms: number, isPlanned: boolean): string =>
     `${upperBounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${formatDurationInTwoUnits(ms)}`;
   const resolutionNote = resolutionMs
-    ? ` The agents poll rarely, so pauses of up to ${formatDurationInTwoUnits(resolutionMs)} can be missing or too short.`
+    ? ` The agents poll rarely, so pauses of up to ${formatDurationInTwoUnits(resolutionMs)} can be missing.`
     : "";
-  const share = `${upperBounds.length > 0 && unobservedMs === 0 && !resolutionMs ? "at least " : ""}${percent} %`;
-  return `Available for writes since ${formatUtcDateTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${unobservedNote}${resolutionNote}`;
+  const share = `${(upperBounds.length > 0 || unobservedMs > 0) && !resolutionMs ? "at least " : ""}${percent} %`;
+  return `Available for writes since ${formatUtcDateTime(fromWallMs)} UTC: ${share}. ${unobservedMs > 0 || resolutionMs ? "In incidents" : "Without writes"}: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${unobservedNote}${resolutionNote}`;
 }

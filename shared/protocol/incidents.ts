@@ -46,8 +46,8 @@ export const zIncidents = z.strictObject({
       plannedMs: z.number(),
       unplannedMs: z.number(),
       /**
-       * The time in which the coordinator got no poll from any member. It counts as available, unless it is part of an
-       * incident.
+       * The time in which the coordinator was away, or lacked the reports that show whether clients can write. It does
+       * not count as available, and can overlap incidents.
        */
       unobservedMs: z.number(),
     })

@@ -4,7 +4,10 @@ import { PRODUCTION_TOPICS } from "../domain/production.ts";
 
 const zItem = z.strictObject({
   topic: z.string().describe(PRODUCTION_TOPICS.join(", ")),
-  lacks: z.string().nullable().describe("a stable code; null if nothing is lacking"),
+  lacks: z
+    .string()
+    .nullable()
+    .describe("a stable code; null if nothing is lacking, `unknown` while members do not report"),
   detail: z.string(),
   commands: z
     .array(z.strictObject({ host: z.string().nullable(), line: z.string() }))

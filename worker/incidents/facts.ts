@@ -9,6 +9,7 @@ import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { eventText } from "../object/events.ts";
 import { hasFilters, recordSuccessor } from "./doubts.ts";
+import { computeCoarsenessMs } from "./log-activity.ts";
 import type { IncidentRecord, Span } from "./record.ts";
 import type { WriteBlocker } from "./writability.ts";
 
@@ -45,6 +46,11 @@ const PROOF_TEXTS: Record<string, string> = {
   asserted: "an operator vouches for that",
 };
 
+/** Converts a time of the state machine's clock. */
+export function toWallTime(at: number, { live }: ClusterState): number {
+  return Math.round(live.wallMs - (live.at - at));
+}
+
 /**
  * Creates the record of a new incident. `last` is the state at the primary's last poll while clients could write, or
  * else the earliest state that this coordinator has.
@@ -55,7 +61,6 @@ export function beginRecord(
   last: ClusterState,
   now: ClusterState,
 ): IncidentRecord {
-  const toWallTime = (at: number, { live } = now): number => Math.round(live.wallMs - (live.at - at));
   const { reigns, settings } = last.durable;
   const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
   const hosts = Object.values(last.live.hosts);
@@ -69,7 +74,7 @@ export function beginRecord(
   const targets = hosts.flatMap(({ poll }) => poll.connector?.targets ?? []).filter((each) => each.member === member);
   return {
     id,
-    fromWallMs: toWallTime(sinceAt),
+    fromWallMs: toWallTime(sinceAt, now),
     toWallMs: null,
     isAtMost,
     cause,
@@ -124,13 +129,17 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
  * Moves the incident's start forward to the last write that a member reports. This applies only if the start is an
  * estimate, as it is after a coordinator outage.
  */
-export function recordLastWrite(record: IncidentRecord, { durable, live }: ClusterState): void {
+export function recordLastWrite(record: IncidentRecord, state: ClusterState): void {
+  const { durable, live } = state;
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};
   if (poll?.logGrewMsAgo === undefined || !record.isAtMost || poll.epochSeen > record.epoch) return;
   // A synchronous primary's log also grows from commits that still wait for acknowledgement, so its growth does not
   // prove that clients could write.
   if (poll.host === record.member && durable.durability === "sync") return;
-  const wallMs = Math.round(live.wallMs - (live.at - sentAt) - poll.logGrewMsAgo);
+  // A replica that was away receives old log when it returns.
+  if ((durable.identities[poll.host]?.startedWallMs ?? 0) > record.fromWallMs) return;
+  // The agent sees the growth only at its next probe.
+  const wallMs = toWallTime(sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state), state);
   if (wallMs > record.fromWallMs) moveStart(record, wallMs);
 }
 

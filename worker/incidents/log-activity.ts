@@ -5,6 +5,7 @@
  */
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
 import { positionNumber } from "#shared/domain/position.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { IncidentCause } from "./record.ts";
 
 /** A poll counts as late when it is overdue by this much. */
@@ -34,6 +35,11 @@ export interface Stall {
   fromAt: number;
   toAt: number;
   cause: IncidentCause;
+}
+
+/** By how much less exactly polls date a change than they do at the default interval. */
+export function computeCoarsenessMs({ durable }: ClusterState): number {
+  return Math.max(0, durable.settings.pollMs - DEFAULT_SETTINGS.pollMs);
 }
 
 export class LogActivity {
@@ -74,7 +80,11 @@ export class LogActivity {
   }
 
   /** Processes a poll from the primary, or from a replica that follows the primary's log. */
-  recordPoll({ durable, live: { at } }: ClusterState, { poll, sentAt }: LiveHost): void {
+  recordPoll(state: ClusterState, { poll, sentAt }: LiveHost): void {
+    const {
+      durable,
+      live: { at },
+    } = state;
     if (!poll.server?.position || poll.server.report.state !== "running") return;
     const [position, { epoch, settings }] = [positionNumber(poll.server.position), durable];
     const pause = this.#pause;
@@ -88,9 +98,14 @@ export class LogActivity {
     else if (position > this.#end.position) {
       const { checkedAt } = this.#end;
       const isPrompt = at - checkedAt <= settings.pollMs + LATE_POLL_MS;
-      const reportedAt = poll.logGrewMsAgo === undefined ? null : Math.max(checkedAt, sentAt - poll.logGrewMsAgo);
-      const grewAt = isPrompt ? (checkedAt + at) / 2 : reportedAt;
-      this.#recordGrowth(grewAt ?? checkedAt, at, grewAt !== null);
+      const reportedAt =
+        poll.logGrewMsAgo === undefined
+          ? null
+          : Math.max(checkedAt, sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state));
+      // Between rare polls the midpoint could be seconds off. The bounds are used instead, so that no pause is shortened.
+      const isRare = isPrompt && at - checkedAt > DEFAULT_SETTINGS.pollMs + LATE_POLL_MS;
+      const grewAt = isRare ? checkedAt : isPrompt ? (checkedAt + at) / 2 : reportedAt;
+      this.#recordGrowth(grewAt ?? checkedAt, at, { isExact: grewAt !== null, isRare });
     }
     this.#end = { epoch, position, checkedAt: at };
   }
@@ -104,8 +119,8 @@ export class LogActivity {
     this.#pause = { fromAt, disturbance: isDisturbed ? this.#disturbance : null };
   }
 
-  #recordGrowth(grewAt: number, seenAt: number, isExact: boolean): void {
-    const fromAt = this.#isIdle ? grewAt : this.growth.fromAt;
+  #recordGrowth(grewAt: number, seenAt: number, { isExact, isRare }: { isExact: boolean; isRare: boolean }): void {
+    const fromAt = !this.#isIdle ? this.growth.fromAt : isRare ? seenAt : grewAt;
     Object.assign(this.growth, { fromAt, toAt: grewAt, seenAt, isExact });
     this.#isIdle = false;
     // A single log record may come from the server itself, so it does not end the pause.

@@ -98,6 +98,6 @@ function roundToSeconds(fromWallMs: number, toWallMs: number): Span {
   return { fromWallMs: Math.floor(fromWallMs / 1_000) * 1_000, toWallMs: Math.ceil(toWallMs / 1_000) * 1_000 };
 }
 
-function formatSpan({ fromWallMs, toWallMs }: Span): string {
+export function formatSpan({ fromWallMs, toWallMs }: Span): string {
   return `from ${formatUtcDateTime(fromWallMs)} to ${formatUtcDateTime(toWallMs)} UTC`;
 }

@@ -96,7 +96,10 @@ export interface IncidentRecord {
   isFencedByOrder?: boolean;
   /** Why the primary's lease was not extended by the replicas' promises. */
   missingPromise?: string;
-  /** `open` counts the sessions that were open on the primary through connectors. Only a failover sets `cut`. */
-  sessions: { open: number; terminated?: number; moved?: number; cut?: CutCount[] };
+  /**
+   * `open` counts the sessions that were open on the primary through connectors, and is null if they did not all report
+   * just before. Only a failover sets `cut`.
+   */
+  sessions: { open: number | null; terminated?: number; moved?: number; cut?: CutCount[] };
   timeline: { atMs: number; text: string }[];
 }

@@ -5,16 +5,26 @@
  * Incidents cannot be computed from events afterwards. Events do not say when writes stopped or how current each
  * replica was, and they expire sooner.
  */
-import { lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
+import { hasReported, lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import type { MemberName } from "#shared/domain/names.ts";
 import { updateDoubts, recordLateWrites, recordNewLoss } from "./doubts.ts";
-import { beginRecord, endRecord, recordEvents, recordEvidence, recordLastWrite, widenRecord } from "./facts.ts";
+import {
+  beginRecord,
+  endRecord,
+  recordEvents,
+  recordEvidence,
+  recordLastWrite,
+  toWallTime,
+  widenRecord,
+} from "./facts.ts";
 import type { Stall } from "./log-activity.ts";
-import type { IncidentRecord } from "./record.ts";
+import { describeLoss } from "./loss-text.ts";
+import type { IncidentCause, IncidentRecord, Span } from "./record.ts";
 import { INCIDENTS_TRACKED, type IncidentTable } from "./table.ts";
 import { type WriteBlocker, maxPollGapMs, Writability } from "./writability.ts";
 
-/** If no member polls for this long beyond the poll interval, that time is recorded as not observed. */
+/** If nothing shows for this long beyond the poll interval whether clients can write, that time was not observed. */
 const GAP_MS = 4_000;
 /** Shorter commit waits are ignored, because a replica that reconnects is briefly not streaming. */
 const MIN_COMMIT_WAIT_MS = 1_000;
@@ -27,10 +37,14 @@ const MIN_STALL_MS = 1_500;
 export class IncidentRecorder {
   readonly #table: IncidentTable;
   readonly #findRequester: (op: number) => string | undefined;
-  #writability = new Writability();
+  #writability: Writability | null = null;
+  #isWritable = false;
   /** The cached records, newest first. It is null until they are loaded. */
   #records: IncidentRecord[] | null = null;
-  #isRecording = false;
+  /** The end of the newest gap in observation, or the start of the history. It is null until recording begins. */
+  #gapEndWallMs: number | null = null;
+  /** When an earlier instance of the coordinator last heard a member. */
+  #heardWallMs = 0;
   #lastWritable: ClusterState | null = null;
 
   constructor(table: IncidentTable, findRequester: (op: number) => string | undefined) {
@@ -40,7 +54,28 @@ export class IncidentRecorder {
 
   /** Drops the cached state. Call this after a transaction has failed, or the storage was replaced. */
   reload(): void {
-    [this.#records, this.#lastWritable, this.#writability] = [null, null, new Writability()];
+    [this.#records, this.#lastWritable, this.#writability] = [null, null, null];
+  }
+
+  /** Why clients cannot write, or may be unable to, as of the last step. Null if they can, or nothing is observed. */
+  get writeDoubt(): IncidentCause | null {
+    if (!this.#writability || this.#isWritable) return null;
+    const [newest] = this.#records ?? [];
+    return newest?.toWallMs === null ? newest.cause : (this.#writability.suspected?.cause ?? "no-primary");
+  }
+
+  /** Returns the gap in observation that lasts until now, if any. It is stored only when it ends. */
+  findOpenGap(state: ClusterState): Span | null {
+    const suspected = this.#isWritable ? null : this.#writability?.suspected;
+    return suspected ? this.#findGap(state, suspected.sinceAt, state.live.at) : null;
+  }
+
+  /** Lists the periods in which the member's unsettled losses were written, oldest first. */
+  listLossWindows(member: MemberName): Span[] {
+    return (this.#records ?? [])
+      .filter(({ doubts }) => doubts.some((doubt) => doubt.member === member && doubt.end === undefined))
+      .flatMap((record) => describeLoss(record).window ?? [])
+      .toReversed();
   }
 
   /**
@@ -48,24 +83,31 @@ export class IncidentRecorder {
    */
   observe(before: ClusterState, step: ClusterStep): void {
     const { state } = step;
-    if (state.durable.phase.kind === "founding" || state.durable.installation.supersededBy !== null) return;
+    if (state.durable.phase.kind === "founding" || state.durable.installation.supersededBy !== null)
+      return this.reload();
     if (!this.#records)
-      [this.#records, this.#isRecording] = [this.#table.list(INCIDENTS_TRACKED), this.#table.gaps().length > 0];
+      [this.#records, this.#gapEndWallMs] = [
+        this.#table.list(INCIDENTS_TRACKED),
+        this.#table.gaps().at(-1)?.toWallMs ?? null,
+      ];
     const records = this.#records;
-    // After a coordinator takeover, the clock `at` starts from 0 again.
-    if (state.live.originAt !== before.live.originAt) this.#writability = new Writability();
-    if (this.#isRecording) this.#recordGap(before, step);
-    const verdict = this.#writability.evaluate(before, state);
-    if (verdict === "writable" && !this.#isRecording) {
-      this.#table.addGap({ fromWallMs: 0, toWallMs: state.live.wallMs });
-      this.#isRecording = true;
-    }
-    if (!this.#isRecording) return;
+    const writability = (this.#writability ??= new Writability(findLeaseRenewalAt(before)));
+    if (this.#recordSilence(before, state)) writability.recordGap();
+    const doubtedAt = writability.suspected?.sinceAt;
+    const verdict = writability.evaluate(before, state);
+    this.#isWritable = verdict === "writable";
+    if (this.#isWritable && this.#gapEndWallMs === null) this.#addGap({ fromWallMs: 0, toWallMs: state.live.wallMs });
+    if (this.#gapEndWallMs === null) return;
     if (typeof verdict === "object" && records[0]?.toWallMs !== null) this.#begin(records, verdict, before, step);
-    if (verdict === "writable") this.#recordWritable(state);
-    this.#updateRecords(records, before, step, verdict === "writable");
-    const stall = this.#writability.log.takeStall();
+    if (this.#isWritable) this.#recordWritable(state);
+    this.#updateRecords(records, before, step, this.#isWritable);
+    const stall = writability.log.takeStall();
     if (stall && records[0]?.toWallMs !== null) this.#recordStall(records, stall, state);
+    if (doubtedAt === undefined) return;
+    // A doubt that ends without an incident leaves a gap, as when only the replicas have reported.
+    const fromAt = doubtedAt + before.live.originAt - state.live.originAt;
+    const gap = this.#findGap(state, fromAt, writability.suspected?.sinceAt ?? state.live.at);
+    if (gap) this.#addGap(gap);
   }
 
   /**
@@ -80,8 +122,12 @@ export class IncidentRecorder {
 
   #begin(records: IncidentRecord[], blocker: WriteBlocker, before: ClusterState, { state, events }: ClusterStep): void {
     if (blocker.cause === "commits-wait" && state.live.at - blocker.sinceAt < MIN_COMMIT_WAIT_MS) return;
-    const [previous] = records;
-    const record = beginRecord((previous?.id ?? 0) + 1, blocker, this.#lastWritable ?? before, state);
+    const [[previous], last] = [records, this.#lastWritable];
+    const record = beginRecord((previous?.id ?? 0) + 1, blocker, last ?? before, state);
+    const hosts = Object.keys(state.durable.identities).filter((host) => hasReported(state, host));
+    const isCounted =
+      last && last.live.wallMs >= (this.#gapEndWallMs ?? 0) && hosts.every((host) => last.live.hosts[host]);
+    if (!isCounted) record.sessions.open = null;
     record.fromWallMs = Math.min(state.live.wallMs, Math.max(record.fromWallMs, previous?.toWallMs ?? 0));
     record.by =
       events.find((event) => event.kind === "operator-command")?.by ??
@@ -94,11 +140,10 @@ export class IncidentRecorder {
    * blocked for longer than a symptom lasts, or with no symptom at all. That only shows once they write again.
    */
   #recordStall(records: IncidentRecord[], { fromAt, toAt, cause }: Stall, state: ClusterState): void {
-    const toWallTime = (at: number): number => Math.round(state.live.wallMs - (state.live.at - at));
     const [newest, previous] = records;
-    const toWallMs = toWallTime(toAt);
-    if (newest && (newest.toWallMs ?? 0) >= toWallTime(fromAt) - maxPollGapMs(state)) {
-      const fromWallMs = Math.max(toWallTime(fromAt), previous?.toWallMs ?? 0);
+    const toWallMs = toWallTime(toAt, state);
+    if (newest && (newest.toWallMs ?? 0) >= toWallTime(fromAt, state) - maxPollGapMs(state)) {
+      const fromWallMs = Math.max(toWallTime(fromAt, state), previous?.toWallMs ?? 0);
       this.#update(newest, (record) => widenRecord(record, { fromWallMs, toWallMs }));
     } else if (toAt - fromAt >= MIN_STALL_MS) {
       const record = beginRecord((newest?.id ?? 0) + 1, { cause, sinceAt: fromAt, isAtMost: true }, state, state);
@@ -119,7 +164,10 @@ export class IncidentRecorder {
     this.#update(open, (record) => {
       recordLastWrite(record, state);
       recordEvents(record, step);
-      if (this.#mayHaveWritten(record, before, state)) record.isAtMost = true;
+      const mayHaveWritten = this.#mayHaveWritten(record, before, state);
+      // After a long pause between polls, the end may have come earlier than it was seen.
+      const isEndVague = isWritable && state.live.at - lastMemberPollAt(before) > 2 * MIN_STALL_MS;
+      if (isEndVague || mayHaveWritten) record.isAtMost = true;
     });
     const moved = events.find((event) => event.kind === "sessions-moved");
     if (moved) {
@@ -159,7 +207,7 @@ export class IncidentRecorder {
 
   /** Whether clients may have written during this incident: the log kept growing, or no member reported for a while. */
   #mayHaveWritten({ fromWallMs }: IncidentRecord, before: ClusterState, state: ClusterState): boolean {
-    const { fromAt, toAt } = this.#writability.log.growth;
+    const { fromAt = 0, toAt = -Infinity } = this.#writability?.log.growth ?? {};
     const beganAt = state.live.at - (state.live.wallMs - fromWallMs);
     return (
       toAt - Math.max(fromAt, beganAt) >= MIN_STALL_MS || state.live.at - lastMemberPollAt(before) > maxPollGapMs(state)
@@ -168,22 +216,46 @@ export class IncidentRecorder {
 
   /**
    * Records a gap in observation at the first poll after an outage of the coordinator, or after a silence of all
-   * members.
+   * members. Returns whether there was one.
    */
-  #recordGap(before: ClusterState, { state, events }: ClusterStep): void {
-    const { at, wallMs, hosts } = state.live;
+  #recordSilence(before: ClusterState, state: ClusterState): boolean {
+    const { wallMs, hosts } = state.live;
+    const { poll } = Object.values(hosts).find((host) => host.poll !== before.live.hosts[host.poll.host]?.poll) ?? {};
+    if (!poll?.server || this.#gapEndWallMs === null) return false;
+    const { clocks, nonceClocks } = poll;
     const lastPollAt = lastMemberPollAt(before);
-    if (lastMemberPollAt(state) <= lastPollAt) return;
-    // A restarted coordinator does not know when the last poll came, so it uses the time for which the agent got no
-    // reply. If the agent has restarted too, it uses the time since the lease was last renewed. That is only the
-    // fallback, because a standby's copy of the lease can be several renewals old.
-    const { poll } = Object.values(hosts).find(({ handledAt }) => handledAt === at) ?? {};
-    const isNewAgent = events.some(({ kind }) => kind === "agent-started");
-    const awayMs = isNewAgent ? wallMs - (before.lease?.grantedWallMs ?? wallMs) : (poll?.unansweredMs ?? 0);
-    const gapMs = Math.round(lastPollAt === -Infinity ? awayMs : at - lastPollAt);
-    if (gapMs < state.durable.settings.pollMs + GAP_MS) return;
-    this.#table.addGap({ fromWallMs: wallMs - gapMs, toWallMs: wallMs });
-    this.#writability.recordGap(at - gapMs);
+    if (lastPollAt === -Infinity) {
+      // A restarted coordinator does not know when the last poll came. That was no earlier than the lease's renewal,
+      // and than the last reply to this agent, which the agent knows unless it has restarted too.
+      const agoMs = nonceClocks && Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs);
+      this.#heardWallMs = Math.max(
+        toWallTime(findLeaseRenewalAt(before), before),
+        Math.round(wallMs - (agoMs ?? Infinity)),
+      );
+    }
+    const fromWallMs = Math.max(this.#gapEndWallMs, this.#heardWallMs, toWallTime(lastPollAt, before));
+    if (!isGap(state, wallMs - fromWallMs)) return false;
+    this.#addGap({ fromWallMs, toWallMs: wallMs });
+    return true;
+  }
+
+  /** Returns the part of this period that no gap or incident covers yet, if it is long enough to count. */
+  #findGap(state: ClusterState, fromAt: number, toAt: number): Span | null {
+    const [newest] = this.#records ?? [];
+    if (this.#gapEndWallMs === null || newest?.toWallMs === null) return null;
+    const fromWallMs = Math.max(
+      toWallTime(fromAt, state),
+      this.#gapEndWallMs,
+      this.#heardWallMs,
+      newest?.toWallMs ?? 0,
+    );
+    const toWallMs = toWallTime(toAt, state);
+    return isGap(state, toWallMs - fromWallMs) ? { fromWallMs, toWallMs } : null;
+  }
+
+  #addGap(gap: Span): void {
+    this.#table.addGap(gap);
+    this.#gapEndWallMs = gap.toWallMs;
   }
 
   #update(record: IncidentRecord | undefined, change: (record: IncidentRecord) => unknown): void {
@@ -192,4 +264,13 @@ export class IncidentRecorder {
     change(record);
     if (JSON.stringify(record) !== before) this.#table.save(record);
   }
+}
+
+function isGap({ durable }: ClusterState, ms: number): boolean {
+  return ms >= durable.settings.pollMs + GAP_MS;
+}
+
+/** When the primary was last known to be alive, by its stored lease. Without one, that is the present. */
+function findLeaseRenewalAt({ lease, live }: ClusterState): number {
+  return live.at - Math.max(0, live.wallMs - (lease?.grantedWallMs || live.wallMs));
 }

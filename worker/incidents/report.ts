@@ -73,16 +73,18 @@ const SIGNS: Record<ExitSign, [brief: string, evidence: string]> = {
   "shutdown-request": ["shutdown request", "Its log says that it was asked to shut down."],
 };
 
-export function listIncidents(table: IncidentTable, wallMs: number): Incidents {
+/** `openGap` is the time up to now in which nothing was observed. */
+export function listIncidents(table: IncidentTable, wallMs: number, openGap: Span | null): Incidents {
   const incidents = table.list().map((record) => toIncidentLine(record, wallMs));
-  const [start, ...gaps] = table.gaps();
+  const [start, ...gaps] = table.gaps().concat(openGap ?? []);
   if (!start) return { availability: null, unobserved: [], incidents };
   const oldestMs = incidents[INCIDENTS_KEPT - 1]?.fromWallMs ?? 0;
   const period = { fromWallMs: Math.max(start.toWallMs, wallMs - AVAILABILITY_WINDOW_MS, oldestMs), toWallMs: wallMs };
   const downMs = (isPlanned: boolean): number =>
     overlapMs(incidents.filter((each) => each.isPlanned === isPlanned).map(toSpan), period);
   const [plannedMs, unplannedMs] = [downMs(true), downMs(false)];
-  const share = 1 - (plannedMs + unplannedMs) / Math.max(1, wallMs - period.fromWallMs);
+  const lostMs = overlapMs([...incidents.map(toSpan), ...gaps], period);
+  const share = 1 - lostMs / Math.max(1, wallMs - period.fromWallMs);
   // Rounded down, so that any outage shows.
   const percent = Math.max(0, Math.floor(share * 1e6) / 1e4);
   return {
@@ -179,6 +181,7 @@ function describeSessions({ member, fencedWallMs, sessions }: IncidentRecord): s
   if (terminated !== undefined)
     return `Terminated on ${member}: ${terminated}.${moved === undefined ? "" : ` Moved by connectors: ${moved}.`}`;
   if (fencedWallMs === null) return "Interrex has terminated none on the server.";
+  if (open === null) return `All on ${member} were cut. How many is not known.`;
   return `All on ${member} were cut: ${open} through connectors at their last report, and any direct ones.`;
 }
 
@@ -192,7 +195,7 @@ function listUnknowns(record: IncidentRecord, unobservedMs: number): string[] {
   const found = [
     isAtMost && "Exactly when writes stopped and resumed: clients may have been able to write for a part of that time.",
     unobservedMs > 0 &&
-      `What happened for ${formatDurationInTwoUnits(unobservedMs)}, in which the coordinator was away, or heard no member.`,
+      `What happened for ${formatDurationInTwoUnits(unobservedMs)}, in which the coordinator was away, or lacked reports.`,
     isUnexplained && cause === "agent-silent" && `Why ${member} fell silent: ${suspects}.`,
     isUnexplained &&
       cause === "server-died" &&
@@ -205,9 +208,12 @@ function toSpan({ fromWallMs, durationMs }: IncidentLine): Span {
   return { fromWallMs, toWallMs: fromWallMs + durationMs };
 }
 
-function overlapMs(spans: readonly Span[], { fromWallMs, toWallMs }: Span): number {
-  return spans.reduce(
-    (sum, span) => sum + Math.max(0, Math.min(span.toWallMs, toWallMs) - Math.max(span.fromWallMs, fromWallMs)),
-    0,
-  );
+/** How much of the period the spans cover. Time that several cover counts once. */
+function overlapMs(spans: readonly Span[], period: Span): number {
+  let [sum, reachedMs] = [0, period.fromWallMs];
+  for (const { fromWallMs, toWallMs } of spans.toSorted((a, b) => a.fromWallMs - b.fromWallMs)) {
+    sum += Math.max(0, Math.min(toWallMs, period.toWallMs) - Math.max(fromWallMs, reachedMs));
+    reachedMs = Math.max(reachedMs, toWallMs);
+  }
+  return sum;
 }

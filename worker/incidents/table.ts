@@ -1,4 +1,4 @@
-/** Stores the incidents, and the gaps in observation during which no member reported to the coordinator. */
+/** Stores the incidents, and the gaps in observation, in which the coordinator could not tell whether clients could write. */
 import type { IncidentRecord, Span } from "./record.ts";
 
 export const INCIDENTS_KEPT = 1_000;
@@ -35,7 +35,7 @@ export class IncidentTable {
   }
 
   /**
-   * Lists the periods in which no member reported, oldest first. The first entry is special: its end marks where the
+   * Lists the gaps in observation, oldest first. The first entry is special: its end marks where the
    * stored history begins.
    */
   gaps(): Span[] {

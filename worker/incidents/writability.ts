@@ -4,13 +4,14 @@
  * stopped too.
  *
  * An incident is dated back to its first symptom, or to the last write that a member has seen, and is called an upper
- * bound if clients may have written meanwhile. Time in which the coordinator heard no member is stated apart.
+ * bound if clients may have written meanwhile. Time of which the coordinator can tell nothing is stated apart.
  * Spec: INCIDENT-1
  */
+import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
-import { LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } from "./log-activity.ts";
+import { computeCoarsenessMs, LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } from "./log-activity.ts";
 import type { IncidentCause } from "./record.ts";
 
 const COMMIT_HANG_MS = 2_000;
@@ -32,19 +33,31 @@ interface Symptom {
 }
 
 export class Writability {
-  readonly log = new LogActivity();
+  log = new LogActivity();
   /** What may have blocked writes since they were last seen to be possible. */
   #suspected: WriteBlocker | null = null;
+  /** The primary's last poll while clients could write. */
+  #confirmedAt: number;
 
-  /** Records that no member has reported to the coordinator since `fromAt`. */
-  recordGap(fromAt: number): void {
-    this.#suspected ??= { cause: "no-primary", sinceAt: fromAt, isAtMost: true };
+  /** A new instance of the coordinator knows only that writes were possible at `confirmedAt`. */
+  constructor(confirmedAt: number) {
+    this.#confirmedAt = confirmedAt;
+    this.recordGap();
+  }
+
+  get suspected(): WriteBlocker | null {
+    return this.#suspected;
+  }
+
+  /** Records that reports are missing, so that writes may have stopped at any time since they were last confirmed. */
+  recordGap(): void {
+    this.#suspected ??= { cause: "agent-silent", sinceAt: this.#confirmedAt, isAtMost: true };
   }
 
   evaluate(before: ClusterState, state: ClusterState): WriteBlocker | "writable" | "unknown" {
     const { phase, durability } = state.durable;
-    const { at } = state.live;
-    const since = { sinceAt: at, isAtMost: false, ...this.#suspected };
+    const { at, hosts, originAt } = state.live;
+    if (originAt !== before.live.originAt) this.#restartClock(originAt - before.live.originAt);
     const closed = findClosedCause(state);
     const isAnyReporting = listMemberHosts(state).some((host) => isOnTime(state, host));
     const primary = "primary" in phase ? phase.primary : null;
@@ -55,17 +68,31 @@ export class Writability {
     const polled = listMemberHosts(state).find(({ poll }) => poll !== before.live.hosts[poll.host]?.poll);
     // A synchronous primary's log also grows from commits that still wait for acknowledgement. Only its replicas' logs
     // show what was acknowledged.
-    const trustsPrimary = durability !== "sync" || symptom?.cause === "commits-wait";
+    const trustsPrimary =
+      durability !== "sync" || polled?.poll.server?.sync?.k === 0 || symptom?.cause === "commits-wait";
     if (polled && (polled.poll.host === primary ? trustsPrimary : isFollowing(polled, primary)))
       this.log.recordPoll(state, polled);
     const disturbance = closed ?? symptom?.cause ?? (polled && isDisturbed(before, state, polled) ? "disturbed" : null);
     if (disturbance !== null) this.log.recordDisturbance(at, disturbance);
 
+    // An agent polls at once when its server dies, but a refusal of writes waits for its next poll.
+    const isFoundLate = symptom?.cause === "writes-refused" && computeCoarsenessMs(state) > 0;
+    if (!isAnyReporting || isFoundLate || (polled && couldNotReport(before, polled))) this.recordGap();
+    const since = { sinceAt: at, isAtMost: false, ...this.#suspected };
     if (closed !== null) return { ...since, cause: closed };
     if (!isAnyReporting) return "unknown";
     if (symptom) return this.#evaluateSymptom(state, symptom, since);
     this.#suspected = null;
+    this.#confirmedAt = hosts[primary ?? ""]?.handledAt ?? at;
     return "writable";
+  }
+
+  /** After a coordinator takeover, the clock `at` starts from 0 again. A suspicion outlasts that. */
+  #restartClock(elapsedMs: number): void {
+    this.log = new LogActivity();
+    this.#confirmedAt -= elapsedMs;
+    if (this.#suspected) this.#suspected = { ...this.#suspected, sinceAt: this.#suspected.sinceAt - elapsedMs };
+    this.recordGap();
   }
 
   #evaluateSymptom(
@@ -75,14 +102,17 @@ export class Writability {
   ): WriteBlocker | "writable" | "unknown" {
     const { growth, wasSteady } = this.log;
     const isGrowing = state.live.at - growth.seenAt <= maxPollGapMs(state);
-    const isDated = wasSteady && growth.isExact && growth.toAt >= sinceAt - HANG_DETECTION_MS;
+    const coarsenessMs = computeCoarsenessMs(state);
+    const isDated = wasSteady && growth.isExact && growth.toAt >= sinceAt - HANG_DETECTION_MS - coarsenessMs;
     const earliestAt = Math.max(growth.toAt, Math.min(sinceAt, since.sinceAt));
     // A primary that does not report may still serve its clients, unless its commits wait for replicas.
     const isSilent = cause === "agent-silent" || cause === "unresponsive";
     const isAtMost = isSilent ? !isDated || state.durable.durability !== "sync" : !isDated && since.isAtMost;
     const isEnded = isProof && (cause === "server-died" || cause === "commits-wait" || cause === "writes-refused");
-    const datedAt = isDated && !(isEnded && isGrowing) ? growth.toAt : earliestAt;
-    this.#suspected = { cause, sinceAt: datedAt, isAtMost: isAtMost || isUpperBound };
+    const isDatedByLog = isDated && !(isEnded && isGrowing);
+    const isCoarse = coarsenessMs > 0 && (isDatedByLog || since.isAtMost || (cause === "commits-wait" && !isProof));
+    const datedAt = isDatedByLog ? growth.toAt : earliestAt;
+    this.#suspected = { cause, sinceAt: datedAt, isAtMost: isAtMost || isUpperBound || isCoarse };
     if (isGrowing && !isEnded) return wasSteady && growth.fromAt >= sinceAt ? "writable" : "unknown";
     return isProof || isDated ? this.#suspected : "unknown";
   }
@@ -104,6 +134,12 @@ function isFollowing({ poll }: LiveHost, primary: string | null): boolean {
   return receiver !== undefined && "upstream" in receiver && primary !== null && receiver.upstream === primary;
 }
 
+/** Whether the agent could not report for a while, so that what this poll shows may have begun earlier. */
+function couldNotReport(before: ClusterState, { poll }: LiveHost): boolean {
+  const previous = before.live.hosts[poll.host];
+  return poll.unansweredMs !== undefined || (previous !== undefined && !isSameStart(previous.poll, poll));
+}
+
 /** Whether this poll shows that its host was paused, or that packets were lost. */
 function isDisturbed(before: ClusterState, state: ClusterState, { poll, handledAt }: LiveHost): boolean {
   const previous = before.live.hosts[poll.host];
@@ -120,7 +156,9 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
     return { cause: "agent-silent", sinceAt: host?.handledAt ?? at, isProof: false };
   const { commitWaitMs, acceptWaitMs, noSpaceMs } = server.health;
   if (server.report.state === "stopped") return { cause: "server-died", sinceAt: host.handledAt, isProof: true };
-  if (server.phase === "fencing") return { cause: "no-primary", sinceAt: host.handledAt, isProof: true };
+  // A coordinator that is taking over ends no reign, so it can hear of a primary that has already closed.
+  if (server.phase === "fencing" || server.phase === "closed")
+    return { cause: "no-primary", sinceAt: host.handledAt, isProof: true };
   const refusal = writeRefusal(state, primary);
   if (refusal) return { cause: "writes-refused", sinceAt: refusal.seenAt, isProof: true, isAtMost: !refusal.isTotal };
   const waits = [

@@ -385,7 +385,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       failedRecoveries(this.#store, state),
       found.value.problems,
     );
+    const { writeDoubt } = found.value.incidents;
     const value = this.#versions.addTo(withTransactions(status, this.#store, state));
+    if (writeDoubt !== null) value.writesInDoubt = writeDoubt;
     // The status must not fail because the dry run of a command has thrown.
     const accepted = withAccepts && attempt("trial of commands", () => acceptedCommands(state));
     return { ok: true, value: accepted && accepted.ok ? { ...value, accepts: accepted.value } : value };
@@ -572,8 +574,10 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   incidents(caller: Caller): RpcResult<Incidents> {
     const status = this.status(caller);
     if (!status.ok) return status;
-    const pollMs = this.#dataservice?.state.durable.settings.pollMs ?? 0;
-    const incidents = listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now());
+    const service = this.#dataservice;
+    const pollMs = service?.state.durable.settings.pollMs ?? 0;
+    const openGap = service?.incidents.findOpenGap(service.state) ?? null;
+    const incidents = listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now(), openGap);
     return { ok: true, value: { ...incidents, ...describeResolution(pollMs) } };
   }
 

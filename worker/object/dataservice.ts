@@ -55,8 +55,8 @@ export interface ConfirmedChange<T> {
 
 export class Dataservice {
   readonly problems: ProblemWatch;
+  readonly incidents: IncidentRecorder;
   readonly #silences: Silences;
-  readonly #incidents: IncidentRecorder;
   readonly #standbyAlerts: StandbyAlerts;
   readonly #storage: DurableObjectStorage;
   readonly #store: Store;
@@ -94,15 +94,15 @@ export class Dataservice {
       disable: (webhook, why) => disableWebhook(store, webhook, { why, wallMs: clock.read().wallMs }),
     });
     this.#instance = store.nextInstance();
-    this.problems = new ProblemWatch(store, (change) => this.#transaction(change), site);
+    this.incidents = new IncidentRecorder(store.incidents, (op) => store.operation(op)?.by);
+    this.problems = new ProblemWatch(store, (change) => this.#transaction(change), { site, incidents: this.incidents });
     this.#silences = new Silences(store, (change) => this.#transaction(change));
-    this.#incidents = new IncidentRecorder(store.incidents, (op) => store.operation(op)?.by);
     this.#shell = new CoordinatorShell(
       {
         clock,
         step: (before, event) => {
           const next = step(before, event);
-          attempt("incident", () => this.#incidents.observe(before, next));
+          attempt("incident", () => this.incidents.observe(before, next));
           return next;
         },
         store: (before, next, { wallMs }) =>
@@ -155,7 +155,7 @@ export class Dataservice {
       this.#shell.continueOn(this.#store.load());
       this.problems.reload();
       this.#silences.reload();
-      this.#incidents.reload();
+      this.incidents.reload();
       this.#deliverer.reset();
     };
     const wasActive = this.referral !== null && this.state.durable.installation.standing !== "unconfirmed";
@@ -195,7 +195,7 @@ export class Dataservice {
       ),
     );
     if (!done.ok) {
-      this.#incidents.reload();
+      this.incidents.reload();
       return done;
     }
     const { answer, hasAdvanced, state } = done.value;

@@ -15,6 +15,8 @@ import { recentMs } from "#shared/core/cluster/replication.ts";
 import type { ClockReading } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { findAttachedIncident } from "../incidents/attached.ts";
+import { formatSpan } from "../incidents/loss-text.ts";
+import type { IncidentRecorder } from "../incidents/recorder.ts";
 import { failedRecoveries } from "./operations.ts";
 import type { Store } from "./store.ts";
 
@@ -28,14 +30,20 @@ const FIRST_SILENT_REVIEW_MS = 40_000;
 
 export class ProblemWatch implements ProblemContext {
   readonly coordinatorSite: CoordinatorSite;
+  readonly describeLossWindows: (member: string) => string[];
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;
   #raised: RaisedProblems;
   /** When the problems that are not announced yet were last compared with the stored ones. */
   #comparedWallMs = 0;
 
-  constructor(store: Store, transaction: (change: () => void) => void, coordinatorSite: CoordinatorSite) {
-    this.coordinatorSite = coordinatorSite;
+  constructor(
+    store: Store,
+    transaction: (change: () => void) => void,
+    { site, incidents }: { site: CoordinatorSite; incidents: IncidentRecorder },
+  ) {
+    this.coordinatorSite = site;
+    this.describeLossWindows = (member) => incidents.listLossWindows(member).map(formatSpan);
     this.#store = store;
     this.#transaction = transaction;
     this.#raised = store.raised();

@@ -35,7 +35,8 @@ export function summarizeLossProblem({ severity, facts = {} }: ProblemLine): Los
   // hidden.
   const amounts = counts.length > 0 && counts.length === losses.length ? counts : losses;
   const caveat = list("causes").length > 0 ? ". Its log may not hold them all" : "";
-  return { tone, text: `${text} on ${list("writers").join(", ")}: ${amounts.join(", and ")}${caveat}` };
+  const when = list("windows").length > 0 ? `, made ${list("windows").join(" and ")}` : "";
+  return { tone, text: `${text} on ${list("writers").join(", ")}${when}: ${amounts.join(", and ")}${caveat}` };
 }
 
 /**
@@ -43,7 +44,8 @@ export function summarizeLossProblem({ severity, facts = {} }: ProblemLine): Los
  * whether the last incident lost writes, a line that says so comes first. If there is no unacknowledged loss, the only
  * line says whether a recent incident lost writes.
  */
-export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: IncidentLine | null): LossLine[] {
+export function lossLines(status: Status, last: IncidentLine | null): LossLine[] {
+  const { problems = [], wallMs = Date.now(), coordinator, writesInDoubt } = status;
   const losses = problems.filter(({ code }) => code === "writes-lost");
   const open = losses.map(summarizeLossProblem);
   if (!last || wallMs - (last.toWallMs ?? wallMs) > RECENT_MS) return open;
@@ -52,6 +54,9 @@ export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: 
   if (last.loss.verdict === "unknown" && !losses.some(({ member }) => member === last.oldPrimary))
     return [ongoing, ...open.map((loss) => ({ tone: loss.tone, text: `Earlier: ${loss.text}` }))];
   if (open.length > 0) return open;
+  // The last incident's good verdict says nothing about what may be happening now, or what another coordinator knows.
+  const isCurrent = coordinator.state === "online" && (writesInDoubt === undefined || last.toWallMs === null);
+  if (tone === "good" && !isCurrent) return [];
   if (last.toWallMs === null) return [ongoing];
   return [
     { tone, text: `${text} in the incident ${formatDurationInAnyUnit(Math.max(0, wallMs - last.toWallMs))} ago` },

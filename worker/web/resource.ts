@@ -7,8 +7,8 @@ import { keepFresh, listenToInput } from "./refresh.ts";
 export interface ResourceSource {
   api: Api;
   service: string;
-  /** The id of the newest event. A new event triggers a refresh, because it may have changed any resource. */
-  eventId: number;
+  /** Changes with each event, and with anything else that may have changed a resource. That triggers a refresh. */
+  version: string;
 }
 
 interface Resource<T> {
@@ -27,7 +27,7 @@ const MAX_PAUSE_MS = 120_000;
  * read if `path` is null.
  */
 export function useResource<T>(
-  { api, service, eventId }: ResourceSource,
+  { api, service, version }: ResourceSource,
   path: string | null,
   everyMs = 10_000,
 ): Resource<T> {
@@ -46,7 +46,7 @@ export function useResource<T>(
     };
     keepFresh(read, { minMs: everyMs, maxMs: MAX_PAUSE_MS, delayMs: known.path === path ? DEBOUNCE_MS : 0, signal });
     return () => unwanted.abort();
-  }, [api, service, path, eventId]);
+  }, [api, service, path, version]);
   return known.path === path ? known : {};
 }
 

@@ -22,7 +22,7 @@ const INACTIVE_VERDICTS: Record<NonNullable<Status["coordinator"]["standing"]>, 
 };
 
 export function computeWriteVerdict(status: Status): WriteVerdict {
-  const { primary, dataservice, operation, problems = [] } = status;
+  const { primary, dataservice, operation, writesInDoubt, problems = [] } = status;
   if (problems.some(({ code }) => code === "standby-waits"))
     return { tone: "bad", headline: "The standby cannot take over: writes may have stopped" };
   if (status.coordinator.standing) return INACTIVE_VERDICTS[status.coordinator.standing];
@@ -36,10 +36,9 @@ export function computeWriteVerdict(status: Status): WriteVerdict {
       return { tone: "busy", headline: "Clients wait for a new primary" };
     return { tone: "bad", headline: "Nobody can write" };
   }
-  if (problems.some(({ code }) => code === "primary-silent")) {
-    const tone = status.policy === "automatic" ? "busy" : "bad";
-    return { tone, headline: `Writes may have stopped: ${primary} is silent` };
-  }
+  const silence = `Writes may have stopped: ${primary} is silent`;
+  if (problems.some(({ code }) => code === "primary-silent"))
+    return { tone: status.policy === "automatic" ? "busy" : "bad", headline: silence };
   if (problems.some(({ code }) => code === "primary-not-writable"))
     return { tone: "bad", headline: "Nobody can write" };
   if (problems.some(({ code }) => code === "not-accepting")) {
@@ -49,6 +48,11 @@ export function computeWriteVerdict(status: Status): WriteVerdict {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }
   if (problems.some(isOutage)) return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
+  // A problem is listed only once it is fairly certain. The headline stops being green as soon as a report is overdue.
+  if (writesInDoubt === "agent-silent") return { tone: "busy", headline: silence };
+  if (writesInDoubt === "commits-wait")
+    return { tone: "busy", headline: `Commits on ${primary} may wait for a replica` };
+  if (writesInDoubt !== undefined) return { tone: "busy", headline: `Clients may be unable to write to ${primary}` };
   return { tone: "good", headline: `Clients can write to ${primary}` };
 }
 

@@ -7,7 +7,7 @@ import { listProblems } from "./problems.ts";
 import { installationProblem, isolationProblem } from "./problems/dataservice.ts";
 import { listForecasts, isRiskExplained, isCausedBySettings } from "./problems/forecasts.ts";
 import { isCheckUnknown, type CheckedProblem, buildCheckedView, keepConfirmedResults } from "./problems/host-checks.ts";
-import type { FailedRecovery } from "./problems/member.ts";
+import { type FailedRecovery, lostWritesProblem } from "./problems/member.ts";
 import { isRaised, NONE_RAISED, type RaisedProblems, type UnlistedProblems } from "./problems/raised.ts";
 import { listRisks } from "./problems/risks.ts";
 import { type CoordinatorSite, evaluatePlacement } from "./problems/sites.ts";
@@ -20,6 +20,8 @@ import { asIfManaged, isWatched } from "./watch/observed.ts";
 export interface ProblemContext {
   coordinatorSite: CoordinatorSite;
   raised: RaisedProblems;
+  /** When the lost writes of a member were made, by the records of incidents. */
+  describeLossWindows?: (member: string) => string[];
 }
 
 export const NO_PROBLEM_CONTEXT: ProblemContext = { coordinatorSite: null, raised: NONE_RAISED };
@@ -35,10 +37,13 @@ export interface ProblemList {
 export function buildProblemList(
   stored: ClusterState,
   failures: readonly FailedRecovery[],
-  { coordinatorSite, raised }: ProblemContext,
+  { coordinatorSite, raised, describeLossWindows }: ProblemContext,
 ): ProblemList {
   const { checks } = stored.live;
-  const present = listProblems(stored, failures);
+  const present = listProblems(stored, failures).map((problem) => {
+    const record = problem.code === "writes-lost" ? stored.durable.members[problem.member ?? ""] : undefined;
+    return (record && lostWritesProblem(stored, record, describeLossWindows?.(record.name))) ?? problem;
+  });
   if (installationProblem(stored) ?? isolationProblem(stored))
     return { listed: present, found: present, unlisted: { problems: [], unchecked: [] } };
   const state = asIfManaged(stored);

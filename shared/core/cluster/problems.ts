@@ -38,7 +38,7 @@ import { hostBlockers } from "./watch/blockers.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
- * A coordinator that hears none of several members says only that, because it may itself be cut off. Spec: STATE-6
+ * A coordinator that hears none of several members blames none of them, because it may itself be cut off. Spec: STATE-6
  */
 export function listProblems(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = [...revokedProblems(state), ...refusedProblems(state)];
@@ -46,8 +46,10 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
   // After another coordinator has taken over, this one refuses every agent. That is not the agents' fault, so these
   // refusals are not listed.
   const isSuperseded = state.durable.installation.supersededBy !== null;
-  if (coordinatorProblem)
-    return [coordinatorProblem, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
+  const losses = Object.values(state.durable.members).flatMap((record) => lostWritesProblem(state, record) ?? []);
+  if (coordinatorProblem && isSuperseded)
+    return [coordinatorProblem, ...refused.filter(({ code }) => code !== "coordinator-superseded")];
+  if (coordinatorProblem) return [coordinatorProblem, ...refused, ...losses];
   if (isWatched(state)) {
     const watched = watchedProblems(state).filter(
       ({ code, member }) => code !== "watched-silent" || !hasProblemFor(refused, member ?? ""),
@@ -78,7 +80,7 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
     ),
     ...refused,
     ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
-    ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
+    ...losses,
     ...hostBlockers(state),
     ...configProblems(state),
     syncSiteProblem(state),

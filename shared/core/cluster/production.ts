@@ -12,8 +12,10 @@ import {
   type ProductionItem,
   type ProductionTopic,
   type ShellCommand,
+  UNKNOWN_LACK,
 } from "../../domain/production.ts";
 import { TEAMS_ADVICE } from "../../domain/teams.ts";
+import { isReporting } from "./datasources.ts";
 import { describeStandby } from "./identity/standby.ts";
 import { backupSummary, backupWarnings } from "./problems/backups.ts";
 import type { ClusterState } from "./state.ts";
@@ -213,6 +215,20 @@ const CHECKS: Record<ProductionTopic, (state: ClusterState, context: ProductionC
   "coordinator-backup": checkCoordinatorBackup,
 };
 
+/** These topics rest on what the members report. */
+const REPORTED_TOPICS: ReadonlySet<ProductionTopic> = new Set(["durability", "rebuilds", "sessions", "backups"]);
+/** These lacks are settings of the coordinator, and so are known without any report. */
+const STORED_LACKS: ReadonlySet<string | null> = new Set(["no-replica", "asynchronous", "no-auto-rebuild"]);
+
+/** Checks one topic. An old report confirms nothing, and a missing one does not show that something is lacking. */
+function checkTopic(topic: ProductionTopic, state: ClusterState, context: ProductionContext): TopicResult {
+  const result = CHECKS[topic](state, context);
+  const silent = Object.keys(state.durable.members).filter((name) => !isReporting(state, name));
+  if (!REPORTED_TOPICS.has(topic) || STORED_LACKS.has(result.lacks) || silent.length === 0) return result;
+  if (result.lacks !== null && silent.every((name) => state.live.hosts[name])) return result;
+  return unmet(UNKNOWN_LACK, `There is no current report from ${joinWithAnd(silent)}.`);
+}
+
 export function evaluateProduction(state: ClusterState, context: ProductionContext): ProductionItem[] {
-  return PRODUCTION_TOPICS.map((topic) => Object.assign({ topic }, CHECKS[topic](state, context)));
+  return PRODUCTION_TOPICS.map((topic) => Object.assign({ topic }, checkTopic(topic, state, context)));
 }

@@ -932,6 +932,8 @@ export interface RefusedAgent {
   startCount: number;
   systemId: string | null;
   server: Poll["server"];
+  /** Another agent was admitted as this host between two of these refusals. */
+  hasRival: boolean;
   /** Set if the agent runs another engine than the dataservice: the one that it should run. */
   needed?: EngineName;
 }

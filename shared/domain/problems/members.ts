@@ -295,7 +295,9 @@ const LOSS_EXAMPLE = {
   member: "db1",
   /** The members that had the lost writes. When a member is removed, its losses are passed on to `member`. */
   writers: ["db1"] as readonly string[],
-  losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
+  /** When the writes were made, if an incident says so. */
+  windows: [] as readonly string[],
+  losses: ["568 bytes, found at 2026-03-14T02:10:07Z"] as readonly string[],
   /** Why the member's log may be missing some of the writes. */
   causes: [] as readonly string[],
   /** The agent's report of each rebuild. */
@@ -308,18 +310,39 @@ const LOSS_EXAMPLE = {
   /** An automatic rebuild found the loss, so the host keeps the saved data until an operator acknowledges the loss. */
   isHeld: false as boolean,
   isRebuilt: true as boolean,
+  /** The member is out of service, and still has the data directory with the writes. */
+  isRetrievable: false as boolean,
 };
 
-function describeSavedWrites({ member, causes, saved, reports, isHeld, isRebuilt }: typeof LOSS_EXAMPLE): string {
-  if (causes.length > 0) {
-    const kept = saved.length > 0 ? `What ${member} had is saved in ${joinWithAnd(saved)}. ` : "";
-    const rest = isRebuilt ? kept : `A rebuild of ${member} first saves what it has. `;
-    return `No log lists them all: compare the primary's data with your applications' own records, for the time that \`incidents\` states. ${rest}`;
-  }
-  if (saved.length > 0) return `On its host they are saved in ${joinWithAnd(saved)}. `;
-  if (!isRebuilt) return `A rebuild of ${member} saves them first, and says what they are. `;
-  if (!isHeld || reports.length > 0) return "";
-  return "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted. ";
+/**
+ * Lists the shell commands that print the saved writes. Agents of all versions name them, or the directory of the saved
+ * WAL, only in the text of their report.
+ */
+function listReadCommands(reports: readonly string[]): string[] {
+  return reports.flatMap((report) => {
+    const [, command] = /To read them: (`[^`]+`)/.exec(report) ?? [];
+    const [, directory] = /; the WAL beyond .* is kept in (\/[\w./-]+)$/.exec(report) ?? [];
+    return command ?? (directory ? `\`cat ${directory}/README ${directory}/records-*\`` : []);
+  });
+}
+
+function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
+  const { member, causes, saved, reports, isHeld, isRebuilt, isRetrievable } = facts;
+  const commands = listReadCommands(reports);
+  const isUnlisted = causes.length > 0 || (!isRebuilt && !isRetrievable);
+  const isMissing = isHeld && isRebuilt && saved.length + reports.length === 0;
+  const sentences = [
+    isUnlisted &&
+      "No log lists them all: compare the primary's data with your applications' own records, for the time that `incidents` states.",
+    saved.length > 0 && `On its host they are saved in ${joinWithAnd(saved)}.`,
+    commands.length > 0 && `To read them, run ${joinWithAnd(commands)} on that host, as root.`,
+    isMissing &&
+      "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted.",
+    isRetrievable &&
+      advise`To retrieve them, run ${recoverCommand(member)} once its agent reports: the rebuild saves them, and \`ls\` then says how to read them.`,
+  ].filter((sentence) => sentence !== false);
+  const [first = `Look for them in the data that the rebuild of ${member} has kept on its host.`, ...rest] = sentences;
+  return rest.reduce((all, next) => advise`${all} ${next}`, first);
 }
 
 const replicaRow = defineRows({ member: "db2" });
@@ -437,13 +460,14 @@ export const MEMBER_PROBLEMS = {
     note: "The member stays out.",
   }),
   "writes-lost": defineRows(LOSS_EXAMPLE)({
-    detail: ({ writers, losses, causes, reports, isCertain }) => {
+    detail: ({ writers, windows, losses, causes, reports, isCertain }) => {
+      const when = windows.length > 0 ? [`Check the writes ${joinWithAnd(windows)}.`] : [];
       const lost = `${joinWithAnd(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${joinWithAnd(losses)}.`;
       const why = causes.length > 0 ? [`Its log may not hold them, because ${joinWithAnd(causes)}.`] : [];
-      return [lost, ...why, ...reports.map((report) => withFullStop(`Rebuilt by ${report}`))].join(" ");
+      return [...when, lost, ...why, ...reports.map((report) => withFullStop(`Rebuilt by ${report}`))].join(" ");
     },
     remedy: (facts) =>
-      advise`${describeSavedWrites(facts)}Retrieve the data you need, then run ${rex(`datasource ${facts.member} acknowledge`)}.`,
+      advise`${describeRetrieval(facts)} When you have the data you need, run ${rex(`datasource ${facts.member} acknowledge`)}.`,
     severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
     note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. `incidents` says from when to when writes are in doubt. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks, unless its log may lack commits.",
   }),
@@ -513,10 +537,15 @@ const genericRefusalRow = (code: string, note: string) =>
   });
 
 export const REFUSAL_PROBLEMS = {
+  "agent-restarted": refusalRow({
+    detail: ({ host }) =>
+      `A new agent reports as ${host}, as after a reboot. It has to wait for some seconds, in case the previous one still runs.`,
+    severity: "info",
+    note: "It ends when the previous agent has missed two polls, or becomes `second-agent` if that one still reports.",
+  }),
   "second-agent": refusalRow({
     detail: ({ host }) => `Two agents report as ${host}. The coordinator listens to one of them and refuses the other.`,
-    remedy: ({ host }) =>
-      `If ${host} was only just restarted, wait some seconds. Otherwise a copy of the machine is running: shut it down.`,
+    remedy: () => "Look for a second agent on that host. Otherwise a copy of the machine is running: shut it down.",
     severity: "warning",
     note: "One of them is still accepted.",
   }),

@@ -1,4 +1,5 @@
 /** One dataservice meets one trouble after another: what it does about each, and what its operator reads. */
+import { execSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Client } from "pg";
@@ -176,6 +177,9 @@ test("the rows that this failover has lost stand in `ls` after `recover`, with t
   expect(await cluster.rex(["datasource", FIRST_PRIMARY, "recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   expect((await typed("ls")).screen).toMatch(/1 commit at .* UTC, with changes to postgres\.public\.kept\) is kept in/);
+  const { remedy = "" } = (await cluster.status()).problems?.find(({ code }) => code === "writes-lost") ?? {};
+  const [, command = "false"] = /To read them, run `([^`]+)`/.exec(remedy) ?? [];
+  expect(execSync(command, { encoding: "utf8", maxBuffer: 2 ** 28 })).toMatch(/pg_waldump --path[^]*COMMIT/);
   expect(await cluster.rex(["datasource", FIRST_PRIMARY, "acknowledge"])).toMatchObject({ status: 0 });
   expect(hasProblem(await cluster.status(), "writes-lost")).toBe(false);
 });

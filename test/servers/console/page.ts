@@ -36,6 +36,7 @@ const NUMBERS: readonly [RegExp, string][] = [
   [/\[\d{4}\/\d\d\/\d\d \d\d:\d\d:\d\d [AP]M UTC\]/g, "[2025/01/28 09:07:59 AM UTC]"],
   [/created=\d{4}\/\d\d\/\d\d \d\d:\d\d:\d\d UTC/g, "created=2025/01/28 09:07:59 UTC"],
   [/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, "2025-01-28T09:07:59Z"],
+  [/from \d{4}-[\d :-]{14} to \d{4}-[\d :-]{14} UTC/g, "from 2025-01-28 09:07:41 to 2025-01-28 09:07:59 UTC"],
   [/Savepoint (switch|failover)_\d+/g, "Savepoint $1_3"],
   [/A TOTAL OF \d+ ACTIVE/g, "A TOTAL OF 0 ACTIVE"],
   [/(HAS APPLIED|' AT) \d+\b(?!\/)/g, "$1 24425632"],

@@ -303,11 +303,19 @@ describe("of an agent that is refused", () => {
         send(cluster, { kind: "poll", poll: nextPoll(cluster, "db2", { place: "a copy", startCount: 2, seq: 1 }) }),
       );
     expect(knock()).toBe("second-agent");
-    expect(told(cluster)).toEqual(["db2 second-agent"]);
+    expect(told(cluster)).toEqual(["db2 agent-restarted"]);
     live(cluster, 3_000);
     expect(knock()).toBe("second-agent");
     live(cluster, 4_000);
     expect(told(cluster)).toEqual(["db2 second-agent"]);
+    live(cluster, 1_000);
+    expect(told(cluster)).toEqual([]);
+  });
+
+  test("one late poll of an earlier start is not two agents", () => {
+    const cluster = healthy();
+    const late = nextPoll(cluster, "db2", { startCount: 0 });
+    expect(refusalOf(send(cluster, { kind: "poll", poll: late }))).toBe("second-agent");
     live(cluster, 1_000);
     expect(told(cluster)).toEqual([]);
   });

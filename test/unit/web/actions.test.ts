@@ -77,6 +77,9 @@ describe("the first line of the page", () => {
     ["busy", "This is the standby coordinator", { coordinator: { ...HEALTHY.coordinator, standing: "standby" } }],
     ["bad", "The standby cannot take over: writes may have stopped", { problems: [problem("standby-waits")] }],
     ["busy", "Writes may have stopped: db1 is silent", { problems: [problem("primary-silent", "db1")] }],
+    ["busy", "Writes may have stopped: db1 is silent", { writesInDoubt: "agent-silent" }],
+    ["busy", "Commits on db1 may wait for a replica", { writesInDoubt: "commits-wait" }],
+    ["busy", "Clients may be unable to write to db1", { writesInDoubt: "unresponsive" }],
     ["busy", "The primary is being moved", { operation: { op: 2, kind: "switch", step: "draining" } }],
     ["busy", "Clients wait for a new primary", { primary: null, problems: [problem("failover-under-way")] }],
     ["bad", "Nobody can write", { primary: null, problems: [problem("no-candidate")] }],
@@ -116,6 +119,7 @@ describe("what was lost", () => {
       "bad",
       "Writes were lost on db1: 3 errant transactions",
     ],
+    [{ windows: ["from 1 to 2"] }, "bad", "Writes were lost on db1, made from 1 to 2: 2 commits"],
     [{ losses: ["5 bytes", "7 bytes"] }, "bad", "Writes were lost on db1: 5 bytes, and 7 bytes"],
     [
       { losses: ["an unknown amount"], reports: [], isCertain: false },
@@ -133,6 +137,13 @@ describe("what was lost", () => {
       "Not known yet whether writes were lost in this incident",
       "Earlier: Writes were lost on db1: 2 commits",
     ]);
+  });
+
+  it.each<Partial<Status>>([
+    { coordinator: { ...HEALTHY.coordinator, state: "restoring", standing: "taking-over" } },
+    { writesInDoubt: "agent-silent" },
+  ])("is not said to be nothing while the present is unknown: %j", (given) => {
+    expect(lossLines({ ...HEALTHY, wallMs: 1_000, ...given }, incident("none", 0))).toEqual([]);
   });
 
   it("is otherwise the verdict on the last incident, for a day", () => {

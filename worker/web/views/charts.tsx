@@ -40,7 +40,7 @@ interface ChartsProps {
 export function Charts({ source, hour, members, unit }: ChartsProps) {
   const [rangeMs, setRangeMs] = useState(RANGES.Hour);
   const week = useResource<Samples>(
-    { ...source, eventId: 0 },
+    { ...source, version: "" },
     rangeMs > 0 ? "samples?range=week" : null,
     WEEK_SAMPLE_INTERVAL_MS,
   );

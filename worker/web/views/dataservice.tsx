@@ -34,7 +34,8 @@ export function Dataservice({ api, service, route, mayCommand, signOut }: Datase
   const { snapshot, loadOlder } = useLiveDataservice(api, service, signOut);
   const [action, setAction] = useState<PageAction | null>(null);
   const { status, events, hasOlder, samples, errorText } = snapshot;
-  const source = { api, service, eventId: events.at(-1)?.id ?? 0 };
+  // An incident can begin and end without an event.
+  const source = { api, service, version: `${events.at(-1)?.id} ${status?.writesInDoubt}` };
   const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === route[0]) ?? [];
   const resource = useResource<{ incident: Incident | null }>(source, View ? null : "last-incident", 2_000);
   const last = resource.value?.incident ?? null;

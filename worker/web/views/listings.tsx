@@ -1,6 +1,6 @@
 /** The views that list backups, configuration, production readiness and operations. */
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
-import type { ProductionItem } from "#shared/domain/production.ts";
+import { type ProductionItem, UNKNOWN_LACK } from "#shared/domain/production.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import type { Config } from "#shared/protocol/config.ts";
@@ -128,7 +128,9 @@ const productionRow = ({ topic, lacks, detail, commands }: ProductionItem): Pane
   key: topic,
   cells: [
     topic,
-    <span class={lacks === null ? "state online" : "state warn"}>{lacks === null ? "ok" : "lacking"}</span>,
+    <span class={lacks === null ? "state online" : "state warn"}>
+      {lacks === null ? "ok" : lacks === UNKNOWN_LACK ? "unknown" : "lacking"}
+    </span>,
     <div>{[<Sentence text={detail} />, preformatted(commands.map(shellLine).join("\n"))]}</div>,
   ],
 });

@@ -29,7 +29,13 @@ export function Problems({ status, onAction }: ProblemsProps) {
                 {describe(problem)}
                 <Remedy text={remedy} />
               </div>
-              {onAction ? <OrderButtons orders={actions} onAction={onAction} class="main" /> : null}
+              {code === "writes-lost" ? (
+                <a href={`#${status.dataservice}/incidents`}>See which writes are in doubt</a>
+              ) : null}
+              {onAction ? (
+                <OrderButtons orders={actions.filter((action) => !isFinal(action))} onAction={onAction} class="main" />
+              ) : null}
+              {onAction ? <OrderButtons orders={actions.filter(isFinal)} onAction={onAction} /> : null}
             </li>
           );
         })}
@@ -38,6 +44,8 @@ export function Problems({ status, onAction }: ProblemsProps) {
   );
 }
 
+/** Acknowledging a loss lets its saved data be deleted, so that button comes last and does not stand out. */
+const isFinal = ({ command }: PageAction): boolean => command.command === "datasource-acknowledge";
 const rank = ({ severity }: ProblemLine): number => SEVERITIES.indexOf(severity ?? "info");
 const isCritical = ({ severity }: ProblemLine): boolean => severity === "critical";
 
@@ -47,7 +55,7 @@ const isCritical = ({ severity }: ProblemLine): boolean => severity === "critica
  */
 function describe({ code, severity, detail }: ProblemLine) {
   const label = severity ? <span class={`severity ${severity}`}>{severity}</span> : null;
-  const end = code === "writes-lost" ? detail.indexOf(". ") + 1 : 0;
+  const end = code === "writes-lost" ? detail.indexOf(". ", detail.indexOf("the primary lacks")) + 1 : 0;
   if (end === 0) return <p>{[label, detail]}</p>;
   return (
     <details>

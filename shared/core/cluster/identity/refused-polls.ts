@@ -25,30 +25,47 @@ export function recordRefusedPoll(
   const needed = engineNeeded(state, poll);
   // The system identifier of another engine is not recorded, so that `datasource M upgraded` cannot accept it.
   const systemId = needed === null ? (server?.systemId ?? null) : null;
-  const refusal = { code, at, startCount, systemId, server, ...(needed !== null && { needed }) };
+  // A reboot or a late packet also makes one process report after another. Two agents run only if they take turns.
+  const known = state.live.refused[host];
+  const isRepeated = known?.code === code && known.startCount === startCount;
+  const hasRival = isRepeated && (known.hasRival || isAdmittedSince(state, host, known.at));
+  const refusal = { code, at, startCount, systemId, server, hasRival, ...(needed !== null && { needed }) };
   const refused = { ...state.live.refused, [host]: refusal };
   return { ...state, live: { ...state.live, refused } };
 }
 
+interface ListedRefusal extends Pick<RefusedAgent, "systemId"> {
+  host: HostName;
+  code: RefusedAgent["code"] | "agent-restarted";
+  needed: EngineName | null;
+}
+
+function isAdmittedSince({ live }: Pick<ClusterState, "live">, host: HostName, at: number): boolean {
+  return (live.hosts[host]?.handledAt ?? -Infinity) > at;
+}
+
 /** The hosts for which an agent is being refused at this moment. */
-export function listRefusedAgents({
-  durable,
-  live,
-}: ClusterState): (Pick<RefusedAgent, "code" | "systemId"> & { host: HostName; needed: EngineName | null })[] {
+export function listRefusedAgents({ durable, live }: ClusterState): ListedRefusal[] {
   const { pollMs, pollTimeoutMs } = durable.settings;
   return Object.entries(live.refused)
     .filter(([, { at }]) => live.at - at <= MAX_MISSED_POLLS * (pollMs + pollTimeoutMs))
     .filter(([host, refusal]) => !isResolved({ durable, live }, host, refusal))
-    .map(([host, { code, systemId, needed }]) => ({ host, code, systemId, needed: needed ?? null }));
+    .map(([host, { code, systemId, needed = null, hasRival }]) => ({
+      host,
+      code: code === "second-agent" && !hasRival ? "agent-restarted" : code,
+      systemId,
+      needed,
+    }));
 }
 
 /** Whether an operator has resolved the refusal, or the same agent process has been admitted since. */
 function isResolved(
   { durable, live }: Pick<ClusterState, "durable" | "live">,
   host: HostName,
-  { code, at, startCount }: LiveState["refused"][string],
+  { code, at, startCount, hasRival }: LiveState["refused"][string],
 ): boolean {
   if (code === "forked-identity") return !hasDuplicateAgent({ durable }, host);
+  if (code === "second-agent" && !hasRival) return isAdmittedSince({ live }, host, at);
   // With these two codes the refused agent may have the same start count as the member's agent, so an admitted poll
   // proves nothing.
   if (code === "second-agent" || code === "wrong-incarnation") return false;

@@ -197,13 +197,18 @@ export function recoveryProblem(
  * loss, or until it turns out that nothing was lost. It is critical once an amount is known, and a warning before.
  * Spec: LOSS-1, REBUILD-4
  */
-export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
+export function lostWritesProblem(
+  { durable, live }: ClusterState,
+  { name: member, state, lostWrites }: MemberRecord,
+  windows: readonly string[] = [],
+): Problem | null {
   if (!lostWrites) return null;
   const held = live.hosts[member]?.poll.rebuild?.losses ?? [];
   const savedPaths = (incarnation: string) => held.find((loss) => loss.incarnation === incarnation)?.paths ?? [];
   return buildProblem(MEMBER_PROBLEMS, "writes-lost", {
     member,
     writers: [...new Set(lostWrites.map(({ of }) => of ?? member))],
+    windows,
     losses: lostWrites.map(describeLoss),
     causes: [...new Set(lostWrites.flatMap(({ cause }) => cause ?? []))],
     reports: lostWrites.flatMap(({ report }) => report ?? []),
@@ -211,6 +216,11 @@ export function lostWritesProblem({ live }: ClusterState, { name: member, lostWr
     isCertain: lostWrites.some(({ amount }) => (amount?.bytes ?? 0) > 0),
     isHeld: lostWrites.some(({ foundBy }) => foundBy === undefined),
     isRebuilt: lostWrites.every(({ foundBy }) => foundBy !== "failover"),
+    isRetrievable:
+      state !== "online" &&
+      lostWrites.some(
+        (loss) => loss.foundBy === "failover" && loss.incarnation === durable.identities[member]?.incarnation,
+      ),
   });
 }
 
@@ -220,7 +230,7 @@ function describeLoss({ amount, wallMs, foundBy, cause }: Loss): string {
   // lost.
   if (!amount?.bytes || cause !== undefined) return `an unknown amount before ${time}`;
   const unit = (amount.unit ?? "bytes").slice(0, amount.bytes === 1 ? -1 : undefined);
-  return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit} at ${time}`;
+  return `${foundBy === "failover" ? "at least " : ""}${amount.bytes} ${unit}, found at ${time}`;
 }
 
 export function refusedProblems(state: ClusterState): Problem[] {
