@@ -8,6 +8,7 @@ import type { FirewallMode } from "./agent-config.ts";
 import { clientFor, RealCoordinator } from "./coordinator.ts";
 import { addEvidenceSource } from "./evidence.ts";
 import { RealHost } from "./host.ts";
+import { Line } from "./line.ts";
 import { fixedPorts } from "./ports.ts";
 import type { RealMember, SharedMemory } from "./postgres.ts";
 import { createExtraMember, emptyDirectory, cloneMembers, makeDirectory, MEMBERS, type Pristine } from "./pristine.ts";
@@ -66,6 +67,10 @@ export interface StartOptions {
   server?: Record<string, string>;
   /** Further keys of the connector's table. */
   connector?: Record<string, string>;
+  /** Each member has a connector, and there is no router host. `connectorPort` is then that of the first member. */
+  hasMemberConnectors?: boolean;
+  /** The agents' distance from the coordinator. */
+  roundTripMs?: number;
   /** The `rex.mjs` of another version, for the agents only. */
   agentRex?: string;
   /** The `rex.mjs` of another version, for the coordinator only. */
@@ -89,11 +94,13 @@ export class RealCluster {
   readonly database: Database;
   readonly #ended: AbortController;
   readonly #scanTimer: NodeJS.Timeout;
+  readonly #line: Line | null;
   #end: Promise<string[]> | null = null;
 
   private constructor(
     parts: Pick<RealCluster, "directory" | "coordinator" | "connectorPort" | "readOnlyPort" | "database"> & {
       hosts: RealHost[];
+      line: Line | null;
     },
   ) {
     this.directory = parts.directory;
@@ -102,6 +109,7 @@ export class RealCluster {
     this.coordinator = parts.coordinator;
     this.connectorPort = parts.connectorPort;
     this.readOnlyPort = parts.readOnlyPort;
+    this.#line = parts.line;
     this.#ended = new AbortController();
     this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
     // A server's shared memory can only be listed while the server runs, and a test may kill it at any time.
@@ -130,6 +138,8 @@ export class RealCluster {
       leaseFirewall,
       server: more = {},
       connector: connectorExtras = {},
+      hasMemberConnectors = false,
+      roundTripMs = 0,
       agentRex,
       coordinatorRex,
       readOnlyFallback = false,
@@ -145,7 +155,10 @@ export class RealCluster {
       fixedPorts(2),
       startServers(members, pristine),
     ]);
-    const tokens = await createDataservice(coordinator, members, create);
+    const routers = hasMemberConnectors ? [] : [ROUTER];
+    const tokens = await createDataservice(coordinator, members, { routers, ...create });
+    const line = roundTripMs > 0 ? new Line(Number(new URL(coordinator.url).port), roundTripMs) : null;
+    const coordinatorUrl = (await line?.open()) ?? coordinator.url;
     const connector = {
       port: connectorPort,
       readOnlyPort,
@@ -153,19 +166,22 @@ export class RealCluster {
       holdTimeoutMs: HOLD_TIMEOUT_MS,
       more: { ...(database.engine !== "postgres" && { protocol: '"mysql"' }), ...connectorExtras },
     };
-    const names = [...members.map(({ name }) => name), ROUTER];
+    const names = [...members.map(({ name }) => name), ...routers];
+    const memberPorts = hasMemberConnectors ? [connectorPort, ...(await fixedPorts(members.length - 1))] : [];
     const monitoringPorts = isMonitored ? await fixedPorts(names.length) : [];
     const hosts = names.map((name, index) => {
       const member = members.find((each) => each.name === name);
+      const port = memberPorts[index];
+      const own = port === undefined ? null : { port, holdTimeoutMs: HOLD_TIMEOUT_MS, more: connector.more };
       return new RealHost({
         name,
         dataservice: DATASERVICE,
         directory: join(directory, `${name}-agent`),
-        coordinatorUrl: coordinator.url,
+        coordinatorUrl,
         token: tokens.get(name) ?? "",
         rex: agentRex,
         server: member ? { database, member, binDirectory: binDirectoryOf(name), account, leaseFirewall, more } : null,
-        connector: name === ROUTER ? connector : null,
+        connector: name === ROUTER ? connector : own,
         monitoringPort: monitoringPorts[index],
       });
     });
@@ -176,6 +192,7 @@ export class RealCluster {
       connectorPort,
       readOnlyPort,
       hosts,
+      line,
     });
     await Promise.all(hosts.map((host) => host.startAgent()));
     return cluster;
@@ -293,7 +310,8 @@ export class RealCluster {
    */
   untilOnline(excluded: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
-      const missing = listNotOnline(status, excluded(status));
+      const connectors = [...this.hosts.values()].filter(({ plan }) => plan.connector).map(({ name }) => name);
+      const missing = listNotOnline(status, excluded(status), connectors);
       return missing.length === 0 ? status : notYet(missing.join("; "));
     });
   }
@@ -313,6 +331,7 @@ export class RealCluster {
     this.#recordSharedMemory();
     const hosts = [...this.hosts.values()];
     await Promise.all([...hosts.map((host) => host.endAgent()), this.coordinator.end()]);
+    await this.#line?.close();
     const none: SharedMemory = { files: [], segments: [] };
     return clearDirectory(this.directory, hosts.map((host) => host.sharedMemory).reduce(joinSharedMemory, none));
   }
@@ -355,7 +374,6 @@ async function createDataservice(
     name: DATASERVICE,
     members: members.map(({ name }) => ({ name })),
     primary: FIRST_PRIMARY,
-    routers: [ROUTER],
     ...create,
   });
   return new Map(tokens.map(({ host, token }) => [host, token]));
@@ -368,7 +386,7 @@ function summarizeStatus({ policy, datasources, problems = [] }: Status): string
   return [policy, ...members, ...problems.map(({ code }) => code)].join("; ");
 }
 
-function listNotOnline(status: Status, except: readonly string[]): string[] {
+function listNotOnline(status: Status, except: readonly string[], connectors: readonly string[]): string[] {
   if (!status.founded) return ["it is not bootstrapped yet"];
   if (status.primary === null) return ["there is no primary"];
   const members = status.datasources
@@ -381,7 +399,9 @@ function listNotOnline(status: Status, except: readonly string[]): string[] {
     .map(
       ({ member, state, replicator }) => `${member} is ${state}, its replicator ${Object.values(replicator).join(" ")}`,
     );
-  const router = status.routers.find(({ host }) => host === ROUTER)?.state ?? "not heard of";
-  const isRouterMissing = router !== "online" && !except.includes(ROUTER);
-  return isRouterMissing ? [...members, `the connector of ${ROUTER} is ${router}`] : members;
+  const routers = connectors.flatMap((name) => {
+    const state = status.routers.find(({ host }) => host === name)?.state ?? "not heard of";
+    return state === "online" || except.includes(name) ? [] : `the connector of ${name} is ${state}`;
+  });
+  return [...members, ...routers];
 }

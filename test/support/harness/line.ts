@@ -9,7 +9,8 @@ export class Line {
   #isCut = false;
   #hasAnswered = false;
 
-  constructor(port: number) {
+  /** `roundTripMs` is added to every exchange, half of it in each direction. */
+  constructor(port: number, roundTripMs = 0) {
     this.#server = createServer((caller) => {
       this.#sockets.add(caller);
       caller.on("error", () => caller.destroy());
@@ -18,9 +19,22 @@ export class Line {
       this.#sockets.add(onward);
       for (const socket of [caller, onward]) {
         socket.on("error", () => socket.destroy());
-        socket.on("close", () => (caller.destroy(), onward.destroy()));
+        socket.on("close", () => {
+          const end = (): void => {
+            for (const each of [caller, onward]) this.#sockets.delete(each.destroy());
+          };
+          // What is still under way must arrive first.
+          if (roundTripMs === 0) end();
+          else setTimeout(end, roundTripMs);
+        });
       }
-      caller.pipe(onward).pipe(caller);
+      if (roundTripMs === 0) caller.pipe(onward).pipe(caller);
+      else
+        for (const [from, to] of [
+          [caller, onward],
+          [onward, caller],
+        ] as const)
+          forwardLate(from, to, roundTripMs / 2);
       onward.once("data", () => (this.#hasAnswered = true));
     });
   }
@@ -46,4 +60,9 @@ export class Line {
     this.#server.close();
     await once(this.#server, "close");
   }
+}
+
+function forwardLate(from: Socket, to: Socket, delayMs: number): void {
+  to.setNoDelay(true);
+  from.on("data", (chunk: Buffer) => setTimeout(() => to.writable && to.write(chunk), delayMs));
 }

@@ -1,5 +1,6 @@
 /** What a case of the repair checker declares. Every file in `cases/` exports its cases as `CASES`. */
 import type { EngineName } from "#shared/domain/position.ts";
+import type { Settings } from "#shared/domain/settings.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Pristine } from "../../support/harness/pristine.ts";
 import type { Shape } from "./shape.ts";
@@ -8,7 +9,7 @@ import type { Testbed } from "./testbed.ts";
 export type Cleanup = () => Promise<void> | void;
 
 export interface Case {
-  /** Such as `typed/reset-master/primary`. The first part is the family: `typed`, `repair`, `disk` or `report`. */
+  /** Such as `typed/reset-master/primary`. The first part is the family: `typed`, `repair`, `disk`, `outage` or `report`. */
   name: string;
   engines: readonly EngineName[];
   /** What the seed may not draw. */
@@ -22,6 +23,8 @@ export interface Case {
 export interface Setup {
   /** Further keys of `[server]` in every agent.toml. `rebuild` is `clone` unless it is given. */
   server?: Record<string, string>;
+  /** Settings of the dataservice that differ from those of its shape. */
+  settings?: Partial<Settings>;
   /** For PostgreSQL: the oldest installed version instead of the newest. */
   isOldestVersion?: boolean;
   /** Runs before the first server starts. Its result runs when all processes have ended, before the files are removed. */

@@ -77,11 +77,19 @@ export class Checker {
   }
 
   async #prepare({ name, needs, setup }: Case): Promise<Testbed> {
+    const shape = drawShape(seededRandom(this.#seed).fork(name), {
+      ...this.#shape,
+      ...(needs?.members === 3 && { isPair: false }),
+      ...(needs?.isPair && { members: 2 }),
+      ...needs,
+    });
     const isReusable =
-      this.#testbed && !setup && this.#uses < CASES_PER_DATASERVICE && meets(this.#testbed.shape, needs);
+      this.#testbed?.shape.isPair === shape.isPair &&
+      !setup &&
+      this.#uses < CASES_PER_DATASERVICE &&
+      meets(this.#testbed.shape, needs);
     if (!isReusable) await this.#discard();
     this.#uses += 1;
-    const shape = drawShape(seededRandom(this.#seed).fork(name), { ...this.#shape, ...needs });
     this.#testbed ??= await Testbed.start(await this.#stage(setup?.isOldestVersion === true), shape, setup);
     return this.#testbed;
   }

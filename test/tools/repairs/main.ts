@@ -19,7 +19,8 @@ members must have equal data and their own configuration.`;
 
 const EXAMPLES = `
 Examples:
-  npm run -s repairs                                             every case on every engine
+  npm run -s repairs                                             every case on every engine, on the pair if it can
+  npm run -s repairs -- --members 3                              on three members
   npm run -s repairs -- --list                                   their names
   npm run -s repairs -- --engine mysql --only disk/              one family
   npm run -s repairs -- --engine postgres --only sigterm --show  with what the operator sees and types
@@ -30,6 +31,7 @@ interface Flags {
   engine?: string[];
   only?: string[];
   seed: number;
+  drawn?: true;
   members?: string;
   durability?: Shape["durability"];
   archive?: string;
@@ -47,10 +49,11 @@ const flags = new Command("npm run -s repairs --")
   .description(ABOUT)
   .addOption(new Option("--engine <name...>", "only these engines").choices(ALL_DATABASES.map(({ engine }) => engine)))
   .option("--only <text...>", "only the cases whose names contain one of these texts")
-  .option("--seed <n>", "draws the number of members, the durability and the archive", parseSeed, 1)
-  .addOption(new Option("--members <n>", "instead of the seed's choice").choices(["2", "3"]))
-  .addOption(new Option("--durability <mode>", "instead of the seed's choice").choices(["async", "sync"]))
-  .addOption(new Option("--archive <state>", "instead of the seed's choice").choices(["on", "off"]))
+  .option("--drawn", "default settings and a router host instead of the recommended pair")
+  .option("--seed <n>", "with --drawn: draws the number of members, the durability and the archive", parseSeed, 1)
+  .addOption(new Option("--members <n>", "3 implies --drawn").choices(["2", "3"]))
+  .addOption(new Option("--durability <mode>", "instead of the pair's or the seed's").choices(["async", "sync"]))
+  .addOption(new Option("--archive <state>", "instead of the pair's or the seed's").choices(["on", "off"]))
   .option("--list", "print the names of the cases, and run none")
   .option("--show", "print each case's transcript while it runs")
   .option("--logs <directory>", "where the transcripts go", join(tmpdir(), `interrex-repairs-${process.pid}`))
@@ -60,8 +63,9 @@ const flags = new Command("npm run -s repairs --")
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
-function chosenShape({ members, durability, archive }: Flags): Partial<Shape> {
+function chosenShape({ drawn, members, durability, archive }: Flags): Partial<Shape> {
   return {
+    ...(drawn && { isPair: false }),
     ...(members && { members: members === "2" ? 2 : 3 }),
     ...(durability && { durability }),
     ...(archive && { archive: archive === "on" }),

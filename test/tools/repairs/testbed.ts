@@ -3,6 +3,8 @@ import { appendFileSync, chownSync, mkdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { computeTimingChange } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/harness/cluster.ts";
 import { withClient } from "../../support/harness/database.ts";
@@ -16,13 +18,22 @@ import { type AdminSession, openAdminSession, type Rows } from "./admin-session.
 import { type Cleanup, Finding, type Setup } from "./case.ts";
 import { markFiles, MARKS, markRunning } from "./own-configuration.ts";
 import type { Shape } from "./shape.ts";
-import { CREATE_LEDGER, ledgerWriter } from "./writer.ts";
+import { CREATE_LEDGER, findConnectorPort, ledgerWriter } from "./writer.ts";
 
 const WAIT_TIMEOUT_MS = 90_000;
 const POLL_MS = 250;
 const LONG_POLL_MS = 5_000;
 const QUERY_TIMEOUT_MS = 60_000;
 const COMMAND_TIMEOUT_MS = 240_000;
+const PAIR = {
+  options: {
+    hasMemberConnectors: true,
+    roundTripMs: 100,
+    connector: { keep_sessions: "true", client_tls: '"terminate"' },
+  },
+  sync: { k: 1, onLoss: "degrade" },
+  settings: { ...computeTimingChange("economy", DEFAULT_SETTINGS), autoRebuild: true },
+} as const;
 const ITEMS = Array.from({ length: 200 }, (_, index) => `(${index + 1}, 'item ${index + 1}')`);
 
 /** Cases may change `items` as they like. Only the writer changes `ledger`. */
@@ -65,8 +76,18 @@ export class Testbed {
       count: shape.members,
       agentRex: rexPath(),
       coordinatorRex: rexPath(),
-      // Cases share a dataservice, and together fail over more often than the shipped budget allows.
-      create: { durability: shape.durability, settings: { ...MANY_FAILOVERS, allowedDifferences: MARKS } },
+      ...(shape.isPair && PAIR.options),
+      create: {
+        durability: shape.durability,
+        ...(shape.isPair && shape.durability === "sync" && { sync: PAIR.sync }),
+        // Cases share a dataservice, and together fail over more often than the shipped budget allows.
+        settings: {
+          ...(shape.isPair && PAIR.settings),
+          ...MANY_FAILOVERS,
+          allowedDifferences: MARKS,
+          ...setup.settings,
+        },
+      },
       server: { ...(shape.archive && binlogArchiveKeys(engine, archive)), ...setup.server },
       startServers: async (members) => {
         for (const member of members) {
@@ -116,10 +137,9 @@ export class Testbed {
 
   /** Runs a statement as the application, through the connector. */
   write(sql: string): Promise<Rows> {
-    const { database, connectorPort: port } = this.cluster;
     return withClient(
-      database,
-      { port, deadlineMs: QUERY_TIMEOUT_MS },
+      this.cluster.database,
+      { port: findConnectorPort(this.cluster), deadlineMs: QUERY_TIMEOUT_MS },
       async (client) => (await client.query(sql)).rows,
     );
   }
@@ -175,6 +195,13 @@ export class Testbed {
       const status = await this.cluster.status();
       return check(status) && status;
     });
+  }
+
+  /** Returns the member that `why` expects to take over, or null if it expects none. */
+  async forecast(): Promise<string | null> {
+    const { successor, detail } = await this.cluster.client.readiness(DATASERVICE);
+    this.log(`why: ${detail}`);
+    return successor;
   }
 
   /** Returns what is left behind. */

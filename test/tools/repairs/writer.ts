@@ -9,9 +9,17 @@ const WRITE_TIMEOUT_MS = 10_000;
 
 export const CREATE_LEDGER = "create table ledger(n bigint primary key)";
 
+/** An application that knows the addresses of all connectors uses one whose host is up. */
+export function findConnectorPort({ hosts, connectorPort }: RealCluster): number {
+  const host = [...hosts.values()].find(
+    ({ plan, isAgentRunning, isFrozen }) => plan.connector && isAgentRunning && !isFrozen,
+  );
+  return host?.plan.connector?.port ?? connectorPort;
+}
+
 export function ledgerWriter(cluster: RealCluster): Writer {
   return new Writer({
-    open: () => cluster.database.open(cluster.connectorPort),
+    open: () => cluster.database.open(findConnectorPort(cluster)),
     insert: (client, n) => client.query(`insert into ledger(n) values (${n})`),
     pauseMs: PAUSE_MS,
     retryPauseMs: PAUSE_MS,

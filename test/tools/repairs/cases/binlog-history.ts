@@ -21,7 +21,7 @@ async function switchTimes(testbed: Testbed, times: number): Promise<void> {
   }
 }
 
-function waitForProblem(testbed: Testbed, member: string, code: string): Promise<unknown> {
+export function waitForProblem(testbed: Testbed, member: string, code: string): Promise<unknown> {
   return testbed.waitForStatus(code, ({ problems = [] }) =>
     problems.some((problem) => problem.member === member && problem.code === code),
   );
@@ -49,7 +49,7 @@ async function expectRecovery(testbed: Testbed, member: string): Promise<void> {
 }
 
 /** Changes a replica's data without a trace in its binary log. */
-function writeUnlogged(testbed: Testbed, member: string, statement: string): Promise<unknown> {
+export function writeUnlogged(testbed: Testbed, member: string, statement: string): Promise<unknown> {
   const unguarded = testbed.engine === "mysql" ? ["SET GLOBAL super_read_only = 0"] : [];
   const guarded = testbed.engine === "mysql" ? ["SET GLOBAL super_read_only = 1"] : [];
   return testbed.sql(member, "SET sql_log_bin = 0", ...unguarded, statement, ...guarded);
@@ -167,7 +167,7 @@ export const CASES: Case[] = [
   {
     name: "repair/ladder/last-acknowledger",
     engines,
-    needs: { members: 2, durability: "sync" },
+    needs: { isPair: false, members: 2, durability: "sync" },
     inject: async (testbed) => {
       const { replica } = await testbed.roles();
       await breakApplier(testbed, replica);
@@ -192,7 +192,7 @@ export const CASES: Case[] = [
     // Spec: CHOOSE-8
     name: "repair/ladder/acknowledged-relay-log-is-garbage",
     engines,
-    needs: { members: 2, durability: "sync" },
+    needs: { isPair: false, members: 2, durability: "sync" },
     setup: {},
     inject: async (testbed) => {
       const { replica } = await testbed.roles();

@@ -17,6 +17,7 @@ import type { Pristine } from "../../../support/harness/pristine.ts";
 import { fillDisk, fillHoles, makeRoom, moveToDisk, run } from "../../../support/servers/disks.ts";
 import { type Case, type Cleanup, type Fault, Finding } from "../case.ts";
 import type { Testbed } from "../testbed.ts";
+import { findConnectorPort } from "../writer.ts";
 
 const ENGINES: readonly EngineName[] = ["postgres", "mariadb", "mysql"];
 /** There is room for a clone beside the data directory. */
@@ -147,7 +148,7 @@ async function inject(testbed: Testbed, scenario: Scenario): Promise<Fault> {
 
 /** Writes large rows, and takes the space that a server frees when it fails. */
 async function keepFull({ cluster }: Testbed, mounts: string[]): Promise<void> {
-  const where = { port: cluster.connectorPort, deadlineMs: BULK.timeoutMs };
+  const where = { port: findConnectorPort(cluster), deadlineMs: BULK.timeoutMs };
   const endMs = performance.now() + FULL_MS;
   for (let n = 1; performance.now() < endMs; n += 1) {
     mounts.forEach(fillDisk);
