@@ -40,6 +40,8 @@ export interface Reign {
   opened: boolean;
   /** Set if the reign is known to have begun with every commit that was acknowledged before it. */
   isLossless?: true;
+  /** Set if the member has given up its promotion: the code of that failure. */
+  failure?: string;
   /** Set if the member started this reign without the coordinator (Spec: ALONE-9). */
   isLocal?: true;
   /** When the epoch was created, in wall time. */

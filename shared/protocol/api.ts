@@ -310,8 +310,8 @@ export const zStatus = z.strictObject({
       cause: z.string().optional(),
       status: z.enum(["ok", "diminished", "warn", "critical", "shunned"]),
       /**
-       * Set if this coordinator is not the active one, and gets no polls from this member. `state` is then only the
-       * stored value.
+       * Set if this coordinator gets no polls from this member, and cannot tell whether it has failed. `state` is then
+       * only the stored value.
        */
       isUnknown: z.literal(true).optional(),
       /** Since when the member is in this state, by the coordinator's wall clock. */

@@ -10,7 +10,14 @@ import { parseLsn, formatLsn, type Position } from "../../domain/position.ts";
 import { type Epoch, belongsToLineage } from "../../domain/reign.ts";
 import { hasDuplicateAgent } from "./identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset, longestLog } from "./identity/lost-log.ts";
-import { isAdvancing, lacksRemovedLog, recordReplay, recentMs, isReplicationStalled } from "./replication.ts";
+import {
+  isReplayRebuildable,
+  isAdvancing,
+  lacksRemovedLog,
+  recordReplay,
+  recentMs,
+  isReplicationStalled,
+} from "./replication.ts";
 import { lastPollAt, silentSince } from "./silence.ts";
 import { findOwnEpoch } from "./voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
@@ -263,7 +270,7 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
   if (isReplicationStalled(ctx, name) && isExpectedToReplicate(ctx, record, host)) {
     return setState(ctx, name, "failed", { kind: "not-replicating" });
   }
-  if (mayReturnByItself(ctx, record) && isReplicating(ctx, name, primary)) {
+  if (mayReturnByItself(ctx, record) && isReplicating(ctx, name, primary) && !isReplayRebuildable(ctx, name)) {
     setState(ctx, name, "online", { kind: "none" });
   }
 }

@@ -23,6 +23,8 @@ import {
 } from "./failover/candidates.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyPolicyForbidsElection } from "./failover/policy.ts";
+import { findPromotionObstacle } from "./failover/promotion-obstacle.ts";
+import { screenCandidates } from "./failover/unpromotable.ts";
 import { bootstrapProblem, restorationProblem, installationProblem, isolationProblem } from "./problems/dataservice.ts";
 import { remedyForIneligible } from "./problems/ineligible-remedies.ts";
 import { successionProblem } from "./problems/succession.ts";
@@ -39,7 +41,7 @@ export interface MemberOutlook {
   /** A `successor` would be elected. A `candidate` could be elected, but another member comes first. */
   verdict: "primary" | "successor" | "candidate" | "excluded";
   /** Why it cannot be elected, as a stable code; empty if it can. */
-  code: Ineligible | "behind" | "candidates-diverged" | "other-site" | "unreachable" | "";
+  code: Ineligible | "behind" | "candidates-diverged" | "other-site" | "unreachable" | "cannot-be-promoted" | "";
   detail: string;
   remedy: string;
 }
@@ -52,7 +54,7 @@ export interface Outlook {
   detail: string;
   remedy: string;
   members: MemberOutlook[];
-  /** The problem from which `code`, `detail` and `remedy` come, while there is a primary. */
+  /** What keeps a member from taking over. */
   obstacle: Problem | null;
 }
 
@@ -80,26 +82,32 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
   const candidates = currentCandidates(state, search, reign);
   // Compare only the candidates whose site allows them to win. If a member in another site has more log, the winner
   // first fetches it from there.
-  const allowed = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
+  const allowed = candidates.filter(
+    ({ member, isUnpromotable }) => !isUnpromotable && mayWin(state, member, phase.kind === "collecting" ? phase : {}),
+  );
   // An unreachable candidate is still elected if there is no other. Spec: REACH-2
   const reachable = filterReachable(allowed);
   const winners = reachable.length > 0 ? reachable : allowed;
   const choice = chooseMostAdvanced(winners);
   const best = choice.kind === "chosen" ? choice.winner : null;
-  const obstacle = isOver ? successionProblem(state) : findFailoverBlocker(state, reign, candidates);
+  // While the primary is silent or being replaced, what is awaited matters more than what another failure would do.
+  const present = successionProblem(state);
+  const obstacle = isOver ? present : findFailoverBlocker(state, reign, candidates);
+  const shown = present ?? obstacle;
   return {
     successor: obstacle === null || obstacle.code === "failover-held-back" ? (best?.member ?? null) : null,
-    code: obstacle?.code ?? "",
+    code: shown?.code ?? "",
     detail:
-      obstacle?.detail ??
+      shown?.detail ??
       `If ${reign.deposed} fails now, ${best?.member} takes over${best?.isUnreached === true ? `, although ${UNREACHABLE}` : ""}.`,
-    remedy: obstacle?.remedy ?? "",
+    remedy: shown?.remedy ?? "",
     obstacle,
     members: Object.keys(members).map((name): MemberOutlook => {
       if (name === reign.deposed && !isOver) {
         return { member: name, verdict: "primary", code: "", detail: `${name} is the primary.`, remedy: "" };
       }
       const candidate = candidates.find(({ member }) => member === name);
+      if (candidate?.isUnpromotable === true) return unpromotableOutlook(state, name, problems);
       if (candidate?.isUnreached === true) return unreachableOutlook(name, name === best?.member, problems);
       if (candidate && !winners.includes(candidate)) return otherSiteOutlook(name, getSite(state, name), isOver);
       if (candidate) return best ? electableOutlook(candidate, best) : divergedOutlook(name);
@@ -158,6 +166,8 @@ function findFailoverBlocker(
     buildForecast(state, reign.deposed, code, members);
   const choice = chooseMostAdvanced(candidates);
   if (choice.kind === "none") return forecast("no-candidate");
+  const { blocked } = screenCandidates(state, {}, [...candidates]);
+  if (blocked) return forecast("no-candidate", [blocked.member]);
   if (!candidates.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
   if (whyPolicyForbidsElection(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
@@ -192,6 +202,12 @@ function unreachableOutlook(member: MemberName, isSuccessor: boolean, problems: 
   return { member, verdict: isSuccessor ? "successor" : "excluded", code: "unreachable", detail, remedy };
 }
 
+function unpromotableOutlook(state: ClusterState, member: MemberName, problems: readonly Problem[]): MemberOutlook {
+  const detail = `${member} cannot take over: ${findPromotionObstacle(state, member)?.reason}.`;
+  const remedy = problems.find((problem) => problem.member === member)?.remedy ?? "";
+  return { member, verdict: "excluded", code: "cannot-be-promoted", detail, remedy };
+}
+
 function divergedOutlook(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over automatically: others hold different transactions.`;
   return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_DIVERGED_REMEDY };
@@ -204,6 +220,7 @@ function describeAdvantage(winner: Candidate, other: Candidate): string {
       return "it is more advanced";
     case "unreached":
       return `nobody reaches ${other.member}`;
+    case "unpromotable":
     case "has-failed":
       return `the last promotion of ${other.member} failed`;
     case "on-trial":

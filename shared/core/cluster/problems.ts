@@ -132,6 +132,7 @@ function memberProblems(
   const isNew =
     stateIssue !== null &&
     !isExplained &&
+    !(stateIssue.code === "not-replicating" && reported.some(({ code }) => code === "replay-failed")) &&
     !isCoveredBySuccession(state, stateIssue) &&
     !lacksMemoryRows(state, record.name);
   const isOrderedOff = record.replicator === "offline";

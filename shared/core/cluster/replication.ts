@@ -127,6 +127,24 @@ export function hasCaughtUp(state: ClusterState, name: MemberName, position: Pos
   return (server?.applied ?? -1) >= recordsEnd(position);
 }
 
+/** Whether a MariaDB or MySQL replica has stopped applying at an error. It may still receive and acknowledge. */
+export function hasReplayFailed({ live }: ClusterState, name: MemberName): boolean {
+  return live.hosts[name]?.poll.server?.health.troubles.some(({ code }) => code === "replay-failed") ?? false;
+}
+
+/**
+ * Whether `autoRebuild` can repair a replica whose replay has failed. A clone does not bring back the rows of a MEMORY
+ * table, which the report then names. Spec: REBUILD-1
+ */
+export function isReplayRebuildable({ durable, live }: ClusterState, name: MemberName): boolean {
+  const poll = live.hosts[name]?.poll;
+  if (!durable.settings.autoRebuild || durable.policy !== "automatic" || poll?.rebuild?.method !== "clone")
+    return false;
+  return (
+    poll.server?.health.troubles.some(({ code, names = [] }) => code === "replay-failed" && names.length === 0) ?? false
+  );
+}
+
 /** Whether a delayed replica cannot stream until it has applied the log that it received earlier. */
 export function isWaitingForDelay({ live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.server?.health.delay === "awaited";

@@ -29,7 +29,9 @@ export function reportedProblem(state: ClusterState, member: MemberName, report:
   const rows = Object.hasOwn(SERVER_PROBLEMS, code)
     ? SERVER_PROBLEMS
     : { [code]: { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} } };
-  return buildProblem(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
+  const problem = buildProblem(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
+  // Its repairs need a primary.
+  return code === "replay-failed" && primary === null ? { ...problem, remedy: "", commands: [] } : problem;
 }
 
 /**

@@ -16,7 +16,7 @@ import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
-import { activePrimary, staysFrozen } from "./datasources.ts";
+import { activePrimary, isSilent, staysFrozen } from "./datasources.ts";
 import { findDirectSessions } from "./direct-sessions.ts";
 import { getMemberEngine } from "./engines.ts";
 import { type BootstrapView, bootstrapView } from "./requests/bootstrap-commands.ts";
@@ -27,7 +27,7 @@ import { type OperationView, operationView } from "./operation-view.ts";
 import { type ProblemContext, NO_PROBLEM_CONTEXT, buildProblemList } from "./problem-list.ts";
 import { isolationProblem } from "./problems/dataservice.ts";
 import type { FailedRecovery } from "./problems/member.ts";
-import { dataAgeMs } from "./replication.ts";
+import { dataAgeMs, hasReplayFailed } from "./replication.ts";
 import { lastPollAt } from "./silence.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { type DurabilityDoubt, findDurabilityDoubt } from "./durability/observed.ts";
@@ -52,7 +52,7 @@ export interface DatasourceView {
   status: StatusWord;
   /**
    * Set if `state` is only the stored value, and may be outdated. The member is not reporting, and this coordinator is
-   * not the active one or gets no polls at all.
+   * not the active one or gets no polls at all, or the member is a primary that nothing has replaced.
    */
   isUnknown?: true;
   sinceWallMs: number;
@@ -277,13 +277,14 @@ function datasourceView(state: ClusterState, stored: MemberRecord, polls: Record
   const report = isReporting && server?.report.state === "running" ? server.report : null;
   const replicator = replicatorView(record, isReporting ? server : null, isOldPrimary(state, record));
   const dataserver = isReporting && server ? dataserverState(server) : "unknown";
+  const isReplicatorUp = replicator.state !== "offline" && !hasReplayFailed(state, record.name);
   return {
     member: record.name,
     role: record.role,
     state: record.state,
     reason: toPublishedReason(record.reason),
     cause: record.reason.kind,
-    status: statusWord(record, isReporting && replicator.state !== "offline" && dataserver === "online"),
+    status: statusWord(record, isReporting && isReplicatorUp && dataserver === "online"),
     ...(!isReporting && isOnlyStored(state, record) && { isUnknown: true }),
     sinceWallMs: record.sinceWallMs,
     position: server?.position ?? null,
@@ -307,10 +308,13 @@ function datasourceView(state: ClusterState, stored: MemberRecord, polls: Record
 
 /**
  * Whether a member's state is only the stored value, and may be outdated. That is so if this coordinator is not the
- * active one. It is also so for an ONLINE member while the coordinator gets no polls at all.
+ * active one. It is also so for an ONLINE member while the coordinator gets no polls at all, and for a silent primary
+ * whose reign cannot be ended yet.
  */
 function isOnlyStored(state: ClusterState, record: MemberRecord): boolean {
-  return !isDeciding(state) || (record.state === "online" && isolationProblem(state) !== null);
+  const isSilentPrimary =
+    activePrimary(state) === record.name && state.durable.policy !== "maintenance" && isSilent(state, record.name);
+  return !isDeciding(state) || (record.state === "online" && (isSilentPrimary || isolationProblem(state) !== null));
 }
 
 /**
@@ -422,18 +426,18 @@ function routerViews(state: ClusterState, polls: Record<HostName, LastPoll>): Ro
     .flatMap(([host, { poll, handledAt }]): RouterView[] => {
       if (!poll.connector) return [];
       const { pid, created, active, targets, forecast } = poll.connector;
-      const isSilent = state.live.at - handledAt >= state.durable.settings.silentMs;
+      const isQuiet = state.live.at - handledAt >= state.durable.settings.silentMs;
       return [
         {
           name: `connector@${host}`,
           host,
           pid,
-          state: isSilent ? "offline" : poll.connector.state,
+          state: isQuiet ? "offline" : poll.connector.state,
           created,
           active,
           targets,
           ...(forecast &&
-            !isSilent && {
+            !isQuiet && {
               ...forecast,
               wouldCut: forecast.wouldCut.map((cut) => explainCut(cut, forecast.keepsSessions)),
             }),

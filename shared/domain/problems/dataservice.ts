@@ -228,12 +228,16 @@ export const SHUN_DIVERGED_REMEDY = "Shun the member whose writes may be lost: `
 
 /** The problems that a failover would run into if the primary failed now. */
 export const FAILOVER_FORECASTS = {
-  "no-candidate": forecastRow({
-    detail: (facts) => `${describeNoTakeover(facts)}: none is eligible.`,
-    remedy: () => advise`${rex("why")} shows the reason for each member.`,
-    severity: "warning",
-    note: "A failure of the primary would be an outage.",
-  }),
+  "no-candidate": forecastRow(
+    {
+      detail: (facts) =>
+        `${describeNoTakeover(facts)}: ${facts.members.length === 0 ? "none is eligible" : `${joinWithAnd(facts.members)} has the most log, but cannot be promoted`}.`,
+      remedy: () => advise`${rex("why")} shows the reason for each member.`,
+      severity: "warning",
+      note: "A failure of the primary would be an outage.",
+    },
+    { members: [] },
+  ),
   "no-candidate-in-site": forecastRow({
     detail: (facts) => `${describeNoTakeover(facts)} automatically: no other member in its site can.`,
     remedy: () =>

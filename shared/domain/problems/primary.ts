@@ -1,5 +1,5 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
-import { formatDuration } from "../durations.ts";
+import { formatDuration, formatDurationInTwoUnits } from "../durations.ts";
 import { type ProblemFacts, joinWithAnd, rex, defineRows, advise, type ProblemRow } from "./declare.ts";
 
 const FAILOVER = rex("failover");
@@ -8,6 +8,12 @@ const RUN_FAILOVER = () => advise`Run ${FAILOVER}.`;
 
 export function recoverCommand(member: string) {
   return rex(`datasource ${member} recover`);
+}
+
+/** `leftMs` is null if time alone does not end the wait. */
+export function describeWait(what: string, leftMs: number | null): string {
+  if (leftMs === null) return `Waiting for ${what}, with no time limit.`;
+  return `Waiting for ${what}, for up to ${(leftMs < 60_000 ? formatDuration : formatDurationInTwoUnits)(leftMs)} more.`;
 }
 
 export function describeLeaseExpiry(member: string): string {
@@ -73,6 +79,13 @@ const OUTAGE_EXAMPLE = {
 type OutageFacts = typeof OUTAGE_EXAMPLE & {
   /** The last primary has less log than before, so only force opens it again. */
   hasLostLog?: boolean;
+  /** The candidate with the most log, if it cannot be promoted, and the reason. */
+  blocked?: string;
+  blockedBy?: string;
+  /** The last member that was open as the primary, unless it is `blocked` itself. */
+  sound?: string;
+  /** Another member could take over, with less log than `blocked`. */
+  hasOther?: boolean;
 };
 
 /**
@@ -173,8 +186,8 @@ export const OUTAGE_PROBLEMS = {
     note: "A member has failed or reported since you accepted the loss. Repeat `failover` to see the new loss.",
   }),
   "members-awaited": siteOutageRow({
-    detail: ({ awaited, bootWaitMs }) =>
-      `All members were down at once, and ${joinWithAnd(awaited)} may hold writes that no other member has: waiting for ${bootWaitMs / 1_000} s at most.`,
+    detail: ({ awaited }) =>
+      `All members were down at once, and ${joinWithAnd(awaited)} may hold writes that no other member has.`,
     remedy: ({ awaited }) => advise`Start ${joinWithAnd(awaited)}. To stop waiting, run ${FAILOVER}.`,
     note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
   }),
@@ -194,9 +207,18 @@ export const OUTAGE_PROBLEMS = {
     note: "The outage lasts until you decide.",
   }),
   "promotion-failed": outageRow({
-    detail: () => "The promotion of the chosen member failed: its server's error log says why.",
-    remedy: RUN_FAILOVER,
-    note: "Read that log before you run `failover` again.",
+    detail: ({ blocked, blockedBy }) =>
+      blocked === undefined
+        ? "The member with the most log could not be promoted."
+        : `${blocked} has the most log, but cannot be promoted: ${blockedBy}.`,
+    remedy: ({ blocked, sound, hasOther }) => {
+      if (blocked === undefined) return RUN_FAILOVER();
+      const start = sound === undefined ? "" : `Start ${sound}, which loses nothing. `;
+      const retry = advise`${start}To promote ${blocked}, correct what its server's error log names, and run ${FAILOVER}.`;
+      if (!hasOther) return retry;
+      return advise`${retry} To give up the writes that only ${blocked} has, run ${rex(`datasource ${blocked} shun`)}.`;
+    },
+    note: "Its replay has stopped at an error, or its promotion keeps failing. In AUTOMATIC the last primary continues as soon as it is back.",
   }),
   "candidates-diverged": outageRow({
     detail: () =>
@@ -256,20 +278,26 @@ const PRIMARY_EXAMPLE = {
   /** The policy AUTOMATIC will fail over safely within seconds. */
   isFailoverNear: false as boolean,
 };
-export type PrimaryFacts = typeof PRIMARY_EXAMPLE;
+export type PrimaryFacts = typeof PRIMARY_EXAMPLE & {
+  /** The primary needs no promise to write on, so that its silence proves nothing. */
+  isAlone?: true;
+};
 
 const LOSING_PRIMARY = {
   severity: "critical" as const,
-  detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires }: PrimaryFacts) => {
+  detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires, isAlone }: PrimaryFacts) => {
     const then =
       policy === "automatic" ? " If another member can take over, it does so once the lease has expired." : "";
     if (hasTwoAgents) return `Two agents report as the primary, ${member}.${then}`;
     if (isReporting) return `${member} is losing its role as the primary: its server is being fenced.`;
     const never = " Its lease was granted in MAINTENANCE and does not expire, so there is no automatic failover.";
-    return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? then : never}`;
+    const alone = ` No other member could be elected at its last report, so there is no automatic failover: ${member} may still be writing, and may have writes that no other member has.`;
+    return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? (isAlone ? alone : then) : never}`;
   },
-  remedy: ({ isReporting, hasTwoAgents, isFailoverNear }: PrimaryFacts) => {
+  remedy: ({ member, isReporting, hasTwoAgents, isFailoverNear, isAlone }: PrimaryFacts) => {
     if (isReporting || hasTwoAgents) return "";
+    if (isAlone)
+      return advise`Start ${member} or its agent. If you are certain that its host is down, and give up those writes, run ${FORCED_FAILOVER}.`;
     return isFailoverNear
       ? "Wait for that."
       : advise`If you are certain that its host is down, run ${FORCED_FAILOVER}.`;

@@ -2,15 +2,21 @@
 import { afterAll, describe, expect, test } from "vitest";
 import type { Database } from "../../support/harness/database.ts";
 import { Checker, loadCases } from "../../tools/repairs/checker.ts";
+import type { Shape } from "../../tools/repairs/shape.ts";
 
 const SEED = 1;
 const CASE_TIMEOUT_MS = 900_000;
 const ALL = await loadCases();
 
-export function testCases(database: Database, names: readonly string[]): void {
+/** By default the seed draws the dataservice, unless a case needs the pair. */
+export function testCases(
+  database: Database,
+  names: readonly string[],
+  shape: Partial<Shape> = { isPair: false },
+): void {
   const { engine, title } = database;
   describe(`${title}: an operator who types what ls prints repairs`, () => {
-    const checker = new Checker(database, SEED);
+    const checker = new Checker(database, SEED, shape);
 
     afterAll(async () => {
       expect(await checker.end()).toEqual([]);

@@ -16,4 +16,7 @@ testCases(MARIADB, [
   "repair/copy/source-killed",
   "repair/memory-table",
   "report/root-writes-through-switch",
+  "outage/stopped-replica/is-rebuilt",
+  "outage/stopped-replica/primary-returns",
+  "outage/stopped-replica/primary-crashes",
 ]);

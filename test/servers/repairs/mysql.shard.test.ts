@@ -10,4 +10,6 @@ testCases(MYSQL, [
   "repair/memory-table",
   "repair/copy/agent-killed",
   "repair/copy/source-killed",
+  "outage/stopped-replica/is-rebuilt",
+  "outage/stopped-replica/is-repaired-by-hand",
 ]);

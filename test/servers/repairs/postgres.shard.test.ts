@@ -19,4 +19,7 @@ testCases(POSTGRES, [
   "report/commits-off",
   "report/commits-local",
   "report/coordinator-away",
+  "outage/paused-replica/primary-crashes",
+  "outage/replica-then-primary-lost",
+  "outage/primary-lost-without-coordinator",
 ]);

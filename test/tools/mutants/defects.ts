@@ -24,6 +24,15 @@ export const DEFECT_FAULTS: readonly Fault[] = [
     tests,
   },
   {
+    id: "unpromotable-log-ignored",
+    rule: "DEFECT-6",
+    what: "a member that cannot be promoted is passed over, although it alone may have an acknowledged commit",
+    file: `${CLUSTER}/failover/unpromotable.ts`,
+    search: "isProtected(state) && missingQuorums(state, ableNames).length === 0",
+    replace: "isProtected(state)",
+    tests: ["test/unit/core/failover/unpromotable.test.ts"],
+  },
+  {
     id: "defect-outranks-log",
     rule: "DEFECT-2",
     what: "a sound member is elected although one with a defect has more log",

@@ -544,6 +544,25 @@ const CASES: Case[] = [
     typed: ["restored"],
     provoke: ({ cluster }) => say(cluster, "db3", { opSeen: cluster.state.durable.op + 5 }),
   },
+  {
+    code: "promotion-failed",
+    typed: ["datasource db2 shun"],
+    provoke: (scene) => {
+      trouble(scene.cluster, "db2", "replay-failed", "1032 Can't find record");
+      dieAhead(scene, 0x100);
+      say(scene.cluster, "db2", { server: { position: position(further("0/3000000", 0x100)) } });
+      scene.fault = { obey: (host) => (host === "db1" ? {} : undefined) };
+    },
+  },
+  {
+    code: "primary-silent",
+    typed: ["failover --force"],
+    provoke: (scene) => {
+      say(scene.cluster, "db3", { promises: [{ holder: "db1", epoch: 1, remainingMs: 170_000 }] });
+      scene.fault = { silent: ["db1"] };
+    },
+    first: waitForLease,
+  },
   // Only earlier versions have stored the last code.
   ...(["promotion-failed", "target-behind", "failover-budget-spent"] as const).map((code) => ({
     code,

@@ -70,7 +70,6 @@ describe("a failover", () => {
 
   test.each<[string, Defective]>([
     ["has an expired certificate", { troubles: [EXPIRED] }],
-    ["has stopped applying at an error", { troubles: [STOPPED_AT_ERROR] }],
     ["has a full disk", { troubles: [trouble("disk-full")] }],
     ["has a nearly full disk", { troubles: [trouble("disk-low")] }],
     ["has no free connection", { troubles: [trouble("no-connection-free")] }],
@@ -114,7 +113,7 @@ describe("a failover", () => {
     liveUntil(cluster, () => cluster.state.durable.epoch === 2, slow);
     poll(cluster, "db2", { server: { applied: (serverOf(cluster, "db2").applied ?? 0) - 500, latencyMs: 12_000 } });
     expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed[0]?.detail).toBe(
-      "db2 is becoming the primary. db2 still has to apply 500 bytes, and is 12 s behind.",
+      "db2 is becoming the primary. db2 still has to apply 500 bytes, and is 12 s behind. Waiting for db2 to apply its log, for up to 1 h 0 min more.",
     );
   });
 });

@@ -18,7 +18,9 @@ export function abortElection(
   const unanswered = phase.inquiry.kind === "asking" ? phase.unanswered : undefined;
   const code = unanswered ? "upstream-writable" : why;
   emit(ctx, { kind: "failover-aborted", op, deposed, code, members }, op);
-  if (code !== "not-automatic" && shouldShunOldPrimary(ctx, deposed))
+  // A member that is only waiting for its next attempt must stay electable.
+  const isRetried = code === "promotion-failed" && members.includes(deposed);
+  if (code !== "not-automatic" && !isRetried && shouldShunOldPrimary(ctx, deposed))
     setState(ctx, deposed, "shunned", { kind: "failover-aborted" });
   if (ctx.durable.plan) endPlan(ctx, code);
   else endOperation(ctx, code);

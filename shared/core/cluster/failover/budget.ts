@@ -53,5 +53,7 @@ function recentFailovers({ durable, live }: ClusterState): number[] {
 
 function isBudgeted({ durable }: ClusterState, { cause, byOperator, epoch }: BudgetedElection): boolean {
   const wasOrderly = epoch !== undefined && epoch === durable.orderlyEndOf;
-  return !wasOrderly && !byOperator && CONSEQUENCES[cause].isBudgeted;
+  // The election after a failed promotion belongs to the same failover, which was counted already. Spec: DEFECT-6
+  const isRepeated = durable.reigns.some((reign) => reign.epoch === epoch && reign.failure !== undefined);
+  return !wasOrderly && !isRepeated && !byOperator && CONSEQUENCES[cause].isBudgeted;
 }

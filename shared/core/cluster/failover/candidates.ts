@@ -31,6 +31,7 @@ import { usesAssignedSet } from "../durability/sync-sets.ts";
 import { isInActiveSite, mayWin, type PrimaryRequest } from "../sites.ts";
 import { type Defect, listDefects, scoreDefects } from "../defects.ts";
 import { hasCompleteLog } from "./final-log.ts";
+import { findPromotionObstacle } from "./promotion-obstacle.ts";
 
 type Collecting = PhaseOf<"collecting">;
 
@@ -42,6 +43,8 @@ export interface Candidate {
   preferred: boolean;
   /** It was already elected in this failover, and did not open. In a tie another member is tried first. */
   hasFailed: boolean;
+  /** Its promotion would fail. Its log counts all the same. */
+  isUnpromotable?: boolean;
   /** It may be running with a changed configuration that has not yet been seen to work. */
   isOnTrial?: boolean;
   /** Its replay is paused or far behind, so its promotion would take long. */
@@ -280,7 +283,8 @@ export function buildCandidates(
     const reach = (isMemberUnreachable(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
     const trial = hasUnverifiedConfig(state.durable.config, name) && { isOnTrial: true };
-    const traits = { hasFailed, isLate, isRemote, defects: listDefects(state, name), ...trial, ...reach };
+    const stuck = findPromotionObstacle(state, name) && { isUnpromotable: true };
+    const traits = { hasFailed, isLate, isRemote, defects: listDefects(state, name), ...trial, ...reach, ...stuck };
     return [{ member: name, position, priority, preferred: name === preferred, ...traits }];
   });
 }
@@ -325,8 +329,9 @@ export type CandidateChoice =
   | { kind: "diverged"; members: MemberName[] }
   | { kind: "none" };
 
+/** Returns the candidates that could serve clients: they can be promoted, and others can connect to them. */
 export function filterReachable(candidates: readonly Candidate[]): Candidate[] {
-  return candidates.filter((candidate) => candidate.isUnreached !== true);
+  return candidates.filter((candidate) => candidate.isUnreached !== true && candidate.isUnpromotable !== true);
 }
 
 /**
@@ -334,6 +339,7 @@ export function filterReachable(candidates: readonly Candidate[]): Candidate[] {
  * failed to open comes late, because it would otherwise be tried for ever. Spec: CHOOSE-4
  */
 export type Preference =
+  | "unpromotable"
   | "unreached"
   | "has-failed"
   | "on-trial"
@@ -351,6 +357,7 @@ function byDefects(by: Defect["grade"]): (typeof PREFERENCES)[number] {
 }
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
+  { by: "unpromotable", compare: (a, b) => Number(a.isUnpromotable ?? false) - Number(b.isUnpromotable ?? false) },
   { by: "unreached", compare: (a, b) => Number(a.isUnreached ?? false) - Number(b.isUnreached ?? false) },
   { by: "has-failed", compare: (a, b) => Number(a.hasFailed) - Number(b.hasFailed) },
   { by: "on-trial", compare: (a, b) => Number(a.isOnTrial ?? false) - Number(b.isOnTrial ?? false) },

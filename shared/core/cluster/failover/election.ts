@@ -39,6 +39,7 @@ import { type MissingQuorum, listMissingMembers, missingQuorums } from "../durab
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { mayWin } from "../sites.ts";
 import { advanceHandover, mustWaitForStoppedPrimary } from "./switch-election.ts";
+import { isAttemptRequested, screenCandidates } from "./unpromotable.ts";
 import { chooseCandidate, electBest, mayLoseCommits } from "./winner.ts";
 
 type Collecting = PhaseOf<"collecting">;
@@ -122,10 +123,15 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
     return;
   }
 
+  // A winner that cannot be promoted is not tried, and the old primary is awaited instead.
+  const { names, blocked } = screenCandidates(ctx, phase, buildCandidates(ctx, ready, returning));
+  if (blocked && !isAttemptRequested(phase)) return abortElection(ctx, phase, "promotion-failed", [blocked.member]);
+  const isKept = (name: MemberName): boolean => phase.target !== null || names.includes(name) || !ready.includes(name);
+
   // If the old primary's disk has log that no replica has, the likely winner fetches it first. A later call then elects
   // that member.
-  if (beginSalvage(ctx, phase, ready)) return;
-  electBest(ctx, phase, { eligible, ready, preferred: returning });
+  if (beginSalvage(ctx, phase, ready.filter(isKept))) return;
+  electBest(ctx, phase, { eligible: eligible.filter(isKept), ready: ready.filter(isKept), preferred: returning });
 }
 
 /**

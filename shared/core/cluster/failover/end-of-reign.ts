@@ -71,6 +71,7 @@ export function endReign(
   });
   emitMissingPromise(ctx, { epoch, primary });
   storeLastPosition(ctx, { epoch, primary });
+  if (proof === "released") recordFailedPromotion(ctx, { epoch, primary }, given);
   markOldPrimary(ctx, primary, cause, proof);
   recordOrderlyEnd(ctx, reign, cause);
   const byOperator = isOperatorsFailover(ctx, cause);
@@ -123,6 +124,20 @@ function storeLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number
   if (lease.position !== null && comparePositions(server.position, lease.position) !== "covers") return;
   const { paddingEnd: _, ...granted } = lease;
   ctx.lease = { ...granted, position: server.position, ...pickPadding(server.health) };
+}
+
+/** Stores why a promotion has failed, so that it is not repeated in vain. Spec: DEFECT-6 */
+function recordFailedPromotion(
+  ctx: StepContext,
+  { epoch, primary }: { epoch: number; primary: MemberName },
+  cause: FailoverCause,
+): void {
+  if (cause !== "promotion-failed" && cause !== "promotion-timed-out") return;
+  const command = ctx.durable.commands[primary];
+  const result = ctx.live.hosts[primary]?.poll.results.find(({ id }) => id === command?.id);
+  const failure = (command?.kind === "promote" && result?.code) || cause;
+  const reigns = ctx.durable.reigns.map((reign) => (reign.epoch === epoch ? { ...reign, failure } : reign));
+  ctx.durable = { ...ctx.durable, reigns };
 }
 
 /** If the primary stopped because a member gave it no promise, this logs which member. Spec: ALONE-7 */

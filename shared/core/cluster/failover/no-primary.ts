@@ -20,6 +20,7 @@ import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from "../context.ts";
 import { isBeyondLimit, measureLostLog } from "./loss.ts";
 import { mayWin } from "../sites.ts";
+import { findBlockedWinner } from "./unpromotable.ts";
 
 /** Starts another election as soon as a member can be elected, unless an operator has to decide first. Spec: STATE-5 */
 export function advanceVacant(ctx: StepContext, phase: PhaseOf<"vacant">): void {
@@ -96,6 +97,8 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "no-candidate-in-site":
     case "loss-not-accepted":
       return !presentCandidates(ctx, phase).some((name) => mayWin(ctx, name));
+    case "promotion-failed":
+      return findBlockedWinner(ctx, phase) !== null;
     case "read-quorum-missing":
       return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0;
     // After `lease-lost` the target was the old primary, chosen by the policy. A target that an operator named needs a
@@ -105,7 +108,6 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "candidates-diverged":
     case "coordinator-restored":
     case "operators-word":
-    case "promotion-failed":
     case "target-behind":
     case "upstream-writable":
       return true;

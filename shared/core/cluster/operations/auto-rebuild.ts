@@ -5,8 +5,9 @@ import { type AutomaticRebuild, MAX_HELD_LOSSES, type RebuildBlocker } from "../
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
+import { isLastAcknowledger } from "../durability/too-few.ts";
 import { isLogReset } from "../identity/lost-log.ts";
-import { isPrimaryServing, lacksRemovedLog } from "../replication.ts";
+import { isReplayRebuildable, isPrimaryServing, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
 import { findRunningCopy } from "./copies.ts";
 import { heldLosses } from "./lost-writes.ts";
@@ -14,6 +15,14 @@ import { heldLosses } from "./lost-writes.ts";
 /** Whether the recovery under way is automatic, and is allowed to rebuild. */
 export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
   return settings.autoRebuild && operation?.requestedBy === "automatic";
+}
+
+/**
+ * Whether a replica is FAILED because its replay has stopped at an error, so that it is rebuilt. One that commits
+ * would hang without stays in service, because it still acknowledges them. Spec: REBUILD-1
+ */
+export function mustFailForReplay(state: ClusterState, name: MemberName): boolean {
+  return isReplayRebuildable(state, name) && !isLastAcknowledger(state, name);
 }
 
 /** The least invasive rebuild that a member is known to need; null if it may be able to follow as it is. */

@@ -26,22 +26,29 @@ import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
 import { NEEDS_CLONE, describeRebuildBlocker } from "../../../domain/problems/members.ts";
-import { hasDiverged, isReporting, isReplicating, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { hasDiverged, isReporting, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
 import { isLastAcknowledger } from "../durability/too-few.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { findErrantTransactions, isErrantReportPending, isOwnWriteUnknown } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
-import { isWaitingForDelay, hasCaughtUp, replayIdleMs, lacksRemovedLog } from "../replication.ts";
+import { isWaitingForDelay, hasCaughtUp, hasReplayFailed, replayIdleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
-import { buildAutomaticRebuild, isAutoRebuilding, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
+import {
+  buildAutomaticRebuild,
+  isAutoRebuilding,
+  mustFailForReplay,
+  rebuildNeeded,
+  findRebuildBlocker,
+} from "./auto-rebuild.ts";
 import { recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, findRunningCopy } from "./copies.ts";
 import { beginSwitchTo, bestTarget, hasCommandEnded, findCommandResult } from "./switchover.ts";
 import {
   emit,
   endPlan,
+  isRecoveringAutomatically,
   recordUnconfirmedHosts,
   member,
   setMember,
@@ -89,7 +96,8 @@ interface RecoveryError {
 /** Continues a recovery as far as the members' reports allow. */
 export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const primary = activePrimary(ctx);
-  if (primary === null) return abandonRecovery(ctx, plan);
+  // The silence of a primary that nobody can replace may last for ever. Spec: REBUILD-3
+  if (primary === null || (isRecoveringAutomatically(ctx) && isSilent(ctx, primary))) return abandonRecovery(ctx, plan);
   extendWhileCopying(ctx, plan);
   extendWhileStarting(ctx, plan);
   extendAfterFullDisk(ctx, plan, primary);
@@ -384,6 +392,7 @@ function tryClone(ctx: StepContext, plan: RecoverPlan): boolean {
  */
 function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }: RecoverPlan): boolean {
   if (isRestart || cloned === name) return false;
+  if (hasReplayFailed(ctx, name) && isLastAcknowledger(ctx, name)) return false;
   if (ctx.durable.operation?.requestedBy === "automatic")
     return isAutoRebuilding(ctx) && findRebuildBlocker(ctx, name, "clone") === null;
   const host = ctx.live.hosts[name]?.poll.rebuild;
@@ -566,7 +575,7 @@ function follow(
   const until = step.until ?? getLogEnd(ctx, primary);
   if (until === null) return;
   if (step.until === null) return setStep(ctx, { ...plan, step: { ...step, until } });
-  if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until)) {
+  if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until) && !mustFailForReplay(ctx, name)) {
     setState(ctx, name, "online", { kind: "none" });
     emit(ctx, { kind: "recovery-completed", op, member: name }, op);
     return continueWithNextMember(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
@@ -611,10 +620,6 @@ function isShortOfSpace(state: ClusterState, name: MemberName): boolean {
 
 function hasProblem({ live }: ClusterState, name: MemberName, sought: string): boolean {
   return live.hosts[name]?.poll.server?.health.troubles.some(({ code }) => code === sought) ?? false;
-}
-
-export function hasReplayFailed(state: ClusterState, name: MemberName): boolean {
-  return hasProblem(state, name, "replay-failed");
 }
 
 /**
@@ -672,7 +677,8 @@ function failMember(ctx: StepContext, plan: RecoverPlan, failure: RecoveryError 
   const primary = activePrimary(ctx);
   // A replica that is only slow has not failed. It replicates, and serves readers when its data is fresh enough.
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
-  if (state === "offline" && !isDamaged && primary !== null && isReplicating(ctx, name, primary)) {
+  const isServing = primary !== null && isReplicating(ctx, name, primary) && !mustFailForReplay(ctx, name);
+  if (state === "offline" && !isDamaged && isServing) {
     setState(ctx, name, "online", { kind: "none" });
   } else {
     const reason = reasonToStayOut(ctx, name);

@@ -9,13 +9,21 @@ import type { MemberName } from "../../../domain/names.ts";
 import { hasDiverged, isOfflineUnconfirmed, isReporting, isOnline, isStoppedByHost } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
-import { isCancelPending, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
+import { isCancelPending, mustFailForReplay, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
 import { findRunningCopy } from "./copies.ts";
 import { reviewLosses } from "./lost-writes.ts";
 import { emitRecoveryBegun } from "./recovery.ts";
 import { lastPollAt } from "../silence.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
-import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
+import {
+  type StepContext,
+  beginOperation,
+  endPlan,
+  isRecoveringAutomatically,
+  nextOp,
+  setPlan,
+  setState,
+} from "../context.ts";
 
 /** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;
@@ -48,6 +56,8 @@ export function considerRejoin(ctx: StepContext): void {
   const { autoRejoin, autoRebuild } = ctx.durable.settings;
   if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || isOfflineUnconfirmed(ctx)) return;
+  if (!isReporting(ctx, phase.primary)) return;
+  failStoppedReplicas(ctx);
   const due = membersDue(ctx);
   // A member that needs no rebuild goes first, because it is back sooner.
   const next = due.find((record) => rebuildNeeded(ctx, record.name) === null) ?? due[0];
@@ -69,6 +79,15 @@ export function considerRejoin(ctx: StepContext): void {
   };
   setPlan(ctx, plan);
   emitRecoveryBegun(ctx, plan);
+}
+
+/** A replica whose replay has failed keeps receiving, so its stream does not show the fault. Spec: REBUILD-1 */
+function failStoppedReplicas(ctx: StepContext): void {
+  for (const record of Object.values(ctx.durable.members)) {
+    const isInService = record.role === "replica" && (record.state === "online" || record.state === "offline");
+    if (isInService && !isKeptOut(record) && mustFailForReplay(ctx, record.name))
+      setState(ctx, record.name, "failed", { kind: "not-replicating" });
+  }
 }
 
 /**

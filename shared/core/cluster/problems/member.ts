@@ -12,7 +12,15 @@ import {
   STATE_PROBLEMS,
 } from "../../../domain/problems/members.ts";
 import { formatUtcIso } from "../../../domain/utc.ts";
-import { hasDiverged, hasReported, isRejoinPlanned, isReporting, activePrimary, streamsFrom } from "../datasources.ts";
+import {
+  hasDiverged,
+  hasReported,
+  isRejoinPlanned,
+  isReporting,
+  isSilent,
+  activePrimary,
+  streamsFrom,
+} from "../datasources.ts";
 import { getMemberEngine, getEngineFacts } from "../engines.ts";
 import { findErrantTransactions, isOwnWriteUnknown } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
@@ -103,7 +111,8 @@ function agentFinding({ live }: ClusterState, { name, role }: MemberRecord): Pic
 }
 
 function classifyRecovery(state: ClusterState, record: MemberRecord): MemberFacts["recovery"] {
-  if (activePrimary(state) === null || hasDuplicateAgent(state, record.name)) return "impossible";
+  const primary = activePrimary(state);
+  if (primary === null || isSilent(state, primary) || hasDuplicateAgent(state, record.name)) return "impossible";
   if (!isReporting(state, record.name)) return "needs-agent";
   return returnsByItself(state, record) ? "automatic" : "manual";
 }

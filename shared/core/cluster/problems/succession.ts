@@ -1,9 +1,10 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
 import { recordsEnd, getLogUnit } from "../../../domain/position.ts";
-import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
+import { type Problem, type ProblemFacts, buildProblem } from "../../../domain/problems/declare.ts";
 import {
   type BacklogFacts,
+  describeWait,
   type ElectionFacts,
   type LostSiteFacts,
   OUTAGE_PROBLEMS,
@@ -28,14 +29,17 @@ import {
   presentCandidates,
 } from "../failover/candidates.ts";
 import { listAwaitedMembers } from "../failover/outage.ts";
+import { findBlockedWinner } from "../failover/unpromotable.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
+import { needsPromises } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { isInActiveSite, lastPrimary, getSite, listSites } from "../sites.ts";
 import { countUnlogged } from "../unlogged.ts";
+import { findWait } from "./awaited.ts";
 
 /**
  * Returns the facts for advising a failover to another site, if no member of the primary's site reports and another
@@ -61,10 +65,19 @@ function siteFacts(state: ClusterState): { site: string | null; otherSites: stri
 }
 
 /**
- * Returns the problem with the primary, or with its absence. Returns null if a primary serves, or if a switch is moving
- * it.
+ * Returns the problem with the primary, or with its absence, which ends with what is awaited. Returns null if a primary
+ * serves, or if a switch is moving it. Spec: PROBLEM-7
  */
 export function successionProblem(state: ClusterState): Problem | null {
+  const problem = findPhaseProblem(state);
+  const wait = problem && findWait(state);
+  if (!wait) return problem;
+  const waitLeftMs = wait.leftMs === null ? null : Math.max(1, Math.ceil(wait.leftMs / 1_000)) * 1_000;
+  const facts = { ...problem.facts, waitingFor: wait.what, waitLeftMs };
+  return { ...problem, detail: `${problem.detail} ${describeWait(wait.what, waitLeftMs)}`, facts };
+}
+
+function findPhaseProblem(state: ClusterState): Problem | null {
   const { phase, plan, restoration, settings } = state.durable;
   if (restoration?.kind === "reporting" || plan?.kind === "switch") return null;
   switch (phase.kind) {
@@ -109,15 +122,16 @@ function notWritableProblem({ live }: ClusterState, member: MemberName): Problem
 }
 
 function primaryFacts(state: ClusterState, member: MemberName): PrimaryFacts {
-  const { policy, settings } = state.durable;
-  const silentMs = state.live.at - (state.live.hosts[member]?.handledAt ?? -Infinity);
+  const { policy } = state.durable;
+  const { leftMs = null, isForPromise = false } = findWait(state) ?? {};
   return {
     member,
     policy,
-    isFailoverNear: policy === "automatic" && !hasNoExpiry(state) && silentMs < 3 * settings.ttlMs,
+    isFailoverNear: policy === "automatic" && leftMs !== null && !isForPromise,
     isReporting: isReporting(state, member),
     hasTwoAgents: hasDuplicateAgent(state, member),
     leaseExpires: !hasNoExpiry(state),
+    ...(!hasNoExpiry(state) && !needsPromises(state, { primary: member }) && { isAlone: true }),
     ...lostSiteFacts(state),
   };
 }
@@ -167,11 +181,21 @@ function outageProblem(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
     lacksUnlogged: best.kind === "chosen" && countUnlogged(state, best.winner.member) > 0,
     ...(hasLostLog(state, deposed) && { hasLostLog: true }),
     bootWaitMs: settings.bootWaitMs,
+    ...(code === "promotion-failed" && blockedFacts(state, phase)),
     ...siteFacts(state),
     ...lostSiteFacts(state),
     lossLimit,
     lossUnit,
   });
+}
+
+function blockedFacts(state: ClusterState, phase: PhaseOf<"vacant">): ProblemFacts {
+  const { member, reason = "" } = findBlockedWinner(state, phase) ?? {};
+  if (member === undefined) return {};
+  const present = presentCandidates(state, phase);
+  const last = state.durable.reigns.findLast(({ opened }) => opened)?.member ?? member;
+  const sound = last !== member && !present.includes(last) && { sound: last };
+  return { blocked: member, blockedBy: reason, hasOther: present.length > 1, ...sound };
 }
 
 /**

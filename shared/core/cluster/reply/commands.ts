@@ -524,7 +524,11 @@ function waitsForOldPrimary(ctx: StepContext, phase: PhaseOf<"collecting" | "vac
   return phase.kind === "collecting" ? budgetDelayMs(ctx, phase) > 0 : CODES_NEEDING_OLD_PRIMARY.has(phase.code);
 }
 
-const CODES_NEEDING_OLD_PRIMARY: ReadonlySet<AbortCode> = new Set(["loss-exceeds-limit", "members-awaited"]);
+const CODES_NEEDING_OLD_PRIMARY: ReadonlySet<AbortCode> = new Set([
+  "loss-exceeds-limit",
+  "members-awaited",
+  "promotion-failed",
+]);
 
 /** Whether a member's server is started at once: an operator has chosen it, or an undone switch opens it again. */
 function mustStartAtOnce(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {

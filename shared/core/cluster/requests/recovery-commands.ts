@@ -4,7 +4,8 @@ import { type ClusterResponse, type CommandOptions, refused } from "../responses
 import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { hasDuplicateAgent, refusedAsDuplicate, resolveDuplicate } from "../identity/duplicate-agents.ts";
-import { emitRecoveryBegun, hasReplayFailed } from "../operations/recovery.ts";
+import { emitRecoveryBegun } from "../operations/recovery.ts";
+import { hasReplayFailed } from "../replication.ts";
 import type { MemberRecord, PhaseOf, RecoverPlan } from "../state.ts";
 import { assertReignOver, retryElection } from "../failover/no-primary.ts";
 import {

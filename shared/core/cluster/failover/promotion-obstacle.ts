@@ -1,0 +1,40 @@
+/**
+ * Recognizes a member whose promotion would fail. Trying it all the same would stop its server, and delay a member that
+ * can open. Spec: DEFECT-6
+ */
+import type { MemberName } from "../../../domain/names.ts";
+import type { ClusterState } from "../state.ts";
+
+/** The pause after a member's second failed promotion in a row. Each further one makes it four times as long. */
+const FIRST_PAUSE_MS = 5_000;
+const MAX_PAUSE_MS = 600_000;
+
+/**
+ * The errors of an SQL thread that say nothing about its data: a lock, a `KILL`, or a write to a full disk. A promotion
+ * starts that thread again, and may well succeed.
+ */
+const PASSING_ERROR = /^(?:1205|1213|1317|1927|3|1021|1026|1030|1114|1180) /;
+
+export interface PromotionObstacle {
+  /** The rest of a sentence that begins with "It cannot be promoted, because". */
+  reason: string;
+  /** The time until the member is tried again; null if only an operator can have it tried. */
+  retryInMs: number | null;
+}
+
+export function findPromotionObstacle({ durable, live }: ClusterState, name: MemberName): PromotionObstacle | null {
+  const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
+  const since = durable.reigns.slice(durable.reigns.findLastIndex(({ opened }) => opened) + 1);
+  const failed = since.filter(({ member, failure }) => member === name && failure !== undefined);
+  const last = failed.at(-1);
+  // A failed promotion restarts the server, which then no longer reports the error.
+  const isStuck =
+    last?.failure === "not-applied" ||
+    troubles.some(({ code, detail }) => code === "replay-failed" && !PASSING_ERROR.test(detail));
+  if (isStuck) return { reason: "it has stopped applying its relay log at an error", retryInMs: null };
+  if (!last || failed.length < 2) return null;
+  const waitedMs = live.wallMs - last.mintedWallMs;
+  const retryInMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 4 ** (failed.length - 2)) - waitedMs;
+  if (waitedMs < 0 || retryInMs <= 0) return null;
+  return { reason: `its promotion has failed ${failed.length} times (${last.failure})`, retryInMs };
+}

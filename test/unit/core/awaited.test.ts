@@ -1,0 +1,70 @@
+/** Without a working primary, `ls` and `why` say what is awaited, for how long, and what decides otherwise. Spec: PROBLEM-7 */
+import { expect, test } from "vitest";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
+import type { Problem } from "#shared/domain/problems/declare.ts";
+import { ask, type Cluster, passWithout, phaseOf, REPLICAS, runningCluster, setDurable } from "./builders.ts";
+import { killServer, live, liveUntil, say } from "./living.ts";
+
+const WITHOUT_DB1 = { silent: ["db1"] };
+
+/** Returns the first problem in `ls`, after checking that `why` says the same. */
+function findShown({ state }: Cluster): Problem | undefined {
+  const [problem] = listProblems(state);
+  expect(evaluateReadiness(state)).toMatchObject({ detail: problem?.detail, remedy: problem?.remedy });
+  return problem;
+}
+
+function expectForceToDecide(cluster: Cluster): void {
+  expect(findShown(cluster)?.commands).toEqual(["failover --force"]);
+  expect(ask(cluster, { kind: "failover", to: null }, { force: true }).answer.kind).toBe("accepted");
+  live(cluster, 2_000, WITHOUT_DB1);
+  expect(activePrimary(cluster.state)).toBe("db2");
+}
+
+test("the wait for a lease ends when it was announced", () => {
+  const cluster = runningCluster();
+  passWithout(cluster, 4_000, ["db1"]);
+  const { detail, facts } = findShown(cluster) ?? {};
+  expect(detail).toMatch(/Waiting for the lease of db1 to expire, for up to \d s more\.$/);
+  const endMs = cluster.atMs + Number(facts?.["waitLeftMs"]);
+  liveUntil(cluster, () => phaseOf(cluster).kind !== "reigning", WITHOUT_DB1);
+  expect(endMs - cluster.atMs).toBeGreaterThanOrEqual(0);
+  expect(endMs - cluster.atMs).toBeLessThan(1_000);
+});
+
+test("a long promise is named with all the time that it has left", () => {
+  const cluster = runningCluster();
+  say(cluster, "db3", { promises: [{ holder: "db1", epoch: 1, remainingMs: 170_000 }] });
+  passWithout(cluster, 10_000, ["db1"]);
+  expect(findShown(cluster)?.detail).toMatch(/the promise of db3 not to take over to expire, for up to 2 min 50 s/);
+  expectForceToDecide(cluster);
+});
+
+test("a silent primary that needs no promise is awaited without a limit, and no recovery waits for it", () => {
+  const cluster = runningCluster();
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
+  passWithout(cluster, 12_000, REPLICAS);
+  passWithout(cluster, 1_000, ["db1", ...REPLICAS]);
+  for (const host of REPLICAS) say(cluster, host, { server: { receiver: { state: "ended", upstream: "db1" } } });
+  passWithout(cluster, 12_000, ["db1"]);
+  expect(findShown(cluster)?.detail).toMatch(
+    /no automatic failover.* Waiting for db1 to report, with no time limit\.$/,
+  );
+  const { operation, datasources, problems } = buildStatus(cluster.state, "coordinator");
+  expect([operation, datasources[0]?.isUnknown]).toEqual([null, true]);
+  expect(problems.map(({ remedy }) => remedy).join()).not.toMatch(/recovered|Wait for/);
+  expectForceToDecide(cluster);
+});
+
+test("an election without a candidate counts down, and the outage after it has no limit", () => {
+  const cluster = runningCluster();
+  for (const member of REPLICAS) ask(cluster, { kind: "datasource-fail", member });
+  killServer(cluster, "db1");
+  passWithout(cluster, 11_000, []);
+  expect(findShown(cluster)?.detail).toMatch(/Waiting for a member that can take over, for up to 20 s more\.$/);
+  passWithout(cluster, 21_000, []);
+  expect(findShown(cluster)?.detail).toMatch(/Waiting for a member that can take over, with no time limit\.$/);
+});
