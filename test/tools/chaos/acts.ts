@@ -3,7 +3,6 @@ import type { HostName } from "../../support/harness/hosts/hosts.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { startMysql } from "../../support/harness/hosts/mysql.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { backupLines } from "./backups.ts";
 import type { Dataservice } from "./dataservice.ts";
 import { OWN_RULE, SETTINGS } from "./settings.ts";
 import { command, Refused, type Scene, type Strike } from "./strike.ts";
@@ -53,9 +52,9 @@ async function join(service: Dataservice, host: Machine, said: string, keys: str
   if (service.engine === "mysql") await startMysql(host);
   if (keys !== null) await host.type(`systemctl stop mysql; cat > ${KEYRING}; systemctl start mysql`, keys);
   await service.makeOutside(host);
-  const joined = await insist(host, "rex agent setup --join --apply", /rex_join_\S+/.exec(said)?.[0]);
+  const joined = await insist(host, service.setupLine, /rex_join_\S+/.exec(said)?.[0]);
   await service.untilOnline(host.name);
-  return [joined, await insist(host, backupLines())];
+  return [joined, await insist(host, service.afterJoinLines)];
 }
 
 export const ACTS = {
@@ -74,7 +73,7 @@ export const ACTS = {
     await mustBeRefused(service, `set ${random.pick(SETTINGS[service.engine].bad)}`);
     if (service.engine !== "postgres") return;
     await mustBeRefused(service, "hba -", "host app app all reject\n");
-    const rules = `host reports reports 10.${random.whole(1, 76)}.0.0/16 scram-sha-256\n${OWN_RULE}\n`;
+    const rules = `host reports reports 10.${random.whole(1, 76)}.0.0/16 scram-sha-256\n${service.forClients(OWN_RULE)}\n`;
     await command(service.at.mon1, "rex --yes config hba -", rules);
   },
   /** The host is lost for good. Its operator has kept a copy of MySQL's keyring, which its backups need. */
@@ -91,7 +90,8 @@ export const ACTS = {
     tellClients();
     report(await insist(host, `rex agent setup --address ${host.address} --apply`));
   },
-  rotate: async (_, { service }) => report(await insist(await service.deciding(), "rex --yes rotate --standby keep")),
+  rotate: async (_, { service }) =>
+    report(await insist(await service.deciding(), `rex --yes rotate${service.isPair ? "" : " --standby keep"}`)),
   /** It joins, is the primary for a moment, and leaves. */
   "fourth-member": async (_, { service, tellClients }) => {
     const said = await service.rex("member add db4 --join");

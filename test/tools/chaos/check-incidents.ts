@@ -1,8 +1,8 @@
 /** Compares `rex incidents` with what the clients have seen. */
-import { clockOf, entriesOf, type Entry, type Reported, type Span, type Write } from "./history.ts";
+import { clockOf, entriesOf, type Entry, type Reported, type Span, UNKNOWN_SERVER, type Write } from "./history.ts";
+import { listAbsences, listPauses } from "./spans.ts";
 
-/** For the `server` of a write whose client does not know it. */
-export const UNKNOWN_SERVER = "";
+export { UNKNOWN_SERVER };
 
 const TOLERANCE_MS = 2_000;
 /** With these, clients wait for what no coordinator sees: their own host, or their own retransmissions. */
@@ -20,7 +20,47 @@ const overlapMs = (a: Span, b: Span): number =>
 const sum = (numbers: number[]): number => numbers.reduce((all, each) => all + each, 0);
 
 export function wrongReports(history: readonly Entry[], lost: readonly Write[]): string[] {
-  return [...describeErrors(lengthErrors(history).tooShort), ...wrongClaims(history, lost)];
+  return [
+    ...describeErrors(lengthErrors(history).tooShort),
+    ...wrongClaims(history, lost),
+    ...flatteringReports(history),
+  ];
+}
+
+/** The pair's coordinator is sometimes away. What it has not observed must neither shorten an incident nor count as available. */
+function flatteringReports(history: readonly Entry[]): string[] {
+  const [[start], [report], [write]] = [
+    entriesOf(history, "start"),
+    entriesOf(history, "incidents"),
+    entriesOf(history, "write"),
+  ];
+  if (!start?.pair || !report || !write) return [];
+  const { incidents, unobserved, availability } = report;
+  const toSpan = ({ fromMs, toMs }: { fromMs: number; toMs: number }): Span => ({
+    fromWallMs: fromMs - write.atMs + write.wallMs,
+    toWallMs: Math.min(toMs, report.atMs) - write.atMs + write.wallMs,
+  });
+  const understated = listPauses(history, TOLERANCE_MS).flatMap((pause) => {
+    const span = toSpan(pause);
+    const own = incidents.filter((incident) => overlapMs(span, spanOf(incident)) > 0);
+    const saidMs = sum(own.map(({ durationMs }) => durationMs));
+    const isHiddenByAbsence = unobserved.some((gap) => overlapMs(span, gap) > 0);
+    if (!own[0] || !isHiddenByAbsence || lengthOf(span) - saidMs <= TOLERANCE_MS) return [];
+    return `incident ${own[0].id} says ${own[0].isAtMost ? "up to " : ""}${saidMs} ms, and clients waited ${lengthOf(span)} ms`;
+  });
+  const outages = incidents.map(spanOf);
+  const { pollMs } = start.pair;
+  const unlisted = listAbsences(history).flatMap((absence) => {
+    const ms = uncoveredMs(toSpan(absence), [...outages, ...unobserved]);
+    return ms > 2 * pollMs
+      ? `${ms} ms of the coordinator's absence from ${clockOf(absence.fromMs)} count as observed`
+      : [];
+  });
+  if (!availability) return [...understated, ...unlisted];
+  const upMs = uncoveredMs(availability, [...outages, ...unobserved]) + TOLERANCE_MS;
+  const percent = (100 * upMs) / (upMs + lengthOf(availability) - uncoveredMs(availability, outages) - TOLERANCE_MS);
+  const inflated = `the availability is given as ${availability.percent}%, and was ${percent.toFixed(1)}% of the observed time`;
+  return [...understated, ...unlisted, ...(availability.percent > percent ? [inflated] : [])];
 }
 
 /** Checks only what the reports say, and not whether they list every pause. */

@@ -2,20 +2,27 @@
 import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
+import { longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
+import { wrongForecasts } from "./check-forecasts.ts";
 import { wrongReports } from "./check-incidents.ts";
+import { falseAlarms, wrongHeadlines } from "./check-page.ts";
 import { forbiddenReads } from "./check-reads.ts";
+import { costlyStates } from "./check-requests.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
-import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
+import { clockOf, entriesOf, type Entry, UNKNOWN_SERVER, type Write } from "./history.ts";
+import { listAbsences } from "./spans.ts";
 
 /**
  * When each check fails:
  *
- * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2)
+ * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2). Asynchronous replication may lose one
+ *   only if its disk was away
  * - `two-writers`: a server acknowledges a write that was sent after its successor had acknowledged one (G1)
  * - `stale-read`: a read through the writers' port misses a row that was acknowledged before it was sent, unless
  *   asynchronous replication has lost that row (G9)
  * - `outage`: no write through the connector succeeds within L1's bound for a server that hangs and survives SIGKILL
- * - `harm`: a passing disturbance was not harmless (G8)
+ * - `commit-wait`: the pair's commits wait for more than 15 s for a replica that acknowledges nothing
+ * - `harm`: a passing disturbance was not harmless (G8), or the pair gave up a replica that replicates
  * - `not-healed`: an operator was needed, or in the end a member is not ONLINE or has other rows
  * - `unequal-members`: in the end the checksum of a table or view, or the definition of a routine, differs on a member
  * - `wrong-recovery`: a recovered server lacks a row that was acknowledged before its target time, or has one that was
@@ -24,7 +31,12 @@ import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
  * - `failed-command`: a command fails that no fault disturbs, or a bad configuration is accepted
  * - `refused-login`: the application's login is refused through the connector, or by a member when all is well
  * - `changed-session`: a session's settings are neither the first primary's nor those of the last change
- * - `wrong-report`: `rex incidents` omits or invents an outage, or a lost row lies in no window that it states
+ * - `wrong-report`: `rex incidents` omits or invents an outage, or a lost row lies in no window that it states. For
+ *   the pair also: an incident is shorter than its outage, or time that nobody observed counts as available
+ * - `wrong-forecast`: the pair's primary fails, and what happens is not what `why` has said
+ * - `wrong-headline`: the pair's status page says that clients can write while none can, or the reverse
+ * - `false-alarm`: an alert tells of an outage while clients write, or of a second agent
+ * - `request-rate`: for a minute without a new fault, the pair's agents send more requests than the free plan allows
  * - `growth`: the memory, descriptors or state directory of an agent or coordinator grow (resources.ts)
  * - `silent-outage`: for more than a minute no write succeeds and no critical alarm stands
  * - `silent-loss`: a row is lost, and no `writes-lost` stands until the end or until an operator has come
@@ -35,6 +47,7 @@ export type Check =
   | "two-writers"
   | "stale-read"
   | "outage"
+  | "commit-wait"
   | "harm"
   | "not-healed"
   | "unequal-members"
@@ -44,6 +57,10 @@ export type Check =
   | "refused-login"
   | "changed-session"
   | "wrong-report"
+  | "wrong-forecast"
+  | "wrong-headline"
+  | "false-alarm"
+  | "request-rate"
   | "growth"
   | "silent-outage"
   | "silent-loss"
@@ -73,10 +90,12 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
       "lost-write",
       first.map((row) => `${lost.length} acknowledged rows are missing; the first is ${row}`),
     ),
+    ...as("lost-write", entriesOf(history, "start")[0]?.mayLose ? needlessLosses(history, lost) : []),
     ...as("two-writers", twoWriters(history)),
     ...as("stale-read", forbiddenReads(history)),
     ...as("outage", longOutages(history)),
-    ...as("harm", [...harmfulDisturbances(history), ...harmfulChildFaults(history)]),
+    ...as("commit-wait", longCommitWaits(history)),
+    ...as("harm", [...harmfulDisturbances(history), ...harmfulChildFaults(history), ...needlessDegrades(history)]),
     ...as("not-healed", notHealed(history)),
     ...as("unequal-members", unequalMembers(history)),
     ...as("wrong-recovery", wrongRecoveries(history)),
@@ -85,6 +104,13 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("refused-login", refusedLogins(history)),
     ...as("changed-session", changedSessions(history)),
     ...as("wrong-report", wrongReports(history, lost)),
+    ...as(
+      "wrong-forecast",
+      wrongForecasts(history, (atMs) => heldBackMs(history, atMs)),
+    ),
+    ...as("wrong-headline", wrongHeadlines(history)),
+    ...as("false-alarm", falseAlarms(history)),
+    ...as("request-rate", costlyStates(history)),
     ...(entriesOf(history, "listening").length === 0
       ? []
       : [
@@ -116,6 +142,7 @@ function twoWriters(history: readonly Entry[]): string[] {
   const lives = new Map<string, { server: string; firstAckMs: number; lastSentMs: number }>();
   const refusals = entriesOf(history, "error").filter(({ error }) => /read-only/.test(error));
   for (const { server, life: start, sentMs, atMs } of entriesOf(history, "write")) {
+    if (server === UNKNOWN_SERVER) continue;
     const life = `${start} ${refusals.findLast((each) => each.via === server && each.atMs < sentMs)?.atMs}`;
     const { firstAckMs = atMs, lastSentMs = sentMs } = lives.get(`${server} ${life}`) ?? {};
     lives.set(`${server} ${life}`, {
@@ -157,7 +184,9 @@ export function outagesOf(history: readonly Entry[]) {
 export function heldBackMs(history: readonly Entry[], atMs: number): number {
   const budget = entriesOf(history, "start")[0]?.budget;
   if (!budget) return 0;
-  const writes = entriesOf(history, "write").filter(({ via }) => via === "connector");
+  const writes = entriesOf(history, "write").filter(
+    ({ via, server }) => via === "connector" && server !== UNKNOWN_SERVER,
+  );
   const changes = writes.filter((write, index) => {
     const { server, life } = writes[index - 1] ?? write;
     const isRecent = atMs - budget.windowMs < write.atMs && write.atMs <= atMs;
@@ -194,7 +223,9 @@ function harmfulDisturbances(history: readonly Entry[]): string[] {
 function harmfulChildFaults(history: readonly Entry[]): string[] {
   return entriesOf(history, "child-fault").flatMap(({ name, fromMs, atMs, wasShown }) => {
     const writes = entriesOf(history, "write").filter((each) => each.atMs > fromMs - MIN_OUTAGE_MS && each.atMs < atMs);
-    const primaries = new Set(writes.map(({ server, life }) => `${server} ${life}`));
+    const primaries = new Set(
+      writes.flatMap(({ server, life }) => (server === UNKNOWN_SERVER ? [] : `${server} ${life}`)),
+    );
     const harms = [
       ...(primaries.size > 1 ? ["the primary has changed"] : []),
       ...(wasShown ? [] : ["`ls` did not show it"]),
@@ -218,9 +249,15 @@ function notHealed(history: readonly Entry[]): string[] {
   return [...people, ...members];
 }
 
-/** The parts of outages in which no critical alarm stood. One that is resolved too early starts the count again. */
+/**
+ * The parts of outages in which no critical alarm stood. One that is resolved too early starts the count again. So does the return of
+ * the pair's only coordinator, whose absence a heartbeat reports.
+ */
 export function silencesOf(history: readonly Entry[]): { fromMs: number; toMs: number }[] {
-  const critical = alarmsOf(history).filter(({ severity, code }) => severity === "critical" && code !== WRITES_LOST);
+  const critical = [
+    ...alarmsOf(history).filter(({ severity, code }) => severity === "critical" && code !== WRITES_LOST),
+    ...listAbsences(history),
+  ].toSorted((a, b) => a.fromMs - b.fromMs);
   return outagesOf(history).flatMap((outage) => {
     const silences = [];
     let { fromMs } = outage;

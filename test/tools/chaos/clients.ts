@@ -1,7 +1,7 @@
 /**
  * The clients, a process in the network of app1: three write through its connector, and one tries each server directly.
  * Two read through the connector. Others log in again and again, and read their settings.
- * It prints their history. A line of its input gives it the members' new addresses.
+ * With a pair they use the members' connectors in turn. It prints their history. Each line of its input is a `ClientNews`.
  * At the end of its input it reads every server's rows, and exits.
  */
 import { createInterface } from "node:readline";
@@ -10,9 +10,9 @@ import { isDeepStrictEqual } from "node:util";
 import type { EngineName } from "#shared/domain/position.ts";
 import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
-import { type Contents, monotonicMs, type Entry, type Miss, type SessionSettings } from "./history.ts";
+import { type Contents, monotonicMs, type Entry, type Miss, type SessionSettings, UNKNOWN_SERVER } from "./history.ts";
 import { SETTINGS } from "./settings.ts";
-import { identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
+import { type Address, identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
 
 export interface ClientOptions {
   engine: EngineName;
@@ -24,9 +24,19 @@ export interface ClientOptions {
   isLight: boolean;
   /** The addresses of these, and of a host that may become one. */
   servers: Record<string, string>;
+  /** The connectors are on the members, at this port, and keep sessions. */
+  memberPort?: number | undefined;
 }
 
-const { engine, originMs, restarts, members, servers, isLight } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+export interface ClientNews {
+  servers?: Record<string, string>;
+  /** Each of these requests opens a connection, and inserts a row. */
+  requestsPerSecond?: number;
+}
+
+const { engine, originMs, restarts, members, servers, isLight, memberPort } = JSON.parse(
+  process.argv[2] ?? "",
+) as ClientOptions;
 const IDS_PER_START = 10_000_000;
 const WRITE_EVERY_MS = 200;
 const CATCH_UP_TIMEOUT_MS = 60_000;
@@ -34,6 +44,13 @@ const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
 
 const READ_EVERY_MS = { kept: 100, fresh: 500 };
 const READS_PER_ENTRY = 50;
+
+const REQUEST_TIMEOUT_MS = 60_000;
+/** Its result changes when the connector moves a session. */
+const SESSION_MARK =
+  engine === "postgres"
+    ? "SELECT inet_server_addr(), pg_backend_pid(), pg_postmaster_start_time()"
+    : "SELECT @@hostname, CONNECTION_ID()";
 
 const LOGIN_EVERY_MS = 2_000;
 const REFUSALS = new Set([
@@ -44,6 +61,8 @@ const REFUSALS = new Set([
   "ER_HOST_NOT_PRIVILEGED",
 ]);
 
+const UNKNOWN = { server: UNKNOWN_SERVER, life: "" };
+
 const codeOf = (error: unknown) => String((error as { code?: string }).code);
 const now = () => monotonicMs() - originMs;
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
@@ -51,9 +70,32 @@ let lastId = restarts * IDS_PER_START;
 /** The row of the table `t` whose acknowledgement has arrived last, from any server. */
 let newestId: number | null = null;
 
-function sessionOn<T>(via: string, work: (query: Query) => Promise<T>): Promise<T> {
-  const port = engine === "postgres" ? (via in servers ? 5432 : 6432) : 3306;
-  return withSession(engine, { host: servers[via] ?? "127.0.0.1", port }, work);
+/** The member whose server has acknowledged that row. */
+let newestServer = "";
+let requestsPerSecond = 0;
+
+/** `turn` chooses among the members' connectors. Only a session that stays pays for TLS. */
+function addressOf(via: string, turn = 0, hasTls = false): Address {
+  if (via === "connector" && memberPort !== undefined)
+    return { host: servers[members[turn % members.length] ?? ""] ?? "", port: memberPort, hasTls };
+  return { host: servers[via] ?? "127.0.0.1", port: engine === "postgres" ? (via in servers ? 5432 : 6432) : 3306 };
+}
+
+/**
+ * Returns a function that says who has answered since its last call. That is not known if the connector has moved the session
+ * meanwhile, or if the session has ended.
+ */
+async function followServer(via: string, query: Query): Promise<() => Promise<{ server: string; life: string }>> {
+  const isKept = via === "connector" && memberPort !== undefined;
+  const readMark = async () => (isKept ? JSON.stringify(await query(SESSION_MARK)) : "");
+  let mark = await readMark();
+  let identity = await identify(engine, query, servers);
+  return async () => {
+    const latest = await readMark();
+    if (latest === mark) return identity;
+    [mark, identity] = [latest, await identify(engine, query, servers)];
+    return UNKNOWN;
+  };
 }
 
 /** An error is noted unless it repeats the last. */
@@ -68,9 +110,9 @@ function errorsOf(via: string): { add: (error: unknown) => void; forget: () => v
 
 async function logIn(via: string): Promise<void> {
   const errors = errorsOf(via);
-  for (; process.stdin.readable; await pause(LOGIN_EVERY_MS)) {
+  for (let turn = 0; process.stdin.readable; await pause(LOGIN_EVERY_MS)) {
     const sentMs = now();
-    await sessionOn(via, async (query) => {
+    await withSession(engine, addressOf(via, (turn += 1)), async (query) => {
       const [row = {}] = await query(SETTINGS[engine].question);
       const settings = Object.fromEntries(Object.entries(row).map(([name, value]) => [name, String(value)]));
       const { server } = await identify(engine, query, servers);
@@ -84,7 +126,7 @@ async function logIn(via: string): Promise<void> {
  * Each read looks for the newest acknowledged row. The writers are in this process, so no clocks have to be compared. These
  * sessions never write, because a commit would hang on a primary that has lost its replicas, and hide its stale reads.
  */
-async function read(session: Miss["session"]): Promise<void> {
+async function read(session: Miss["session"], turn = 0): Promise<void> {
   const errors = errorsOf("connector");
   const whoAnswers = engine === "postgres" ? "host(inet_server_addr())" : "@@hostname";
   let count = 0;
@@ -106,27 +148,38 @@ async function read(session: Miss["session"]): Promise<void> {
   const keepReading = async (query: Query): Promise<void> => {
     for (; process.stdin.readable; await pause(READ_EVERY_MS.kept)) await readOnce(query);
   };
-  for (; process.stdin.readable; await pause(READ_EVERY_MS[session]))
-    await sessionOn("connector", session === "kept" ? keepReading : readOnce).catch(errors.add);
+  const isKept = session === "kept";
+  for (let fresh = 0; process.stdin.readable; await pause(READ_EVERY_MS[session])) {
+    const address = addressOf("connector", isKept ? turn : (fresh += 1), isKept);
+    await withSession(engine, address, isKept ? keepReading : readOnce).catch(errors.add);
+  }
   noteCount();
 }
 
 /** `statementsOf` gets the id of a write, and how many this client has tried before. */
 async function write(
   via: string,
+  turn: number,
   statementsOf: (id: number, count: number) => string[],
   onAcknowledged?: (id: number) => void,
 ): Promise<void> {
   let count = 0;
   const errors = errorsOf(via);
   const session = async (query: Query): Promise<void> => {
-    const identity = await identify(engine, query, servers);
+    const whoHasAnswered = await followServer(via, query);
     for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) {
       const [id, sentMs] = [(lastId += 1), now()];
       try {
         for (const sql of statementsOf(id, (count += 1))) await query(sql);
-        note({ kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now(), ...identity });
+        const acknowledged = { kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now() } as const;
         onAcknowledged?.(id);
+        let identity = UNKNOWN;
+        try {
+          identity = await whoHasAnswered();
+        } finally {
+          note({ ...acknowledged, ...identity });
+        }
+        newestServer = identity.server || newestServer;
         errors.forget();
       } catch (error) {
         if (via === "connector" || !READ_ONLY.has(codeOf(error))) throw error;
@@ -134,22 +187,43 @@ async function write(
       }
     }
   };
-  for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) await sessionOn(via, session).catch(errors.add);
+  for (; process.stdin.readable; await pause(WRITE_EVERY_MS))
+    await withSession(engine, addressOf(via, turn, true), session).catch(errors.add);
+}
+
+/** The application runs beside the primary, and waits for no request before it sends the next. */
+async function sendRequests(): Promise<void> {
+  const request = async (query: Query): Promise<void> => {
+    const [id, sentMs] = [(lastId += 1), now()];
+    await query(`INSERT INTO t VALUES (${id})`);
+    note({ kind: "write", via: "connector", id, sentMs, atMs: now(), wallMs: Date.now(), ...UNKNOWN });
+  };
+  for (; process.stdin.readable; await pause(1_000 / (requestsPerSecond || 2))) {
+    if (requestsPerSecond === 0) continue;
+    void withSession(engine, addressOf("connector", members.indexOf(newestServer)), request, REQUEST_TIMEOUT_MS)
+      .then(() => null, String)
+      .then((error) => note({ kind: "request", atMs: now(), error }));
+  }
 }
 
 async function rowsOf(server: string): Promise<({ server: string } & Contents)[]> {
   try {
-    return [{ server, ...(await sessionOn(server, (query) => contentsOf(engine, query))) }];
+    return [{ server, ...(await withSession(engine, addressOf(server), (query) => contentsOf(engine, query))) }];
   } catch (error) {
     note({ kind: "error", via: server, atMs: now(), error: String(error) });
     return [];
   }
 }
 
-createInterface({ input: process.stdin }).on("line", (line) => Object.assign(servers, JSON.parse(line)));
-const plain = (via: string) =>
+createInterface({ input: process.stdin }).on("line", (line) => {
+  const news = JSON.parse(line) as ClientNews;
+  Object.assign(servers, news.servers);
+  requestsPerSecond = news.requestsPerSecond ?? requestsPerSecond;
+});
+const plain = (via: string, turn = 0) =>
   write(
     via,
+    turn,
     (id) => [`INSERT INTO t VALUES (${id})`],
     (id) => (newestId = id),
   );
@@ -158,8 +232,9 @@ else
   await Promise.all([
     ...["connector", ...members].map(logIn),
     ...["connector", "connector", ...Object.keys(servers)].map(plain),
-    write("connector", (id, count) => awkwardWrite(engine, id, count)),
+    write("connector", 0, (id, count) => awkwardWrite(engine, id, count)),
     read("kept"),
+    ...(memberPort === undefined ? [] : [read("kept", 1), sendRequests()]),
     read("fresh"),
   ]);
 for (const dueMs = now() + CATCH_UP_TIMEOUT_MS; ; await pause(1_000)) {

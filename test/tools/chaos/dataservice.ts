@@ -4,6 +4,7 @@ import { join } from "node:path";
 import type { Durability } from "#shared/domain/datasource.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { isOnPath } from "../../support/harness/binaries.ts";
 import { makeClockShiftable } from "../../support/harness/hosts/disturbances/kinds.ts";
@@ -18,18 +19,25 @@ import { backupLines, METRICS_PORT, preparation } from "./backups.ts";
 import { APPLICATION, TUNING } from "./settings.ts";
 import { DATABASES, OUTSIDE } from "./database.ts";
 import type { Sample } from "./history.ts";
+import { OPEN_CONNECTOR, PAIR_SETUP } from "./pair.ts";
+import type { Shape } from "./plan.ts";
 
 const PACKAGES = { postgres: "postgresql pgbackrest", mariadb: "mariadb-server mariadb-backup", mysql: "" };
 
 const NO_FIREWALL = String.raw`sed -i '/^kernel_door/d; /^\[server\]/a kernel_door = "off"' /etc/interrex/agent.toml
 rex agent setup --apply`;
 
+/** `app1` has only the clients. */
+const PAIR_HOSTS: HostName[] = ["mon1", "db1", "db2", "app1"];
+/** The run adds its webhook later, and Cloudflare needs no standby. */
+const NOT_IN_A_PAIR = "alerts,standby,coordinator-backup";
 const LINK_ROUND_TRIP_MS = 40;
 const PATIENCE = { deadlineMs: 300_000, everyMs: 2_000 };
 
 /** L1's longest case, a server that hangs and survives SIGKILL, and then the connector's attempt to connect. */
-export function outageBoundMs(): number {
-  const settings = DEFAULT_SETTINGS;
+export function outageBoundMs({ timing }: Pick<Layout, "timing">): number {
+  // The quick timings are held to the default's bound.
+  const settings = { ...DEFAULT_SETTINGS, ...(timing === "economy" && TIMINGS.economy) };
   const { stallMs, pollMs, pollTimeoutMs, pollInOperationMs, promoteMs } = settings;
   // An election waits this long for a candidate that is at work.
   const collectMs = 2 * (pollMs + pollTimeoutMs);
@@ -67,13 +75,20 @@ export function whyNoChaos(): string | null {
 }
 
 export interface Layout {
+  /** Two are the pair of docs/install/pair.md. Three have a standby coordinator, and a connector on a host of its own. */
+  members: "2" | "3";
   sites?: boolean;
-  /** For disturbances alone: without backups. */
+  /** For disturbances alone. Three members then have no backups. */
   disturbances?: boolean;
   /** `default` and `economy` tolerate the same disturbances. */
   timing?: "fast" | "medium" | "default" | "economy";
   durability: Durability;
   firewall: boolean;
+}
+
+export function shapeOf({ members, sites }: Layout): Shape {
+  if (sites) return "sites";
+  return members === "2" ? "pair" : "three";
 }
 
 /** These timings replace a synchronous primary before its lease ends, and tolerate hardly any disturbance. */
@@ -86,14 +101,22 @@ export class Dataservice extends Installation {
   readonly layout: Layout;
   readonly sites = { east: [this.at.db1, this.at.db2], west: [this.at.db3, this.at.db4] };
   readonly hasSites = this.hosts.all.includes(this.at.db4);
-  readonly coordinators = [this.at.mon1, this.at.mon2];
+  readonly isPair = !this.hosts.all.includes(this.at.db3);
+  readonly coordinators = this.isPair ? [this.at.mon1] : [this.at.mon1, this.at.mon2];
+  /** The hosts whose agent has only a connector. */
+  readonly routers = this.isPair ? [] : [this.at.app1];
+  readonly setupLine = `rex agent setup --join ${this.isPair ? PAIR_SETUP : ""} --apply`;
+  /** What is typed on a member once it has joined. It may be typed again. */
+  readonly afterJoinLines = `${this.isPair ? OPEN_CONNECTOR : ""}\n${backupLines()}`;
   /** As of the last `look`. */
   passiveSite: string | undefined;
-  readonly #names: HostName[] = ["db1", "db2", "db3"];
+  readonly #names: HostName[] = this.isPair ? ["db1", "db2"] : ["db1", "db2", "db3"];
   #hasStandby = false;
 
   constructor(engine: EngineName, layout: Layout) {
-    super(new Hosts({ hasStandby: true, hasFourth: layout.sites === true, hasDisks: true }));
+    const hosts =
+      layout.members === "2" ? { only: PAIR_HOSTS } : { hasStandby: true, hasFourth: layout.sites === true };
+    super(new Hosts({ ...hosts, hasDisks: true }));
     this.engine = engine;
     this.layout = layout;
   }
@@ -111,30 +134,67 @@ export class Dataservice extends Installation {
     return Object.fromEntries([...this.members, this.at.db4].map(({ name, address }) => [name, address]));
   }
 
+  /** Adapts the application's rules and accounts. The sessions of a pair come from the members' connectors too. */
+  forClients(text: string): string {
+    if (!this.isPair) return text;
+    return text.replaceAll("10.77.0.14/32", "10.77.0.0/24").replaceAll("'10.77.0.14'", "'10.77.0.%'");
+  }
+
   async install(): Promise<void> {
-    const { mon1, mon2, db1, db4, app1 } = this.at;
     for (const host of this.coordinators) await host.type(ALLOW_RECEIVER);
-    await this.follow("install/postgresql.md", "1.");
-    const servers = this.hasSites ? [...this.members, db4] : this.members;
+    await (this.isPair ? this.#installPair() : this.#installThree());
+    await this.#untilWell();
+    // The image's dpkg syncs nothing.
+    await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
+  }
+
+  async #installPair(): Promise<void> {
+    const { timing, durability, firewall } = this.layout;
+    await Promise.all([
+      this.at.mon1.type("apt-get install interrex interrex-coordinator; rex coordinator setup --tls --apply"),
+      this.#installServers(this.members),
+    ]);
+    this.lines = await this.rex(`create alpha --members db1,db2 --primary db1 --production --timing ${timing} --join`);
+    for (const host of this.members) await this.#join(host);
+    await this.#untilWell();
+    await this.#administer(APPLICATION[this.engine === "postgres" ? "postgres" : "binlog"], "postgres");
+    for (const host of this.members) await host.type(`${this.afterJoinLines}\n${firewall ? "" : NO_FIREWALL}`);
+    await until("the first backup, and its archive", PATIENCE, async () => {
+      const { status, output } = await this.at.mon1.run(`rex validate --cached --production --except ${NOT_IN_A_PAIR}`);
+      return status === 0 || notYet(output);
+    });
+    if (durability === "async") await this.rex("set durability async");
+    await this.#administer(DATABASES[this.engine].schema, "app");
+  }
+
+  async #installServers(servers: Machine[]): Promise<void> {
     await Promise.all(servers.map((host) => this.equip(host)));
     if (this.engine === "mysql") await installMysql(this.hosts);
     await Promise.all(servers.map((host) => this.makeOutside(host)));
-    await db1.type(TUNING[this.engine]);
+    await this.at.db1.type(this.forClients(TUNING[this.engine]));
+  }
+
+  /** Setup waits 3 s for the coordinator, which can be too little where several runs install at once. */
+  #join(host: Machine): Promise<string> {
+    const enter = () => host.type(this.setupLine, this.findJoinLine(host.name));
+    return enter().catch((error: unknown) => {
+      if (!String(error).includes("no whole answer came")) throw error;
+      return enter();
+    });
+  }
+
+  async #installThree(): Promise<void> {
+    const { mon1, mon2, db4, app1 } = this.at;
+    await this.follow("install/postgresql.md", "1.");
+    await this.#installServers(this.hasSites ? [...this.members, db4] : this.members);
     await app1.type("apt-get install ./interrex_*.deb");
     makeClockShiftable(app1);
-    const enter = (host: Machine) => host.type("rex agent setup --join --apply", this.findJoinLine(host.name));
-    // Setup waits 3 s for the coordinator, which can be too little where several runs install at once.
-    const setUp = (host: Machine) =>
-      enter(host).catch((error: unknown) => {
-        if (!String(error).includes("no whole answer came")) throw error;
-        return enter(host);
-      });
-    await Promise.all([...this.members, app1].map(setUp));
+    await Promise.all([...this.members, app1].map((host) => this.#join(host)));
     await this.#untilWell();
     await this.#administer(APPLICATION[this.engine === "postgres" ? "postgres" : "binlog"], "postgres");
     if (this.hasSites) {
       await this.follow("operate/sites.md", "Name");
-      await setUp(db4);
+      await this.#join(db4);
       this.#names.push("db4");
       await this.#untilWell();
     }
@@ -158,9 +218,6 @@ export class Dataservice extends Installation {
       await mon1.type("rex set sync_site remote");
       await this.hosts.network.delay([...this.sites.west, app1], LINK_ROUND_TRIP_MS / 2, 0);
     }
-    await this.#untilWell();
-    // The image's dpkg syncs nothing.
-    await Promise.all(this.hosts.all.map((host) => host.type("sync -f /")));
   }
 
   /** Installs the packages of a database host. */
@@ -274,7 +331,8 @@ export class Dataservice extends Installation {
     ]);
   }
 
-  async #administer(sql: string, database: string): Promise<void> {
+  async #administer(text: string, database: string): Promise<void> {
+    const sql = this.forClients(text);
     const primary = await this.primary();
     if (this.engine !== "postgres") await queryAsRoot(primary, sql);
     else await primary.type(`runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1 ${database}`, sql);

@@ -8,6 +8,7 @@ import type { Dataservice } from "./dataservice.ts";
 import { command, type Repair, type Strike } from "./strike.ts";
 import { CHILD_FAULTS } from "./children.ts";
 import { HABITS } from "./habits.ts";
+import { PAIR_FAULTS } from "./pair.ts";
 
 const SERVER = "-x 'postgres|mariadbd|mysqld'";
 const PEER_PORT = 7432;
@@ -58,6 +59,7 @@ export const FAULTS = {
   ...ACTS,
   ...CHILD_FAULTS,
   ...HABITS,
+  ...PAIR_FAULTS,
   "kill-server": async (host) => void (await host.type(`kill -KILL $(pgrep -o ${SERVER})`)),
   "kill-interrex": async (host, { service }) => void (await signal(host, service, "KILL")),
   "freeze-server": async (host) => {
@@ -167,7 +169,7 @@ export const FAULTS = {
     command(at.mon1, `rex --yes failover to site ${passiveSite}`),
   /** As docs/operate/upgrades.md has it. The packages are the same, and setup restarts what they have replaced. */
   upgrade: async (_, { service }) => {
-    const { coordinators, members, at } = service;
+    const { coordinators, members, routers, at } = service;
     const upgrade = async (host: Machine, part: string): Promise<void> => {
       await command(host, "apt-get install --reinstall ./interrex*.deb");
       makeClockShiftable(host);
@@ -175,7 +177,7 @@ export const FAULTS = {
     };
     for (const host of coordinators) await upgrade(host, "coordinator");
     await command(at.mon1, "rex set policy maintenance");
-    for (const host of [...members, at.app1]) await upgrade(host, "agent");
+    for (const host of [...members, ...routers]) await upgrade(host, "agent");
     await command(at.mon1, "rex set policy automatic");
   },
 } satisfies Record<string, Strike>;

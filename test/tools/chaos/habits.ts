@@ -13,7 +13,7 @@ const FORGET_SOURCE = {
   binlog: ["STOP REPLICA", "RESET REPLICA ALL"],
 };
 
-async function typeSql(host: Machine, { engine }: Dataservice, statement: string): Promise<void> {
+export async function typeSql(host: Machine, { engine }: Dataservice, statement: string): Promise<void> {
   if (engine === "postgres") await host.type("runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1", statement);
   else await queryAsRoot(host, statement);
 }

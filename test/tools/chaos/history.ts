@@ -2,6 +2,9 @@
 import { readFileSync } from "node:fs";
 import type { UnavoidableCost, SessionsReport } from "../../support/harness/hosts/disturbances/harm.ts";
 
+/** For the `server` of a write whose client does not know it. */
+export const UNKNOWN_SERVER = "";
+
 /** A write that was acknowledged. `life` tells the starts of a server apart. */
 export interface Write {
   kind: "write";
@@ -125,6 +128,8 @@ export type Entry =
       mayReadStale?: boolean;
       budget?: Budget;
       settings?: SessionSettings;
+      /** Only for the pair: how often its agents poll at rest, and after how long a silent one is given up. */
+      pair?: { pollMs: number; silentMs: number };
     }
   | Write
   | Login
@@ -135,8 +140,16 @@ export type Entry =
   | { kind: "change"; atMs: number; value: string; isDone: boolean }
   /** A client's error, unless it repeats the last. The write may have been committed all the same. */
   | { kind: "error"; via: string; atMs: number; error: string; isRefusal?: boolean }
-  /** `graceMs`: how much longer than L1's bound an outage may last from now on. */
-  | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number }
+  /** `graceMs`: how much longer than L1's bound an outage may last from now on. `role`: what the host is at that time. */
+  | { kind: "fault"; atMs: number; fault: string; host: string; graceMs: number; role?: string }
+  /** A request on a connection of its own has ended, with this error or with none. */
+  | { kind: "request"; atMs: number; error: string | null }
+  /** The agents have sent so many requests to the coordinator since the last such entry, a second ago. */
+  | { kind: "requests"; atMs: number; count: number }
+  /** What the status page shows. `problems` has their details. */
+  | { kind: "headline"; atMs: number; tone: string; headline: string; problems: string[] }
+  /** What `why` says. */
+  | { kind: "forecast"; atMs: number; successor: string | null; detail: string }
   /** Noted when all is well again. It began at `fromMs`. */
   | {
       kind: "disturbance";
@@ -164,7 +177,14 @@ export type Entry =
   /** Between episodes: all is well, and alarms have had their time to be resolved. */
   | { kind: "well"; atMs: number }
   /** Before the end. `unobserved`: the times of which the coordinator says that it knows nothing. */
-  | { kind: "incidents"; atMs: number; incidents: Reported[]; unobserved: Span[]; resolutionMs?: number | undefined }
+  | {
+      kind: "incidents";
+      atMs: number;
+      incidents: Reported[];
+      unobserved: Span[];
+      resolutionMs?: number | undefined;
+      availability?: (Span & { percent: number }) | null;
+    }
   /** The clients stop writing. */
   | { kind: "end"; atMs: number; online: string[] }
   /** All rows of a server, after the end. */

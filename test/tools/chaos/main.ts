@@ -6,11 +6,12 @@ import { join, resolve } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type { EngineName } from "#shared/domain/position.ts";
+import { ROOT } from "../../support/harness/hosts/page.ts";
 import { provide } from "../../support/harness/provide.ts";
 import type { Check } from "./check.ts";
-import { Dataservice, isQuickTiming, type Layout, whyNoChaos } from "./dataservice.ts";
+import { Dataservice, isQuickTiming, type Layout, shapeOf, whyNoChaos } from "./dataservice.ts";
 import { entriesOf, readHistory, type Entry } from "./history.ts";
-import { CALM_EPISODES, EPISODES, SITE_EPISODES } from "./plan.ts";
+import { listEpisodes, type Shape } from "./plan.ts";
 import { PLANTED, PLANTED_SEED, plantedCopy } from "./planted.ts";
 import { reportOf, textOf } from "./report.ts";
 import { Run } from "./run.ts";
@@ -35,32 +36,47 @@ function whole(text: string): number {
   return Number(text);
 }
 
-function episodes(text: string): string[] {
-  let known = process.argv.includes("--sites") ? SITE_EPISODES : EPISODES;
-  if (process.argv.includes("--disturbances")) known = CALM_EPISODES;
-  const unknown = text.split(",").find((name) => !known.includes(name));
-  if (unknown !== undefined) throw new InvalidArgumentError(`There is no episode '${unknown}': --help lists them.`);
-  return text.split(",");
-}
+const episodesOf = (shape: Shape): string[] => Object.values(listEpisodes(shape)).flat();
+const PAIR_EPISODES = episodesOf("pair");
+const formatDifference = (some: string[], others: string[]): string =>
+  some.filter((name) => !others.includes(name)).join(", ");
 
 const typedPath = (path: string): string => resolve(process.env["INIT_CWD"] ?? ".", path);
 const say = (text: string) => process.stderr.write(`${text}\n`);
 
 const options = new Command("npm run chaos --")
   .description(
-    "Installs the packages on six test hosts, injects faults while clients write and read, and checks the clients' history. It needs root. Exit status 1: a check has failed; 2: the run itself has.",
+    "Installs the packages on test hosts, injects faults while clients write and read, and checks the clients' history. It needs root. Exit status 1: a check has failed; 2: the run itself has.",
   )
   .addOption(
     new Option("--engine <name>", "the database server").choices(["postgres", "mariadb", "mysql"]).default("postgres"),
   )
   .option("--minutes <n>", "no episode but the first begins later", whole, 3)
   .addOption(new Option("--seed <n>", "decides the faults").argParser(whole).default(randomInt(1_000_000), "random"))
-  .option("--only <episodes>", `these in turn, with commas between: ${EPISODES.join(", ")}`, episodes)
-  .option("--sites", `four members in two sites, 40 ms apart, with these episodes: ${SITE_EPISODES.join(", ")}`)
+  .option("--only <episodes>", `these in turn, with commas between: ${PAIR_EPISODES.join(", ")}`, (text) =>
+    text.split(","),
+  )
   .addOption(
-    new Option("--disturbances", `only the episodes that must be harmless: ${CALM_EPISODES.join(", ")}`).conflicts(
-      "sites",
-    ),
+    new Option(
+      "--members <n>",
+      `2: the recommended pair. 3: with a standby coordinator and a router, and also the episodes ${formatDifference(episodesOf("three"), PAIR_EPISODES)}, but not ${formatDifference(PAIR_EPISODES, episodesOf("three"))}`,
+    )
+      .choices(["2", "3"])
+      .default("2"),
+  )
+  .addOption(
+    new Option(
+      "--sites",
+      `four members in two sites, 40 ms apart, with these episodes: ${episodesOf("sites").join(", ")}`,
+    )
+      .conflicts("members")
+      .implies({ members: "3" }),
+  )
+  .addOption(
+    new Option(
+      "--disturbances",
+      `only the episodes that must be harmless: ${listEpisodes("three").calm.join(", ")}`,
+    ).conflicts("sites"),
   )
   .addOption(
     new Option("--durability <mode>", "async may lose rows, if `incidents` says so")
@@ -71,7 +87,7 @@ const options = new Command("npm run chaos --")
   .addOption(
     new Option(
       "--timing <name>",
-      "as `set timing`: economy only with --disturbances, fast and medium only without",
+      "as `set timing`; fast and medium not with --disturbances (default: economy for the pair)",
     ).choices(["fast", "medium", "default", "economy"]),
   )
   .option("--strict-reads", "a stale read fails even with sync and the timing fast or medium, which allow it")
@@ -81,7 +97,7 @@ const options = new Command("npm run chaos --")
   .addOption(
     new Option("--plant <check>", "run a product with a fault that must fail this check")
       .choices(Object.keys(PLANTED))
-      .conflicts(["engine", "minutes", "seed", "only", "check", "sites", "disturbances", "sources"]),
+      .conflicts(["engine", "minutes", "seed", "only", "members", "check", "sites", "disturbances", "sources"]),
   )
   .option("--json", "print the report as JSON")
   .exitOverride(({ exitCode }) => process.exit(exitCode === 0 ? 0 : 2))
@@ -89,7 +105,8 @@ const options = new Command("npm run chaos --")
   .opts<Options>();
 
 try {
-  if (options.plant) Object.assign(options, PLANTED[options.plant], { seed: PLANTED_SEED });
+  if (options.plant) Object.assign(options, { members: "3", seed: PLANTED_SEED }, PLANTED[options.plant]);
+  if (options.members === "2") options.timing ??= "economy";
   const history = options.check === undefined ? await chaos(options) : readHistory(options.check);
   if (options.strictReads) for (const start of entriesOf(history, "start")) start.mayReadStale = false;
   const report = reportOf(history);
@@ -103,7 +120,9 @@ try {
 
 async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]> {
   if (!rest.disturbances && !rest.firewall) throw new Error("--no-firewall needs --disturbances");
-  if (!rest.disturbances && rest.timing === "economy") throw new Error("--timing economy needs --disturbances");
+  const known = rest.disturbances ? listEpisodes(shapeOf(rest)).calm : episodesOf(shapeOf(rest));
+  const unknown = rest.only?.find((name) => !known.includes(name));
+  if (unknown !== undefined) throw new Error(`this run has no episode '${unknown}': --help lists them`);
   if (rest.disturbances && isQuickTiming(rest)) throw new Error("--disturbances needs the timing default or economy");
   const missing = whyNoChaos() ?? (engine === "mysql" ? provide(engine) : null);
   if (missing !== null) throw new Error(`no test hosts: ${missing}`);
@@ -123,13 +142,11 @@ async function chaos({ engine, seed, plant, ...rest }: Options): Promise<Entry[]
   const service = new Dataservice(engine, rest);
   let run: Run | null = null;
   try {
-    await Promise.race([
-      interrupted,
-      service.powerOn(plant ? plantedCopy(plant, join(service.hosts.share, "sources")) : rest.sources),
-    ]);
+    const checkout = plant ? plantedCopy(plant, join(service.hosts.share, "sources")) : (rest.sources ?? ROOT);
+    await Promise.race([interrupted, service.powerOn(checkout)]);
     say("Installing ...");
     await Promise.race([interrupted, service.install()]);
-    run = new Run(service, { ...rest, seed, out });
+    run = new Run(service, { ...rest, seed, out, checkout });
     await Promise.race([interrupted, run.complete()]);
     return run.history;
   } finally {

@@ -1,37 +1,45 @@
 import { expect, test } from "vitest";
 import type { Check } from "./check.ts";
 import { FAULTS } from "./faults.ts";
-import { ACT_EPISODES, CALM_EPISODES, DATA_EPISODES, EPISODES, MAX_BRIEF_MS, planOf, SITE_EPISODES } from "./plan.ts";
+import { type Episode, listEpisodes, MAX_BRIEF_MS, planOf, type Shape } from "./plan.ts";
 import { patched, PLANTED, PLANTED_SEED } from "./planted.ts";
 
-function firstRound(seed: number) {
-  const plan = planOf(seed);
+function firstRound(seed: number, shape: Shape): Episode[] {
+  const plan = planOf(seed, shape);
   return Array.from(
-    { length: 5 * (EPISODES.length - DATA_EPISODES.length - ACT_EPISODES.length - CALM_EPISODES.length) },
+    { length: (shape === "sites" ? 1 : 5) * listEpisodes(shape).faults.length },
     () => plan.next().value,
   );
 }
 
-test("a seed decides the plan, whose first round has every episode and every fault", () => {
-  const round = firstRound(7);
-  expect(round).toEqual(firstRound(7));
-  expect(round).not.toEqual(firstRound(8));
-  const names = round.map(({ name }) => name);
-  expect(new Set(names)).toEqual(new Set(EPISODES));
-  expect(
-    names
-      .filter((_, index) => [1, 3].includes(index % 5))
-      .slice(0, ACT_EPISODES.length)
-      .toSorted(),
-  ).toEqual(ACT_EPISODES.toSorted());
-  const ofSites = planOf(7, undefined, true);
-  round.push(...SITE_EPISODES.map(() => ofSites.next().value));
-  expect(new Set(round.flatMap(({ steps }) => steps.map(({ fault }) => fault)))).toEqual(new Set(Object.keys(FAULTS)));
+test.each(["pair", "three"] as const)(
+  "a seed decides the plan for %s, whose first round has every episode",
+  (shape) => {
+    const round = firstRound(7, shape);
+    expect(round).toEqual(firstRound(7, shape));
+    expect(round).not.toEqual(firstRound(8, shape));
+    const [names, episodes] = [round.map(({ name }) => name), listEpisodes(shape)];
+    expect(new Set(names)).toEqual(new Set(Object.values(episodes).flat()));
+    expect(
+      names
+        .filter((_, index) => [1, 3].includes(index % 5))
+        .slice(0, episodes.acts.length)
+        .toSorted(),
+    ).toEqual(episodes.acts.toSorted());
+  },
+);
+
+test("every fault is in an episode", () => {
+  const steps = (["pair", "three", "sites"] as const)
+    .flatMap((shape) => firstRound(7, shape))
+    .flatMap((each) => each.steps);
+  expect(new Set(steps.map(({ fault }) => fault))).toEqual(new Set(Object.keys(FAULTS)));
 });
 
 test.each(Object.keys(PLANTED) as Check[])("the fault for %s can be planted, and its episode lasts", (check) => {
   expect(() => patched(check)).not.toThrow();
-  const { steps, disturbance } = planOf(PLANTED_SEED, PLANTED[check].only).next().value;
+  const { members, only } = PLANTED[check];
+  const { steps, disturbance } = planOf(PLANTED_SEED, members === "2" ? "pair" : "three", only).next().value;
   const [step] = steps;
   expect(step ? step.mustWork || step.lastsMs > MAX_BRIEF_MS : disturbance!.share > 0.5).toBe(true);
 });

@@ -6,6 +6,7 @@
  * used, because checking a history of unique inserts takes little code, and the work is in the hosts and faults.
  */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import { type Disturbance, DISTURBANCES } from "../../support/harness/hosts/disturbances/kinds.ts";
 import { seededRandom, type Random } from "../../sim/simulator/random.ts";
 import type { FaultName } from "./faults.ts";
@@ -56,23 +57,30 @@ const OF_MEMBERS = [
   "cut-from-coordinators",
 ] as const;
 
+/** `pair`: that of docs/install/pair.md. */
+export type Shape = "pair" | "three" | "sites";
+
 /** About so long after a primary has fallen silent, its failover begins. */
 const FAILOVER_MS = DEFAULT_SETTINGS.ttlMs;
+const PAIR_FAILOVER_MS = TIMINGS.economy.ttlMs;
 /** A fault up to this length ends on time, often in the middle of a failover. A longer one lasts until clients write. */
 export const MAX_BRIEF_MS = FAILOVER_MS + 2_500;
 
-function stepsBy(random: Random) {
+/** The pair's timing is slower, so its faults last longer. */
+export const slownessMs = (shape: Shape): number => (shape === "pair" ? PAIR_FAILOVER_MS - FAILOVER_MS : 0);
+
+function stepsBy(random: Random, shape: Shape = "three") {
   return (fault: FaultName, role: Role, more: Partial<Step> = {}): Step => {
     const lastsMs = random.chance(0.25)
       ? random.whole(FAILOVER_MS - 4_000, MAX_BRIEF_MS)
       : random.whole(15_000, 30_000);
-    return { fault, role, afterMs: 0, lastsMs, ...more };
+    return { fault, role, afterMs: 0, lastsMs: lastsMs + slownessMs(shape), ...more };
   };
 }
 
 /** Those of backups, copies and the archive. */
-function dataEpisodesOf(random: Random): Episode[] {
-  const step = stepsBy(random);
+function dataEpisodesOf(random: Random, shape: Shape): Episode[] {
+  const step = stepsBy(random, shape);
   const alone = { mustWork: true };
   const soon = () => ({ afterMs: random.whole(1_000, 6_000) });
   const [outage, meanwhile] = [{ lastsMs: 30_000 }, { afterMs: random.whole(5_000, 15_000), lastsMs: 15_000 }];
@@ -107,8 +115,8 @@ function dataEpisodesOf(random: Random): Episode[] {
 }
 
 /** Those in which an operator changes the dataservice, alone or while something fails. */
-function actEpisodesOf(random: Random): Episode[] {
-  const step = stepsBy(random);
+function actEpisodesOf(random: Random, shape: Shape): Episode[] {
+  const step = stepsBy(random, shape);
   const alone = { mustWork: true };
   const within = (ms: number) => ({ afterMs: random.whole(500, ms) });
   const episodes = {
@@ -136,22 +144,90 @@ function actEpisodesOf(random: Random): Episode[] {
   return Object.entries(episodes).map(([name, steps]) => ({ name, steps }));
 }
 
-export const CALM_EPISODES = Object.keys(DISTURBANCES) as Disturbance[];
+/**
+ * The pair has no router, and its relay answers in place of a failing coordinator. Without its coordinator it has had the one failure
+ * that it survives, so it cannot spare its replica for a reboot.
+ */
+const NOT_FOR_A_PAIR = new Set<Disturbance>([
+  "pause-router",
+  "step-router-clock",
+  "failing-coordinator",
+  "away:reboot-replica",
+]);
 
 /** Those that must be harmless. Most are as long as they may be. */
-function calmEpisodesOf(random: Random): Episode[] {
-  return CALM_EPISODES.map((kind) => {
+function calmEpisodesOf(random: Random, shape: Shape): Episode[] {
+  const kinds = (Object.keys(DISTURBANCES) as Disturbance[]).filter(
+    (kind) => shape !== "pair" || !NOT_FOR_A_PAIR.has(kind),
+  );
+  return kinds.map((kind) => {
     const share = random.chance(0.7) ? 1 : random.whole(20, 99) / 100;
     return { name: kind, steps: [], disturbance: { kind, share, outageMs: random.whole(10_000, 25_000) } };
   });
 }
 
-function episodesOf(random: Random, hasSites: boolean): Episode[] {
-  const step = stepsBy(random);
+/** Those in which the pair differs from three members: it has one replica, and a coordinator on the internet. */
+function pairEpisodesOf(random: Random): Record<string, Step[]> {
+  const step = stepsBy(random, "pair");
+  const at = (afterMs: number, lastsMs: number) => ({ afterMs, lastsMs });
+  const beyond = (afterMs: number, lastsMs: number) => ({ afterMs, lastsMs, isBeyondL1: true });
+  const ofReplica = ["cut-members", "cut-replication", "stop-receiver"] as const;
+  return {
+    ...Object.fromEntries(ofReplica.map((fault) => [`replica:${fault}`, [step(fault, "replica", at(0, 30_000))]])),
+    "replica:kill-connector": [step("kill-connector", "replica")],
+    "replica:freeze-connector": [step("freeze-connector", "replica")],
+    "replica:backlog": [step("backlog", "replica", at(0, 100_000))],
+    "replica:restart-with-backlog": [step("restart-with-backlog", "replica", at(0, 100_000))],
+    "coordinator:evict": [step("evict", "coordinator")],
+    "coordinator:isolate": [step("isolate", "coordinator")],
+    "coordinator:absent": [step("absent", "coordinator", at(0, random.whole(90_000, 180_000)))],
+    "coordinator:answer-429": [step("answer-429", "coordinator", at(0, random.whole(75_000, 120_000)))],
+    "coordinator-in-failover": [
+      step("power-off", "primary"),
+      step("evict", "coordinator", { afterMs: PAIR_FAILOVER_MS + random.whole(-3_000, 2_000) }),
+    ],
+    "crashes-in-turn": [
+      step("slow-crash", "replica", at(0, random.whole(4_000, 6_000))),
+      step("slow-crash", "primary", beyond(random.whole(1_500, 3_000), random.whole(8_000, 14_000))),
+    ],
+    "replica-lost-under-connections": [
+      step("new-connections", "router", at(0, 36_000)),
+      step("power-off", "replica", at(3_000, 30_000)),
+    ],
+    "crash-without-replica-uplink": [
+      step("cut-from-coordinators", "replica", at(0, 60_000)),
+      step("kill-server", "primary", beyond(40_000, 0)),
+    ],
+    "crash-with-stopped-applier": [
+      step("stop-applier", "replica", at(0, 110_000)),
+      step("power-off", "primary", beyond(30_000, 75_000)),
+    ],
+    "replica-returns-first": [
+      step("power-off", "replica", at(0, 40_000)),
+      step("power-off", "primary", beyond(35_000, 75_000)),
+    ],
+    "crash-without-coordinator": [
+      step("absent", "coordinator", beyond(0, 45_000)),
+      step("kill-server", "primary", beyond(35_000, 0)),
+    ],
+    "host-lost-without-coordinator": [
+      step("absent", "coordinator", beyond(0, 50_000)),
+      step("power-off", "primary", beyond(35_000, 115_000)),
+    ],
+    "all-members": [step("power-off", "primary", beyond(0, 65_000)), step("power-off", "replica", beyond(0, 65_000))],
+    "all-hosts": [step("power-off-all", "coordinator", beyond(0, 43_000))],
+    "quick-reboots": [step("power-off", "primary", beyond(0, 0)), step("power-off", "replica", beyond(0, 0))],
+    "primary:quick-reboot": [step("power-off", "primary", at(0, 0))],
+    "replica:quick-reboot": [step("power-off", "replica", at(0, 0))],
+  };
+}
+
+function episodesOf(random: Random, shape: Shape): Episode[] {
+  const step = stepsBy(random, shape);
   const singles = (role: Role, faults: readonly FaultName[]) =>
     faults.map((fault) => ({ name: `${role}:${fault}`, steps: [step(fault, role)] }));
   const beyond = { isBeyondL1: true };
-  if (hasSites) {
+  if (shape === "sites") {
     const givenUp = (fault: FaultName) => [
       step(fault, "primary", { lastsMs: 30_000 }),
       step("failover-site", "coordinator", { afterMs: FAILOVER_MS + random.whole(3_000, 13_000) }),
@@ -198,9 +274,14 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
       step("kill-server", "primary", { afterMs: 5_000 }),
     ],
   };
+  const ofMembers = [...singles("primary", [...OF_MEMBERS, "switch"]), ...singles("replica", OF_MEMBERS)];
+  if (shape === "pair") {
+    const { "coordinator-then-primary": _needsStandby, ...shared } = overlapping;
+    const all = { ...shared, ...pairEpisodesOf(random), upgrade: [step("upgrade", "coordinator")] };
+    return [...ofMembers, ...Object.entries(all).map(([name, steps]) => ({ name, steps }))];
+  }
   return [
-    ...singles("primary", [...OF_MEMBERS, "switch"]),
-    ...singles("replica", OF_MEMBERS),
+    ...ofMembers,
     ...singles("coordinator", OF_ANY_HOST),
     ...singles("standby", ["power-off", "isolate"]),
     ...singles("router", ["kill-connector"]),
@@ -228,41 +309,50 @@ function episodesOf(random: Random, hasSites: boolean): Episode[] {
   ];
 }
 
-const namesOf = (hasSites: boolean): string[] => episodesOf(seededRandom(0), hasSites).map(({ name }) => name);
-export const DATA_EPISODES = dataEpisodesOf(seededRandom(0)).map(({ name }) => name);
-export const ACT_EPISODES = actEpisodesOf(seededRandom(0)).map(({ name }) => name);
-export const EPISODES = [...namesOf(false), ...DATA_EPISODES, ...ACT_EPISODES, ...CALM_EPISODES];
-export const SITE_EPISODES = namesOf(true);
+/** The names of a shape's episodes, by their kind. */
+export function listEpisodes(shape: Shape): Record<"faults" | "data" | "acts" | "calm", string[]> {
+  const namesOf = (episodes: typeof episodesOf) => episodes(seededRandom(0), shape).map(({ name }) => name);
+  if (shape === "sites") return { faults: namesOf(episodesOf), data: [], acts: [], calm: [] };
+  return {
+    faults: namesOf(episodesOf),
+    data: namesOf(dataEpisodesOf),
+    acts: namesOf(actEpisodesOf),
+    calm: namesOf(calmEpisodesOf),
+  };
+}
 
 /** Without end: those that are `named`, in their order, or else all, shuffled for each round. Of five, one is about data, two are acts, and one is a disturbance. */
-export function* planOf(seed: number, named?: readonly string[], hasSites = false): Generator<Episode, never> {
+export function* planOf(seed: number, shape: Shape, named?: readonly string[]): Generator<Episode, never> {
   const random = seededRandom(seed);
   const ofData = random.fork("data");
   const ofActs = random.fork("acts");
   const ofCalm = random.fork("calm");
-  const calm = endlessly(ofCalm, calmEpisodesOf);
-  const [data, acts] = [endlessly(ofData, dataEpisodesOf), endlessly(ofActs, actEpisodesOf)];
+  const calm = endlessly(ofCalm, shape, calmEpisodesOf);
+  const [data, acts] = [endlessly(ofData, shape, dataEpisodesOf), endlessly(ofActs, shape, actEpisodesOf)];
   for (let round = 0; ; round += 1) {
-    const all = episodesOf(random, hasSites);
+    const all = episodesOf(random, shape);
     const pick = (name: string) =>
-      [...all, ...dataEpisodesOf(ofData), ...actEpisodesOf(ofActs), ...calmEpisodesOf(ofCalm)].filter(
-        (episode) => episode.name === name,
-      );
+      [
+        ...all,
+        ...dataEpisodesOf(ofData, shape),
+        ...actEpisodesOf(ofActs, shape),
+        ...calmEpisodesOf(ofCalm, shape),
+      ].filter((episode) => episode.name === name);
     const shuffled = random.shuffled(all.filter(({ name }) => name !== "upgrade"));
     // Once and early: it restarts everything, and would hide a leak.
     if (round === 0) shuffled.splice(random.whole(2, 6), 0, ...pick("upgrade"));
     for (const episode of named?.flatMap(pick) ?? shuffled) {
       yield episode;
-      if (!named && !hasSites) yield* [acts, data, acts, calm].map((each) => each.next().value);
+      if (!named && shape !== "sites") yield* [acts, data, acts, calm].map((each) => each.next().value);
     }
   }
 }
 
 /** Only disturbances, shuffled for each round. */
-export function calmPlanOf(seed: number): Generator<Episode, never> {
-  return endlessly(seededRandom(seed), calmEpisodesOf);
+export function calmPlanOf(seed: number, shape: Shape): Generator<Episode, never> {
+  return endlessly(seededRandom(seed), shape, calmEpisodesOf);
 }
 
-function* endlessly(random: Random, episodes: (random: Random) => Episode[]): Generator<Episode, never> {
-  for (;;) yield* random.shuffled(episodes(random));
+function* endlessly(random: Random, shape: Shape, episodes: typeof episodesOf): Generator<Episode, never> {
+  for (;;) yield* random.shuffled(episodes(random, shape));
 }

@@ -11,6 +11,8 @@ export interface Planted {
   patches: Omit<Patch, "id">[];
   /** PostgreSQL, unless it says otherwise. */
   engine?: EngineName;
+  /** Three, unless it says otherwise. */
+  members?: "2";
   /** The episode and the time that bring it out. */
   only: string[];
   minutes: number;
@@ -100,6 +102,36 @@ const UNDO_CHANGES_NOTHING = {
   replace: "current, request) : previous && current;",
 };
 
+const NOBODY_IS_FORECAST = {
+  file: "worker/http/routes/readiness.ts",
+  search: "unwrap(await coordinator(c, s).readiness(c.var.caller))",
+  replace: "{ ...unwrap(await coordinator(c, s).readiness(c.var.caller)), successor: null }",
+};
+
+const ALWAYS_GREEN = {
+  file: "worker/web/verdict.ts",
+  search: "): WriteVerdict {\n  const { primary, dataservice,",
+  replace:
+    '): WriteVerdict {\n  if (status.founded) return { tone: "good", headline: "" };\n  const { primary, dataservice,',
+};
+
+const ANY_PROBLEM_IS_AN_OUTAGE = {
+  ...NOTHING_IS_RAISED,
+  replace:
+    'review.events.push({ kind: "problem-raised", ...problem, code: "commits-wait", severity: "critical", remedy });',
+};
+
+const ECONOMY_POLLS_OFTEN = { file: "shared/domain/timing.ts", search: "pollMs: 6_000,", replace: "pollMs: 1_000," };
+
+const DEGRADES_LATE = { file: "shared/domain/timing.ts", search: "silentMs: 22_000,", replace: "silentMs: 28_000," };
+
+const onPair = (patch: Omit<Patch, "id">, episode: string): Planted => ({
+  patches: [patch],
+  members: "2",
+  only: [episode],
+  minutes: 0,
+});
+
 const SPLIT_BRAIN = {
   patches: [...COMMITS_WAIT_FOR_NOBODY, LEASE_LASTS_TOO_LONG],
   only: ["primary:isolate"],
@@ -129,6 +161,11 @@ export const PLANTED: Record<Check, Planted> = {
   "failed-command": { patches: [SOUND_TABLES_ARE_DAMAGED], only: ["verify"], minutes: 0 },
   "refused-login": { patches: [ANY_RULES_PASS], only: ["config-bad"], minutes: 0 },
   "changed-session": { patches: [UNDO_CHANGES_NOTHING], only: ["config-undo"], minutes: 0 },
+  "commit-wait": onPair(DEGRADES_LATE, "replica:cut-members"),
+  "wrong-forecast": onPair(NOBODY_IS_FORECAST, "primary:power-off"),
+  "wrong-headline": onPair(ALWAYS_GREEN, "primary:power-off"),
+  "false-alarm": onPair(ANY_PROBLEM_IS_AN_OUTAGE, "replica:kill-connector"),
+  "request-rate": onPair(ECONOMY_POLLS_OFTEN, "replica:kill-connector"),
   growth: { patches: [POLLS_LEAK], only: ["standby:isolate"], minutes: 16 },
 };
 

@@ -1,7 +1,7 @@
 /** One run on an installed dataservice: clients, episodes of faults, and the person who is called when it does not heal. */
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
@@ -19,15 +19,18 @@ import { seededRandom, type Random } from "../../sim/simulator/random.ts";
 import { standingAt } from "./alarms.ts";
 import { Auditor } from "./auditor.ts";
 import { heldBackMs, violationsOf } from "./check.ts";
-import type { ClientOptions } from "./clients.ts";
-import { isQuickTiming, outageBoundMs, type Dataservice } from "./dataservice.ts";
+import type { ClientNews, ClientOptions } from "./clients.ts";
+import { isQuickTiming, outageBoundMs, shapeOf, type Dataservice } from "./dataservice.ts";
 import { lastLogins } from "./check-sessions.ts";
 import { FAULTS } from "./faults.ts";
 import { SETTINGS } from "./settings.ts";
 import { Refused } from "./strike.ts";
-import { clockOf, entriesOf, monotonicMs, type Entry, type Write } from "./history.ts";
-import { calmPlanOf, MAX_BRIEF_MS, planOf, type Episode, type Role, type Step } from "./plan.ts";
+import { clockOf, entriesOf, monotonicMs, type Entry, UNKNOWN_SERVER, type Write } from "./history.ts";
+import type { ObserverOptions } from "./observer.ts";
+import { CONNECTOR_PORT, COORDINATOR_ROUND_TRIP_MS } from "./pair.ts";
+import { calmPlanOf, MAX_BRIEF_MS, planOf, slownessMs, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
+import type { RelayOptions } from "./relay.ts";
 
 /** After the last repair: then a person is called. An operation that is under way gets as much again. */
 const HEAL_TIMEOUT_MS = 120_000;
@@ -38,6 +41,7 @@ const RESOLVE_TIMEOUT_MS = 60_000;
 const RECOVER_EVERY_MS = 240_000;
 const FINAL_RECOVERIES = 3;
 const RECEIVER = { host: "10.77.0.1", port: 8080 };
+const OWN_HEADER = "chaos-observer";
 
 /** Notes what a disturbance has done, when all is well again. */
 type Judge = () => Promise<void>;
@@ -48,7 +52,8 @@ export interface RunOptions {
   minutes: number;
   only?: string[];
   out: string;
-  sources?: string;
+  /** That from which the packages were made. */
+  checkout: string;
 }
 
 export class Run {
@@ -59,6 +64,9 @@ export class Run {
   readonly #receiver: Child;
   readonly #auditor: Auditor;
   readonly #sessions = new LongSessions();
+  /** Only the pair has these two. */
+  #relay: Child | undefined;
+  readonly #observer: Child | undefined;
   #clients: Child;
   #clientStarts = 0;
   readonly #stopped = new AbortController();
@@ -69,7 +77,8 @@ export class Run {
 
   constructor(service: Dataservice, options: RunOptions) {
     [this.#service, this.#options] = [service, options];
-    const { engine, members, hosts, layout } = service;
+    const { engine, members, hosts, layout, isPair } = service;
+    const { pollMs, silentMs } = TIMINGS[layout.timing ?? "default"];
     this.#note({
       kind: "start",
       engine,
@@ -78,9 +87,10 @@ export class Run {
       members: members.map(({ name }) => name),
       mayLose: service.mayLose,
       mayReadStale: layout.durability === "sync" && isQuickTiming(layout),
-      boundMs: outageBoundMs(),
+      boundMs: outageBoundMs(layout),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
       settings: SETTINGS[engine].tuned,
+      ...(isPair && { pair: { pollMs, silentMs } }),
     });
     this.#auditor = new Auditor(service, {
       random: seededRandom(options.seed).fork("recoveries"),
@@ -89,8 +99,41 @@ export class Run {
       say: (text) => this.#say(text),
     });
     const told: ReceiverOptions = { ...RECEIVER, originMs: this.#originMs };
-    this.#receiver = this.#start("receiver.ts", hosts.network.addAddress(RECEIVER.host), told);
+    const bridge = hosts.network.addAddress(RECEIVER.host);
+    this.#receiver = this.#start("receiver.ts", bridge, told);
     this.#clients = this.#startClients();
+    if (!isPair) return;
+    this.#restartRelay();
+    this.#observer = this.#start("observer.ts", bridge, {
+      url: `https://${service.at.mon1.address}:8787/v1/dataservices/alpha`,
+      sources: options.checkout,
+      originMs: this.#originMs,
+      ownHeader: OWN_HEADER,
+    } satisfies ObserverOptions);
+  }
+
+  /** Each boot of the coordinator's host makes a new network. */
+  #restartRelay(): void {
+    if (!this.#service.isPair) return;
+    const { mon1 } = this.#service.at;
+    this.#relay?.kill("SIGKILL");
+    this.#relay = this.#start("relay.ts", mon1.namespace, {
+      host: mon1.address,
+      pemFile: mon1.pathOf("/var/lib/interrex-coordinator/server.pem"),
+      roundTripMs: COORDINATOR_ROUND_TRIP_MS,
+      originMs: this.#originMs,
+      ownHeader: OWN_HEADER,
+    } satisfies RelayOptions);
+  }
+
+  /** Every episode begins with a forecast. The observer needs a token at first, and again after `rotate`. */
+  async #awaitForecast(): Promise<void> {
+    if (!this.#observer) return;
+    const sinceMs = this.#now - LOOK_EVERY_MS;
+    const hasForecast = () => this.history.some((entry) => entry.kind === "forecast" && entry.atMs > sinceMs);
+    if (hasForecast()) return;
+    this.#observer.stdin.write(await this.#service.rex("token create viewer 2>/dev/null"));
+    await until("the observer's forecast", { deadlineMs: 60_000, everyMs: 200 }, hasForecast);
   }
 
   #startClients(): Child {
@@ -102,6 +145,7 @@ export class Run {
       members: members.map(({ name }) => name),
       isLight: this.#isLight,
       servers: this.#service.addresses,
+      memberPort: this.#memberPort,
     };
     this.#clientStarts += 1;
     return this.#start("clients.ts", at.app1.namespace, told);
@@ -141,23 +185,24 @@ export class Run {
   stop(): void {
     this.#stopped.abort();
     this.#sessions.close();
-    for (const child of [this.#clients, this.#receiver]) child.kill("SIGKILL");
+    for (const child of [this.#clients, this.#receiver, this.#relay, this.#observer]) child?.kill("SIGKILL");
   }
 
-  /** Released versions have no reports, and a dataservice that has not healed may have no coordinator. */
+  /** Early versions have no reports, and a dataservice that has not healed may have no coordinator. */
   async #noteIncidents(): Promise<void> {
-    if (this.#options.sources !== undefined || this.#status === null) return;
-    const { incidents, unobserved, resolutionMs } = JSON.parse(
+    if (!existsSync(join(this.#options.checkout, "worker/incidents")) || this.#status === null) return;
+    const { incidents, unobserved, resolutionMs, availability } = JSON.parse(
       await this.#service.rex("--json incidents"),
     ) as Incidents;
-    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved, resolutionMs });
+    this.#note({ kind: "incidents", atMs: this.#now, incidents, unobserved, resolutionMs, availability });
     for (const words of ["incidents", ...incidents.map(({ id }) => `incidents ${id}`).toReversed()])
       appendFileSync(join(this.#options.out, "incidents.txt"), `${await this.#service.rex(words)}\n`);
   }
 
   async #playAll(): Promise<void> {
     const { seed, only, minutes } = this.#options;
-    const plan = this.#isLight && !only ? calmPlanOf(seed) : planOf(seed, only, this.#service.hasSites);
+    const shape = shapeOf(this.#service.layout);
+    const plan = this.#isLight && !only ? calmPlanOf(seed, shape) : planOf(seed, shape, only);
     const random = seededRandom(seed);
     let judge: Judge | void = undefined;
     let recoverAtMs = RECOVER_EVERY_MS;
@@ -181,6 +226,7 @@ export class Run {
       if (!this.#isLight)
         for (const sample of await this.#service.samples(this.#now, this.#standbyUrl)) this.#note(sample);
       if (count > 0 && this.#now >= minutes * 60_000) return;
+      await this.#awaitForecast();
       let episode = plan.next().value;
       // G8 does not hold with a quick timing. The plan never has two disturbances in a row.
       if (episode.disturbance && !only && isQuickTiming(this.#service.layout)) episode = plan.next().value;
@@ -191,7 +237,11 @@ export class Run {
 
   async #disturb({ kind, share, outageMs }: Required<Episode>["disturbance"], random: Random): Promise<Judge> {
     const { engine, hosts, members, at, layout } = this.#service;
-    const primary = await this.#sessions.open(at.app1, members, { engine, hasConnector: true });
+    const primary = await this.#sessions.open(at.app1, members, {
+      engine,
+      hasConnector: true,
+      memberPort: this.#memberPort,
+    });
     const replica = random.pick(members.filter((host) => host !== primary));
     const timing = TIMINGS[layout.timing ?? "default"];
     const ms = Math.round(share * toleranceMs(timing, layout.durability));
@@ -200,7 +250,7 @@ export class Run {
     const fromMs = this.#now;
     this.#note({ kind: "fault", atMs: fromMs, fault: kind, host: "the dataservice", graceMs: 0 });
     this.#say(`${kind} (${ms} ms; of a coordinator ${outageMs} ms; primary ${primary.name}, replica ${replica.name})`);
-    const coordinators = [this.#hostOf("coordinator", random), this.#hostOf("standby", random)];
+    const coordinators = [...new Set([this.#hostOf("coordinator", random), this.#hostOf("standby", random)])];
     const scene = { hosts, members, primary, replica, coordinators, units: UNITS, ms, outageMs };
     const cost = (await DISTURBANCES[kind]({ ...scene, isSync: layout.durability === "sync" })) ?? {};
     this.#say(`  end of ${kind}`);
@@ -228,6 +278,7 @@ export class Run {
         atMs: this.#now,
         fault,
         host: where,
+        role: this.#roleOf(host, role),
         graceMs: step.isBeyondL1 ? endMs - afterMs + HEAL_TIMEOUT_MS : 0,
       });
       this.#say(`  ${fault} ${where}`);
@@ -236,7 +287,9 @@ export class Run {
         random: own,
         now: () => this.#now,
         note: (entry: Entry) => this.#note(entry),
-        tellClients: () => void this.#clients.stdin.write(`${JSON.stringify(this.#service.addresses)}\n`),
+        tellClients: (news?: ClientNews) =>
+          void this.#clients.stdin.write(`${JSON.stringify({ servers: this.#service.addresses, ...news })}\n`),
+        setLimited: (isLimited: boolean) => void this.#relay?.stdin.write(`${isLimited}\n`),
       };
       const repair = await Promise.resolve(FAULTS[fault](host, scene)).catch((error: unknown) => {
         if (!(error instanceof Refused)) throw error;
@@ -245,7 +298,7 @@ export class Run {
       });
       if (repair) {
         await this.#pause(lastsMs);
-        if (lastsMs > MAX_BRIEF_MS && !isBeyondL1) await this.#awaitWrite();
+        if (lastsMs > MAX_BRIEF_MS + slownessMs(shapeOf(this.#service.layout)) && !isBeyondL1) await this.#awaitWrite();
         this.#note({ kind: "repair", atMs: this.#now, fault, host: where });
         this.#say(`  end of ${fault} ${where}`);
         await repair();
@@ -254,10 +307,17 @@ export class Run {
           this.#clients.kill("SIGKILL");
           this.#clients = this.#startClients();
         }
+        if (fault === "power-off-all") this.#restartRelay();
       }
       this.#struck.delete(host.name);
     };
     await Promise.all(steps.map(play));
+  }
+
+  /** A member may have been struck in place of another. */
+  #roleOf(host: Machine, wanted: Role): Role {
+    if (!this.#service.members.includes(host)) return wanted;
+    return host.name === this.#lastWrite?.server ? "primary" : "replica";
   }
 
   /** No host has two faults at once: another of its kind takes the second. */
@@ -266,6 +326,7 @@ export class Run {
     // The storage is no host, and its faults need none.
     if (role === "storage" || role === "router") return at.app1;
     const isMember = role === "primary" || role === "replica";
+    if (!isMember && this.#service.isPair) return at.mon1;
     const leads = (host: Machine) =>
       isMember ? host.name === this.#lastWrite?.server : !this.#standbyUrl.includes(host.address);
     const free = random.shuffled(isMember ? members : coordinators).filter((host) => !this.#struck.has(host.name));
@@ -275,7 +336,8 @@ export class Run {
   /** A repair within the bound must not end an outage in Interrex's place. */
   async #awaitWrite(): Promise<void> {
     const sinceMs = this.#now;
-    const dueMs = sinceMs + outageBoundMs() + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
+    const dueMs =
+      sinceMs + outageBoundMs(this.#service.layout) + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
     while (!this.#hasWritten(sinceMs) && this.#now < dueMs) await this.#pause(100);
   }
 
@@ -328,6 +390,7 @@ export class Run {
     const reboot = async (): Promise<void> => {
       this.#say("  rebooting coordinators and members");
       for (const host of [...this.#service.coordinators, ...this.#service.members]) await host.reboot();
+      this.#restartRelay();
     };
     for (const remedy of [advised, provision, reboot, advised]) {
       await remedy();
@@ -348,7 +411,7 @@ export class Run {
 
   #note(entry: Entry): void {
     this.history.push(entry);
-    if (entry.kind === "write" && entry.via === "connector") this.#lastWrite = entry;
+    if (entry.kind === "write" && entry.via === "connector" && entry.server !== UNKNOWN_SERVER) this.#lastWrite = entry;
     if (entry.kind === "alarm") this.#say(`  ${entry.to}: ${entry.severity} ${entry.code} ${entry.member ?? ""}`);
     appendFileSync(join(this.#options.out, "history.jsonl"), `${JSON.stringify(entry)}\n`);
   }
@@ -366,6 +429,10 @@ export class Run {
   /** With disturbances alone there are few clients, and nothing happens between episodes. */
   get #isLight(): boolean {
     return this.#service.layout.disturbances === true;
+  }
+
+  get #memberPort(): number | undefined {
+    return this.#service.isPair ? CONNECTOR_PORT : undefined;
   }
 
   get #standbyUrl(): string {

@@ -27,7 +27,7 @@ const binlog = (directory: string, unit: string) => `cat > /etc/mysql/${director
 default-time-zone = '+05:30'
 transaction-isolation = READ-COMMITTED
 group-concat-max-len = 2000001
-max-connections = 120
+max-connections = 150
 END
 systemctl restart ${unit}`;
 

@@ -1,6 +1,7 @@
 /** What a fault or an operator's act is, and what it may use. */
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import type { Random } from "../../sim/simulator/random.ts";
+import type { ClientNews } from "./clients.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Entry } from "./history.ts";
 
@@ -9,8 +10,10 @@ export interface Scene {
   random: Random;
   now: () => number;
   note: (entry: Entry) => void;
-  /** Gives the clients the members' present addresses. */
-  tellClients: () => void;
+  /** Gives the clients the members' present addresses, and what else has changed. */
+  tellClients: (news?: ClientNews) => void;
+  /** Whether the pair's relay answers 429 in place of the coordinator. */
+  setLimited: (isLimited: boolean) => void;
 }
 
 export type Repair = (() => unknown) | void;

@@ -37,6 +37,12 @@ export class Network {
     return this.#filter(`${between(side, others)} drop; ${between(others, side)} drop;`);
   }
 
+  /** Drops what servers on these ports send beyond a rate, so that TCP slows down. */
+  throttle(from: Machine[], to: Machine[], ports: number[], kbPerSecond: number): () => void {
+    const limit = `limit rate over ${kbPerSecond} kbytes/second burst ${kbPerSecond} kbytes`;
+    return this.#filter(`${between(from, to)} tcp sport { ${ports.join()} } ${limit} drop;`);
+  }
+
   #filter(rules: string): () => void {
     const table = `table bridge fault${(this.#tables += 1)}`;
     const nft = (text: string) => void execFileSync("nsenter", [this.#enter, "nft", text], { timeout: 30_000 });

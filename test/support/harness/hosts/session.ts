@@ -5,7 +5,8 @@ import { Client } from "pg";
 import type { EngineName } from "#shared/domain/position.ts";
 
 export type Query = (sql: string) => Promise<Record<string, unknown>[]>;
-export type Address = { host: string; port: number } | { path: string };
+/** A connector keeps a session from another host only if it has TLS. Its certificate is not verified. */
+export type Address = { host: string; port: number; hasTls?: boolean } | { path: string };
 
 const LOGIN = { user: "app", password: "secret", database: "app" };
 /**
@@ -22,15 +23,17 @@ export async function withSession<T>(
 ): Promise<T> {
   const socket = new Socket().setNoDelay().on("error", () => {});
   socket.setTimeout(timeoutMs, () => socket.destroy(new Error("no answer")));
+  const tls = "hasTls" in address && address.hasTls && { ssl: { rejectUnauthorized: false } };
   try {
     if (engine === "postgres") {
       const target = "path" in address ? { host: address.path.replace(/\/[^/]*$/, ""), port: 5432 } : address;
-      const client = new Client({ ...LOGIN, ...target, stream: () => socket }).on("error", () => {});
+      const client = new Client({ ...LOGIN, ...target, ...tls, stream: () => socket }).on("error", () => {});
       await client.connect();
       return await work(async (sql) => (await client.query(sql)).rows);
     }
     const client = await createConnection({
       ...LOGIN,
+      ...tls,
       ...("path" in address && { socketPath: address.path }),
       stream: socket.connect(address),
       connectTimeout: 0,

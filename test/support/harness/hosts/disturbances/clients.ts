@@ -5,7 +5,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
-import { identify, type Query, withSession } from "../session.ts";
+import { type Address, identify, type Query, withSession } from "../session.ts";
 import type { SessionsReport, SessionReport } from "./harm.ts";
 
 export interface ClientOptions {
@@ -13,9 +13,11 @@ export interface ClientOptions {
   /** The members' addresses. */
   servers: Record<string, string>;
   hasConnector: boolean;
+  /** The connectors are on the members, at this port, and have none for readers. */
+  memberPort?: number | undefined;
 }
 
-const { engine, servers, hasConnector } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
+const { engine, servers, hasConnector, memberPort } = JSON.parse(process.argv[2] ?? "") as ClientOptions;
 const [SERVER_PORT, CONNECTOR_PORT] = engine === "postgres" ? [5432, 6432] : [3306, 3306];
 const IS_REPLICA = `SELECT ${engine === "postgres" ? "pg_is_in_recovery()" : "@@read_only"} AS value`;
 const EVERY_MS = 200;
@@ -41,7 +43,7 @@ async function findPrimary(likely: string[] = []): Promise<string | null> {
   return null;
 }
 
-function open(via: SessionReport["via"], address: { host: string; port: number }, isWriter: boolean): void {
+function open(via: SessionReport["via"], address: Address, isWriter: boolean): void {
   const seen: SessionReport = { via, server: "no server", longestWaitMs: 0, error: null, isHanging: false };
   const session = { seen, answeredMs: 0 };
   sessions.push(session);
@@ -87,7 +89,9 @@ await queryServer(primary, "CREATE TABLE IF NOT EXISTS calm (n bigint PRIMARY KE
 for (const server of Object.keys(servers)) {
   open("direct", getAddress(server), server === primary);
   if (!hasConnector) continue;
-  if (server === primary) open("connector", { host: "127.0.0.1", port: CONNECTOR_PORT }, true);
+  if (memberPort !== undefined) {
+    if (server === primary) open("connector", { ...getAddress(server), port: memberPort, hasTls: true }, true);
+  } else if (server === primary) open("connector", { host: "127.0.0.1", port: CONNECTOR_PORT }, true);
   else open("reader", { host: "127.0.0.1", port: CONNECTOR_PORT + 1 }, false);
 }
 await report(primary);

@@ -96,7 +96,10 @@ async function during(ms: number, begin: () => () => void): Promise<number> {
 const listNames = (hosts: Machine[]): string[] => hosts.map(({ name }) => name);
 
 /** Pauses hosts as a hypervisor would: not even their kernels respond. */
-async function pauseHosts({ hosts, members, ms }: DisturbanceContext, paused: Machine[]): Promise<UnavoidableCost> {
+async function pauseHosts(
+  { hosts, members, isSync, ms }: DisturbanceContext,
+  paused: Machine[],
+): Promise<UnavoidableCost> {
   const droppedMs = await during(ms, () => {
     const reconnect = hosts.network.cut(paused, hosts.all);
     for (const host of paused) host.setFrozen(true);
@@ -105,7 +108,9 @@ async function pauseHosts({ hosts, members, ms }: DisturbanceContext, paused: Ma
       for (const host of paused) host.setFrozen(false);
     };
   });
-  return { droppedMs, waiting: listNames(paused.includes(hosts.at.app1) ? members : paused) };
+  // The commits of a synchronous pair need both members.
+  const stopsCommits = isSync && members.length === 2 && members.some((member) => paused.includes(member));
+  return { droppedMs, waiting: listNames(stopsCommits || paused.includes(hosts.at.app1) ? members : paused) };
 }
 
 /** SIGCONT may fail, because the guardian may have killed the stalled agent meanwhile. */

@@ -1,0 +1,191 @@
+/** The checks that only the pair has, on histories that are written by hand. Times are in seconds. */
+import { describe, expect, test } from "vitest";
+import { type Check, violationsOf } from "./check.ts";
+import { type Entry, type Reported, type Span, UNKNOWN_SERVER, type Write } from "./history.ts";
+
+const MEMBERS = ["db1", "db2"];
+const END = 200;
+const range = (from: number, to: number, step = 1): number[] =>
+  Array.from({ length: Math.floor((to - from) / step) + 1 }, (_, index) => from + index * step);
+
+/** Two writes a second, whose ids are their times in milliseconds. */
+const writes = (server: string, from: number, to = END, life = "a"): Write[] =>
+  range(from * 1_000, to * 1_000, 500).map((ms) => {
+    return { kind: "write", via: "connector", id: ms, sentMs: ms - 5, atMs: ms, wallMs: ms, server, life };
+  });
+
+function fault(name: string, role: "primary" | "replica" | "coordinator", from: number, to?: number): Entry[] {
+  const host = { primary: "db1", replica: "db2", coordinator: "mon1" }[role];
+  const repair: Entry[] = to === undefined ? [] : [{ kind: "repair", atMs: to * 1_000, fault: name, host }];
+  return [{ kind: "fault", atMs: from * 1_000, fault: name, host, role, graceMs: 0 }, ...repair];
+}
+
+function alarm(at: number, code: string, severity: "critical" | "warning", detail = ""): Entry {
+  return { kind: "alarm", atMs: at * 1_000, id: code, to: "raised", code, member: null, severity, detail };
+}
+
+/** Returns the details of one check's violations. The rows `lost` are on no member in the end. */
+function judge(check: Check, parts: (Entry | Entry[])[], lost: number[] = []): string {
+  const entries = parts.flat();
+  const ids = entries.flatMap((entry) => (entry.kind === "write" && !lost.includes(entry.id) ? entry.id : []));
+  const pair = { pollMs: 6_000, silentMs: 22_000 };
+  const history: Entry[] = [
+    { kind: "start", engine: "postgres", seed: 1, time: "", members: MEMBERS, boundMs: 60_000, mayLose: true, pair },
+    ...entries,
+    { kind: "end", atMs: END * 1_000, online: MEMBERS },
+    ...MEMBERS.map((server): Entry => ({ kind: "rows", server, ids, checksums: {} })),
+  ];
+  return violationsOf(history)
+    .flatMap((violation) => (violation.check === check ? violation.detail : []))
+    .join("\n");
+}
+
+const PASSES = /^$/;
+const BEFORE = writes("db1", 0, 50);
+type Case = [title: string, verdict: RegExp, parts: (Entry | Entry[])[]];
+
+describe("a forecast", () => {
+  const why = (at: number, successor: string | null): Entry => ({
+    kind: "forecast",
+    atMs: at * 1_000,
+    successor,
+    detail: "",
+  });
+  const [lost, tookOver, returned] = [
+    fault("power-off", "primary", 50, 170),
+    writes("db2", 70),
+    writes("db1", 180, END, "b"),
+  ];
+
+  test.each<Case>([
+    ["of a takeover that happens", PASSES, [why(49, "db2"), lost, tookOver]],
+    ["of a takeover that does not happen", /nobody could write until 3:00/, [why(49, "db2"), lost, returned]],
+    ["of no takeover, rightly", PASSES, [why(49, null), lost, returned]],
+    ["of no takeover, wrongly", /db2 took over/, [why(49, null), lost, tookOver]],
+    ["that a later fault overtakes", PASSES, [why(49, "db2"), lost, fault("reboot", "replica", 55), returned]],
+    ["that cannot know of a fault yet", PASSES, [fault("stop-applier", "replica", 40), why(49, "db2"), lost, returned]],
+    [
+      "that ignores an earlier fault",
+      /at 0:49/,
+      [fault("stop-applier", "replica", 20), why(49, "db2"), lost, returned],
+    ],
+    [
+      "that stands while the host is lost",
+      /at 1:30/,
+      [fault("absent", "coordinator", 20, 60), lost, why(90, "db2"), returned],
+    ],
+    ["whose primary returns in time", PASSES, [why(49, "db2"), fault("power-off", "primary", 50, 55), returned]],
+  ])("%s", (_, verdict, parts) => expect(judge("wrong-forecast", [BEFORE, ...parts])).toMatch(verdict));
+});
+
+describe("with no writes from second 50 to 70", () => {
+  const OUTAGE = [BEFORE, writes("db2", 70)];
+  const page = (at: number, tone: string, headline = "", problems: string[] = []): Entry => {
+    return { kind: "headline", atMs: at * 1_000, tone, headline, problems };
+  };
+
+  test.each<Case>([
+    ["is green before the next poll is overdue", PASSES, [page(58, "good")]],
+    ["is green after that", /nobody had written for 10 s/, [page(60, "good")]],
+    ["is green as writes resume", PASSES, [page(69, "good")]],
+    ["says that nobody can write, a poll late", PASSES, [page(76, "bad", "Nobody can write")]],
+    ["still says so", /and clients wrote/, [page(80, "bad", "Nobody can write")]],
+  ])("the page %s", (_, verdict, parts) => expect(judge("wrong-headline", [...OUTAGE, ...parts])).toMatch(verdict));
+
+  test.each<Case>([
+    ["tells of the outage", PASSES, [alarm(66, "commits-wait", "critical")]],
+    ["invents one", /and clients wrote/, [alarm(30, "commits-wait", "critical")]],
+    ["says only that nobody reports", PASSES, [alarm(30, "no-member-heard", "critical")]],
+    ["invents a second agent", /there was one/, [alarm(66, "primary-silent", "critical", "Two agents report as db1")]],
+    ["on the page invents a second agent", /there was one/, [page(66, "busy", "", ["Two agents report as db1"])]],
+  ])("an alert %s", (_, verdict, parts) => expect(judge("false-alarm", [...OUTAGE, ...parts])).toMatch(verdict));
+
+  const span = (from: number, to: number): Span => ({ fromWallMs: from * 1_000, toWallMs: to * 1_000 });
+  function report(from: number, unobserved: Span[], percent = 0): Entry {
+    const incident: Reported = {
+      id: 1,
+      fromWallMs: from * 1_000,
+      durationMs: (70 - from) * 1_000,
+      isAtMost: true,
+      oldPrimary: "db1",
+      cause: { code: "agent-silent" },
+      loss: { verdict: "none", window: null, text: "" },
+    };
+    return {
+      kind: "incidents",
+      atMs: END * 1_000,
+      incidents: [incident],
+      unobserved,
+      availability: { ...span(0, END), percent },
+    };
+  }
+  const away = fault("absent", "coordinator", 100, 200);
+
+  test.each<Case>([
+    ["has a true bound", PASSES, [report(45, [span(45, 69)])]],
+    [
+      "has a bound that leaves out what nobody observed",
+      /says up to 1000 ms, and clients waited 20000/,
+      [report(69, [span(45, 69)])],
+    ],
+    ["omits the coordinator's absence", /100000 ms .* count as observed/, [away, report(50, [])]],
+    ["counts the absence as available", /given as 90%/, [away, report(50, [span(100, 200)], 90)]],
+    ["counts only the observed time", PASSES, [away, report(50, [span(100, 200)], 80)]],
+  ])("`incidents` %s", (_, verdict, parts) => expect(judge("wrong-report", [...OUTAGE, ...parts])).toMatch(verdict));
+
+  test.each<Case>([
+    ["for the replica", /waited for 20 s/, [fault("stalled-disk", "replica", 50, 90)]],
+    ["for a new primary", PASSES, [fault("power-off", "primary", 50, 90)]],
+    [
+      "for the replica, and soon for the primary",
+      PASSES,
+      [fault("reboot", "replica", 50), fault("reboot", "primary", 60)],
+    ],
+    [
+      "for the replica, without a coordinator",
+      PASSES,
+      [fault("absent", "coordinator", 40, 65), fault("reboot", "replica", 50)],
+    ],
+  ])("commits wait %s", (_, verdict, parts) => expect(judge("commit-wait", [...OUTAGE, ...parts])).toMatch(verdict));
+
+  test.each<Case>([
+    ["with its host", PASSES, [fault("power-off", "primary", 50, 90)]],
+    [
+      "although only servers crashed",
+      /every disk was intact/,
+      [fault("slow-crash", "replica", 48, 54), fault("slow-crash", "primary", 50, 60)],
+    ],
+  ])("an asynchronous row is lost %s", (_, verdict, parts) => {
+    expect(judge("lost-write", [...OUTAGE, ...parts], [49_500])).toMatch(verdict);
+  });
+});
+
+test("commits may wait 12 s for the replica", () => {
+  expect(judge("commit-wait", [BEFORE, fault("stalled-disk", "replica", 50, 90), writes("db1", 63)])).toMatch(PASSES);
+});
+
+test.each([
+  ["cut-from-coordinators", /only the replica's uplink/],
+  ["isolate", PASSES],
+])("commits are unprotected after %s of the replica", (name, verdict) => {
+  expect(
+    judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), alarm(100, "sync-degraded", "warning")]),
+  ).toMatch(verdict);
+});
+
+test("a write of a session that was moved is held against no server", () => {
+  const moved = [...writes(UNKNOWN_SERVER, 10, 10), ...writes(UNKNOWN_SERVER, 90, 90)];
+  expect(judge("two-writers", [BEFORE, writes("db2", 70), moved])).toMatch(PASSES);
+});
+
+describe("the agents' requests", () => {
+  const sent = (from: number, to: number, count: number): Entry[] =>
+    range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
+
+  test.each<Case>([
+    ["just fit the free plan", PASSES, [sent(1, END, 1)]],
+    ["come in a burst", PASSES, [sent(1, 30, 30), sent(31, END, 0)]],
+    ["come in bursts, one for each fault", PASSES, [sent(1, 90, 30), fault("reboot", "replica", 45)]],
+    ["stay frequent", /after backlog of db2.* 172800 a day/, [fault("backlog", "replica", 20, 120), sent(1, END, 2)]],
+  ])("%s", (_, verdict, parts) => expect(judge("request-rate", [writes("db1", 0), ...parts])).toMatch(verdict));
+});
