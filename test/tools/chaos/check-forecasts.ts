@@ -21,7 +21,7 @@ export function wrongForecasts(history: readonly Entry[], heldBackMs: (atMs: num
   );
   return failures.flatMap((failure) => {
     const { host, fromMs, toMs } = failure;
-    const changes = spans.filter((span) => span !== failure).flatMap((span) => [span.fromMs, span.toMs]);
+    const changes = spans.flatMap((span) => (span === failure ? [] : [span.fromMs, span.toMs]));
     const startMs = findEpisodeStartMs(history, fromMs);
     // The server may still acknowledge writes while the fault is injected.
     const life = writes.findLast(({ atMs }) => atMs <= fromMs)?.life;

@@ -55,7 +55,7 @@ export function falseAlarms(history: readonly Entry[]): string[] {
       ? `${said}, and clients wrote`
       : [];
   });
-  const shown = entriesOf(history, "headline").flatMap(({ atMs, problems = [] }) =>
+  const shown = entriesOf(history, "headline").flatMap(({ atMs, problems }) =>
     problems
       .filter((detail) => TWO_AGENTS.test(detail))
       .map((detail) => `at ${clockOf(atMs)} the page said "${detail}", and there was one`),

@@ -43,11 +43,15 @@ function ask<Body>(path: string): Promise<Body | null> {
   });
 }
 
-async function watch<Body>(path: string, everyMs: number, toEntry: (body: Body, atMs: number) => Entry): Promise<void> {
+async function watch<Body>(
+  read: () => Promise<Body | null>,
+  everyMs: number,
+  toEntry: (body: Body, atMs: number) => Entry,
+): Promise<void> {
   for (; ; await pause(everyMs)) {
     // The answer is at least as recent as the question.
     const atMs = now();
-    const body = token === "" ? null : await ask<Body>(path);
+    const body = token === "" ? null : await read();
     if (body !== null) note(toEntry(body, atMs));
   }
 }
@@ -57,14 +61,22 @@ createInterface({ input: process.stdin })
   .on("close", () => process.exit());
 
 await Promise.all([
-  watch<Status>("", 1_000, (status, atMs) => {
-    const { tone, headline } = computeWriteVerdict(status);
-    return { kind: "headline", atMs, tone, headline, problems: (status.problems ?? []).map(({ detail }) => detail) };
-  }),
-  watch<Readiness>("/readiness", 2_000, ({ successor, detail }, atMs) => ({
-    kind: "forecast",
-    atMs,
-    successor,
-    detail,
-  })),
+  watch(
+    () => ask<Status>(""),
+    1_000,
+    (status, atMs) => {
+      const { tone, headline } = computeWriteVerdict(status);
+      return { kind: "headline", atMs, tone, headline, problems: (status.problems ?? []).map(({ detail }) => detail) };
+    },
+  ),
+  watch(
+    () => ask<Readiness>("/readiness"),
+    2_000,
+    ({ successor, detail }, atMs) => ({
+      kind: "forecast",
+      atMs,
+      successor,
+      detail,
+    }),
+  ),
 ]);

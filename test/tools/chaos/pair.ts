@@ -72,7 +72,7 @@ export const PAIR_FAULTS = {
     const statements =
       "CREATE TABLE app.drift (n int PRIMARY KEY); SET sql_log_bin = 0; INSERT INTO app.drift VALUES (1)";
     const more = "SET sql_log_bin = 1; DELETE FROM app.drift; DROP TABLE app.drift";
-    return void (await typeSql(await service.primary(), service, `${statements}; ${more}`));
+    return typeSql(await service.primary(), service, `${statements}; ${more}`);
   },
   /** The replica returns to more log than its link carries in minutes. */
   backlog: async (host, { service }) => {

@@ -4,7 +4,7 @@ import { entriesOf, type Entry } from "./history.ts";
 export interface FaultSpan {
   fault: string;
   host: string;
-  role?: string;
+  role: string | undefined;
   fromMs: number;
   /** The same as `fromMs` for a fault that gets no repair. */
   toMs: number;
@@ -15,11 +15,18 @@ const OF_ABSENCE = new Set(["absent", "answer-429", "power-off-all"]);
 
 export function listFaultSpans(history: readonly Entry[]): FaultSpan[] {
   const [faults, repairs] = [entriesOf(history, "fault"), entriesOf(history, "repair")];
-  return faults.map(({ atMs: fromMs, ...struck }) => {
+  return faults.map((struck) => {
+    const fromMs = struck.atMs;
     const findNext = (entries: { fault: string; host: string; atMs: number }[]) =>
       entries.find(({ fault, host, atMs }) => fault === struck.fault && host === struck.host && atMs > fromMs)?.atMs;
     const toMs = findNext(repairs) ?? fromMs;
-    return { ...struck, fromMs, toMs: toMs <= (findNext(faults) ?? Infinity) ? toMs : fromMs };
+    return {
+      fault: struck.fault,
+      host: struck.host,
+      role: struck.role,
+      fromMs,
+      toMs: toMs <= (findNext(faults) ?? Infinity) ? toMs : fromMs,
+    };
   });
 }
 
