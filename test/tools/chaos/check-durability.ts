@@ -40,13 +40,14 @@ export function needlessLosses(history: readonly Entry[], lost: readonly Write[]
 
 /** A replica that replicates protects the commits, also while it cannot reach the coordinator itself. */
 export function needlessDegrades(history: readonly Entry[]): string[] {
-  return entriesOf(history, "alarm")
-    .filter(({ to, code }) => to === "raised" && code === "sync-degraded")
+  return entriesOf(history, "headline")
+    .filter(({ problems }) => problems.some((problem) => problem.startsWith("sync-degraded:")))
     .filter(({ atMs }) => {
       const faults = listEpisodeFaults(history, atMs);
       return (
         faults.length > 0 && faults.every(({ fault, role }) => fault === "cut-from-coordinators" && role === "replica")
       );
     })
+    .slice(0, 1)
     .map(({ atMs }) => `at ${clockOf(atMs)} commits were unprotected, although only the replica's uplink was cut`);
 }

@@ -20,8 +20,12 @@ function fault(name: string, role: "primary" | "replica" | "coordinator", from: 
   return [{ kind: "fault", atMs: from * 1_000, fault: name, host, role, graceMs: 0 }, ...repair];
 }
 
-function alarm(at: number, code: string, severity: "critical" | "warning", detail = ""): Entry {
-  return { kind: "alarm", atMs: at * 1_000, id: code, to: "raised", code, member: null, severity, detail };
+function alarm(at: number, code: string, detail = ""): Entry {
+  return { kind: "alarm", atMs: at * 1_000, id: code, to: "raised", code, member: null, severity: "critical", detail };
+}
+
+function page(at: number, tone: string, headline = "", problems: string[] = []): Entry {
+  return { kind: "headline", atMs: at * 1_000, tone, headline, problems };
 }
 
 /** Returns the details of one check's violations. The rows `lost` are on no member in the end. */
@@ -80,9 +84,6 @@ describe("a forecast", () => {
 
 describe("with no writes from second 50 to 70", () => {
   const OUTAGE = [BEFORE, writes("db2", 70)];
-  const page = (at: number, tone: string, headline = "", problems: string[] = []): Entry => {
-    return { kind: "headline", atMs: at * 1_000, tone, headline, problems };
-  };
 
   test.each<Case>([
     ["is green before the next poll is overdue", PASSES, [page(58, "good")]],
@@ -93,10 +94,10 @@ describe("with no writes from second 50 to 70", () => {
   ])("the page %s", (_, verdict, parts) => expect(judge("wrong-headline", [...OUTAGE, ...parts])).toMatch(verdict));
 
   test.each<Case>([
-    ["tells of the outage", PASSES, [alarm(66, "commits-wait", "critical")]],
-    ["invents one", /and clients wrote/, [alarm(30, "commits-wait", "critical")]],
-    ["says only that nobody reports", PASSES, [alarm(30, "no-member-heard", "critical")]],
-    ["invents a second agent", /there was one/, [alarm(66, "primary-silent", "critical", "Two agents report as db1")]],
+    ["tells of the outage", PASSES, [alarm(66, "commits-wait")]],
+    ["invents one", /and clients wrote/, [alarm(30, "commits-wait")]],
+    ["says only that nobody reports", PASSES, [alarm(30, "no-member-heard")]],
+    ["invents a second agent", /there was one/, [alarm(66, "primary-silent", "Two agents report as db1")]],
     ["on the page invents a second agent", /there was one/, [page(66, "busy", "", ["Two agents report as db1"])]],
   ])("an alert %s", (_, verdict, parts) => expect(judge("false-alarm", [...OUTAGE, ...parts])).toMatch(verdict));
 
@@ -169,7 +170,7 @@ test.each([
   ["isolate", PASSES],
 ])("commits are unprotected after %s of the replica", (name, verdict) => {
   expect(
-    judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), alarm(100, "sync-degraded", "warning")]),
+    judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), page(100, "good", "", ["sync-degraded: "])]),
   ).toMatch(verdict);
 });
 

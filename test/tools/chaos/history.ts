@@ -146,7 +146,7 @@ export type Entry =
   | { kind: "request"; atMs: number; error: string | null }
   /** The agents have sent so many requests to the coordinator since the last such entry, a second ago. */
   | { kind: "requests"; atMs: number; count: number }
-  /** What the status page shows. `problems` has their details. */
+  /** What the status page shows. Each of the `problems` is a code, a colon and the detail. */
   | { kind: "headline"; atMs: number; tone: string; headline: string; problems: string[] }
   /** What `why` says. */
   | { kind: "forecast"; atMs: number; successor: string | null; detail: string }

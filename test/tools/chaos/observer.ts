@@ -66,7 +66,13 @@ await Promise.all([
     1_000,
     (status, atMs) => {
       const { tone, headline } = computeWriteVerdict(status);
-      return { kind: "headline", atMs, tone, headline, problems: (status.problems ?? []).map(({ detail }) => detail) };
+      return {
+        kind: "headline",
+        atMs,
+        tone,
+        headline,
+        problems: (status.problems ?? []).map(({ code, detail }) => `${code}: ${detail}`),
+      };
     },
   ),
   watch(
