@@ -13,6 +13,8 @@ export const PAIR_SETUP = `--backups ${STORAGE} --connector-port ${CONNECTOR_POR
 /** The clients run on a third host, so that they outlive each member. They have the addresses of both. */
 export const OPEN_CONNECTOR = String.raw`sed -i '/^\[connector\]/,/^\[/ s/^host = .*/host = "0.0.0.0"/' /etc/interrex/agent.toml`;
 
+/** By then a healthy replica has applied a statement. */
+const REPLICATED_MS = 3_000;
 const SERVER_PORTS = [3306, 5432];
 const MAIN_PROCESS = String.raw`pgrep -o -f '^\S*/(postgres|mariadbd|mysqld)( |$)'`;
 /** The agent starts a primary's server again only when the coordinator says so, which may be never. */
@@ -69,10 +71,13 @@ export const PAIR_FAULTS = {
       await typeSql(host, service, "SELECT pg_wal_replay_pause()");
       return () => typeSql(host, service, "SELECT pg_wal_replay_resume()").catch(() => {});
     }
-    const statements =
-      "CREATE TABLE app.drift (n int PRIMARY KEY); SET sql_log_bin = 0; INSERT INTO app.drift VALUES (1)";
-    const more = "SET sql_log_bin = 1; DELETE FROM app.drift; DROP TABLE app.drift";
-    return typeSql(await service.primary(), service, `${statements}; ${more}`);
+    const primary = await service.primary();
+    await typeSql(primary, service, "CREATE TABLE app.drift (n int PRIMARY KEY); INSERT INTO app.drift VALUES (1)");
+    await pause(REPLICATED_MS);
+    const unlogged = "SET sql_log_bin = 0; DELETE FROM app.drift";
+    const unlocked = `SET GLOBAL super_read_only = 0; ${unlogged}; SET GLOBAL super_read_only = 1`;
+    await typeSql(host, service, service.engine === "mysql" ? unlocked : unlogged);
+    return typeSql(primary, service, "DELETE FROM app.drift; DROP TABLE app.drift");
   },
   /** The replica returns to more log than its link carries in minutes. */
   backlog: async (host, { service }) => {
