@@ -141,7 +141,11 @@ const SPLIT_BRAIN = {
 export const PLANTED: Record<Check, Planted> = {
   "wrong-report": {
     patches: [
-      { file: "worker/incidents/facts.ts", search: "toWallTime(sinceAt),", replace: "toWallTime(sinceAt) - 3_000," },
+      {
+        file: "worker/incidents/facts.ts",
+        search: "toWallTime(sinceAt, now),",
+        replace: "toWallTime(sinceAt, now) - 3_000,",
+      },
     ],
     only: ["primary:kill-server"],
     minutes: 0,
