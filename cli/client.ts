@@ -64,6 +64,7 @@ import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import { ProxyError } from "#shared/net/dial.ts";
 import { formatBaseUrl, createHttpTarget, type HttpTarget } from "#shared/net/http-target.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
+import { buildUnconfiguredFailure } from "./unconfigured.ts";
 import { fetchFromActive } from "./active-coordinator.ts";
 import type { ConsoleSettings } from "./settings.ts";
 import { type Config, zConfig } from "#shared/protocol/config.ts";
@@ -274,11 +275,7 @@ interface ApiRequest {
 /** Returns the address and CA of the configured coordinator. Throws a Failure if no URL is configured. */
 export function getConfiguredRoute({ url, ca }: Pick<ClientSettings, "url" | "ca">): HttpTarget {
   if (url) return createHttpTarget(url, { ca });
-  throw failure(
-    "invalid-configuration",
-    "no coordinator is named",
-    "give --url, REX_URL, or url in ~/.config/rex.toml",
-  );
+  throw buildUnconfiguredFailure();
 }
 
 export async function requestJson(

@@ -2,6 +2,7 @@
 import { createClient, type Client } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
 import type { ConsoleSettings } from "./settings.ts";
+import { buildUnconfiguredFailure } from "./unconfigured.ts";
 
 /** The operator's terminal, or the pipes in its place. */
 export interface Screen {
@@ -82,7 +83,8 @@ export function requireService(session: Session): string {
 /** Returns the coordinator's only dataservice. Throws a Failure if it has several, or none. */
 export async function findOnlyService(session: Session): Promise<string> {
   const { url, token } = session.settings();
-  if (url === null || token === null) throw new NoService();
+  if (url === null) throw buildUnconfiguredFailure();
+  if (token === null) throw new NoService();
   const known = await getClient(session).dataservices();
   const [only, second] = known;
   if (only === undefined)

@@ -200,7 +200,8 @@ describe("settings", () => {
   });
 
   it("are needed only by commands that ask the coordinator", async () => {
-    expect((await rex(["ls"], { home })).err).toContain("--service, REX_SERVICE");
+    expect((await rex(["ls"], { home })).err).toContain("no coordinator is named");
+    expect((await rex(["ls", "--url", "http://127.0.0.1:1"], { home })).err).toContain("--service, REX_SERVICE");
     expect((await rex(["ls", "--service", "alpha"], { home })).err).toContain("--url, REX_URL");
     expect((await rex(["help"], { home })).out).toMatch(/^ *failover .*promote/m);
     expect((await rex(["help", "events"], { home })).out).toContain("--follow");
