@@ -8,8 +8,9 @@ import { BinlogArchiveWatcher } from "./binlog/archive/watch.ts";
 import { evaluateRequirements, type EngineCheck } from "../engine/requirements.ts";
 import { Deadline } from "../os/deadline.ts";
 import { measureDirectory } from "../os/files.ts";
+import { openBackups } from "./bucket.ts";
 import { BACKUP_REQUIREMENTS, CREATE_DIRECTORY_HINT } from "./check.ts";
-import { assertZstd, BackupDirectory, measureBytes, runRestoreCommand } from "./directory.ts";
+import { assertZstd, type BackupDirectory, measureBytes, runRestoreCommand } from "./directory.ts";
 import { type BackupGuard, runGuarded, lockGuard, timeGuard } from "./guards.ts";
 import { makeJob, runScript, type Job } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
@@ -42,7 +43,8 @@ export class Backups {
     this.#server = server;
     this.#host = host;
     this.#driver = driver;
-    this.#directory = server.backup_directory === undefined ? null : new BackupDirectory(server.backup_directory, host);
+    const { backup_directory: directory, backup_bucket: bucket } = server;
+    this.#directory = directory === undefined ? null : openBackups(bucket ?? directory, host, directory);
   }
 
   static async open(server: ServerConfig, host: string, log: Logger): Promise<Backups> {
@@ -152,9 +154,9 @@ export class Backups {
     // `backup_command` may compress, so the size of its output cannot be estimated.
     const isPlain = this.#server.backup_command === undefined;
     const expectedBytes = isPlain ? await measureDirectory(this.#server.data_directory, NOT_COPIED) : null;
-    assertFreeSpace(directory.path, await readDiskSpace(job, directory.path), expectedBytes ?? 0);
+    assertFreeSpace(directory.workPath, await readDiskSpace(job, directory.workPath), expectedBytes ?? 0);
     const spaceGuard: BackupGuard = async (signal) =>
-      assertFreeSpace(directory.path, await readDiskSpace(this.#job(signal), directory.path), 0);
+      assertFreeSpace(directory.workPath, await readDiskSpace(this.#job(signal), directory.workPath), 0);
     const progressGuard: BackupGuard = async (signal) => {
       const bytes = await measureBytes(this.#job(signal), [directory.target]);
       if (!signal.aborted)
@@ -169,7 +171,7 @@ export class Backups {
       directory.complete(makeJob(this.#driver.runAs, signal, { isBackground: true }), { manifest, isCompressed }),
     );
     // The backup is complete, so no error from here on may fail it.
-    const bytes = await measureBytes(job, [label]).catch(() => null);
+    const bytes = await directory.measure(job, label).catch(() => null);
     await this.#applyRetention(job, directory, label).catch((error: Error) =>
       warn(`server.backup_retention_ms was not applied: ${error.message}`),
     );

@@ -9,6 +9,8 @@ import { runScript, type Job } from "../os/job.ts";
 
 export const CREATE_DIRECTORY_HINT = "mount or create it, and give it to that account";
 
+const BUCKET_HINT = "see that this host reaches the bucket, or give `rex agent setup --backups` other keys";
+
 type BackupCheckFacts = {
   job: Job;
   server: ServerConfig;
@@ -41,13 +43,16 @@ export const BACKUP_REQUIREMENTS: Requirement<BackupCheckFacts>[] = [
       if (!directory) return [];
       try {
         await directory.assertWritable(job);
-        const devices = await job.run(["stat", "-L", "-c", "%d", directory.path, server.data_directory]);
-        if (new Set(devices.trim().split("\n")).size > 1)
+        const devices = await job.run(["stat", "-L", "-c", "%d", directory.workPath, server.data_directory]);
+        if (server.backup_bucket !== undefined || new Set(devices.trim().split("\n")).size > 1)
           return passing((await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
         const problem = `${directory.path} is on the disk of the data, and would be lost with it`;
         return warning(problem, "mount storage there that all members share");
       } catch (error) {
-        return warning(getErrorMessage(error), CREATE_DIRECTORY_HINT);
+        return warning(
+          getErrorMessage(error),
+          server.backup_bucket === undefined ? CREATE_DIRECTORY_HINT : BUCKET_HINT,
+        );
       }
     },
   },

@@ -57,7 +57,7 @@ interface UnpackOptions {
   onCheck?: () => void;
 }
 
-const COMPRESSED_FILE = "data.tar.zst";
+export const COMPRESSED_FILE = "data.tar.zst";
 const DELETED_PREFIX = ".deleted-";
 const LIST_NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
 const LIST_FILES = String.raw`find data -type f -printf '%s %p\n' | sort`;
@@ -87,13 +87,16 @@ export class BackupDirectory {
   readonly path: string;
   /** The directory that the backup tool writes. It does not exist before the tool runs. */
   readonly target: string;
+  /** The directory in which a backup is made. */
+  readonly workPath: string;
   readonly #host: string;
   readonly #partial: string;
 
-  constructor(path: string, host: string) {
+  constructor(path: string, host: string, workPath = path) {
     this.path = path;
+    this.workPath = workPath;
     this.#host = host;
-    this.#partial = join(path, `.partial-${host}`);
+    this.#partial = join(workPath, `.partial-${host}`);
     this.target = join(this.#partial, "data");
   }
 
@@ -102,8 +105,8 @@ export class BackupDirectory {
    * missing, its disk may just not be mounted.
    */
   async assertWritable(job: Job): Promise<void> {
-    await runScript(job, 'test -d "$1" && test -w "$1"', [this.path]).catch(() => {
-      throw new Error(`the server's account cannot write to ${this.path}`);
+    await runScript(job, 'test -d "$1" && test -w "$1"', [this.workPath]).catch(() => {
+      throw new Error(`the server's account cannot write to ${this.workPath}`);
     });
   }
 
@@ -133,15 +136,27 @@ export class BackupDirectory {
     for (const part of JSON.stringify(options.manifest)?.match(/.{1,30000}/gsu) ?? [])
       await runScript(job, 'printf %s "$2" >>"$1" && sync "$1"', [join(this.#partial, "backup.json"), part]);
     const finalPath = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
-    await runScript(job, 'sync "$1" && mv -T "$1" "$2" && sync "$2/.."', [this.#partial, finalPath]);
+    await this.publish(job, this.#partial, finalPath);
     return finalPath;
+  }
+
+  protected async publish(job: Job, partial: string, finalPath: string): Promise<void> {
+    await runScript(job, 'sync "$1" && mv -T "$1" "$2" && sync "$2/.."', [partial, finalPath]);
+  }
+
+  /** Runs a script that reads the backups' small files. It finds the backups in `$1`. */
+  protected inspect(job: Job, script: string): Promise<string> {
+    return runScript(job, script, [this.path]);
+  }
+
+  /** Returns the size of a backup as it is stored. */
+  measure(job: Job, path: string): Promise<number> {
+    return measureBytes(job, [path]);
   }
 
   /** Oldest first. */
   async list(job: Job): Promise<StoredBackup[]> {
-    const lines = (await runScript(job, LIST_BACKUPS, [this.path]))
-      .split("\n")
-      .filter((line) => line.startsWith("backup\t"));
+    const lines = (await this.inspect(job, LIST_BACKUPS)).split("\n").filter((line) => line.startsWith("backup\t"));
     return lines.map((line) => {
       const [, name = "", bytes, packed, proved, position, text = ""] = line.split("\t");
       const manifest = parseManifest(text);
@@ -194,25 +209,7 @@ export class BackupDirectory {
     const { script, variables, isScratch, onCheck } = options;
     const { path } = backup;
     const data = join(path, "data");
-    if (backup.isCompressed) {
-      await assertZstd(job);
-      const args = [
-        "-x",
-        "-I",
-        "zstd -q",
-        "--strip-components=1",
-        "--no-same-owner",
-        "-f",
-        join(path, COMPRESSED_FILE),
-      ];
-      await job.run(["tar", ...args, "-C", directory]).catch((error: Error) => {
-        const isDamaged = /corrupt|checksum|premature|unsupported format|decoding error|unexpected EOF/i;
-        throw isDamaged.test(error.message) && !/no space/i.test(error.message)
-          ? damagedBackupError(path, error.message)
-          : error;
-      });
-      return;
-    }
+    if (backup.isCompressed) return extract(job, path, join(path, COMPRESSED_FILE), directory);
     await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
       job.signal.throwIfAborted();
       throw damagedBackupError(path);
@@ -246,6 +243,18 @@ export class BackupDirectory {
   async sweep(job: Job): Promise<void> {
     await runScript(job, `cd "$1" && rm -rf ${DELETED_PREFIX}[0-9]*T*Z-*`, [this.path]);
   }
+}
+
+/** Unpacks `file`, which is the compressed data of the backup at `path`. */
+export async function extract(job: Job, path: string, file: string, directory: string): Promise<void> {
+  await assertZstd(job);
+  const args = ["-x", "-I", "zstd -q", "--strip-components=1", "--no-same-owner", "-f", file];
+  await job.run(["tar", ...args, "-C", directory]).catch((error: Error) => {
+    const isDamaged = /corrupt|checksum|premature|unsupported format|decoding error|unexpected EOF/i;
+    throw isDamaged.test(error.message) && !/no space/i.test(error.message)
+      ? damagedBackupError(path, error.message)
+      : error;
+  });
 }
 
 export async function runRestoreCommand(

@@ -19,14 +19,19 @@ const DIRECTORY_KEYS: Key[] = ["backup_archive", "backup_compression", "backup_r
 /** The keys that each tool accepts. The first is required. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
   pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
-  "mariadb-backup": ["backup_directory", ...DIRECTORY_KEYS],
-  clone: ["backup_directory", "backup_on", ...DIRECTORY_KEYS],
+  "mariadb-backup": ["backup_directory", "backup_bucket", ...DIRECTORY_KEYS],
+  clone: ["backup_directory", "backup_bucket", "backup_on", ...DIRECTORY_KEYS],
   command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...DIRECTORY_KEYS],
 };
 
 export const BACKUP_TIMER = "interrex-backup.timer";
 /** The host's timer touches this file in the state directory. */
 export const DUE_FILE = "backup-due";
+
+/** Whether backups at this location are in S3. `s3` is the name of the remote in rclone's configuration. */
+export function isBucket(location: string): boolean {
+  return location.startsWith("s3:");
+}
 
 /** Returns one message for each contradiction between the keys. Paths must already be absolute. */
 export function checkBackupKeys(server: ServerSection): string[] {
@@ -40,6 +45,13 @@ export function checkBackupKeys(server: ServerSection): string[] {
   if (!given.includes(needed)) return [`${named} needs server.${needed}: add it`];
   if (`${directory}/`.startsWith(join(data, "/")))
     return [`server.backup_directory = "${directory}" is in the data directory: choose one on another disk`];
+  const { backup_bucket: bucket } = server;
+  if (
+    bucket !== undefined &&
+    KEYS[tool].includes("backup_bucket") &&
+    (!isBucket(bucket) || server.backup_compression !== "zstd")
+  )
+    return [`server.backup_bucket = "${bucket}": write s3:BUCKET/PATH, and set server.backup_compression = "zstd"`];
   const keyWithoutDirectory =
     tool === "command" && directory === undefined ? DIRECTORY_KEYS.find((key) => given.includes(key)) : undefined;
   if (keyWithoutDirectory)

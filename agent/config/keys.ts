@@ -167,6 +167,11 @@ export const zServer = z.strictObject({
     .optional()
     .describe("pgBackRest makes differential backups until the last full one is this old; by default all are full"),
   backup_directory: zText.optional().describe("where the other tools' backups are stored; all members should share it"),
+  backup_bucket: zText
+    .optional()
+    .describe(
+      "MariaDB and MySQL: `s3:BUCKET/PATH` stores them [in S3](../operate/backups.md#back-up-to-s3), and `backup_directory` holds only the one being made",
+    ),
   backup_archive: zBoolean
     .optional()
     .describe("MariaDB and MySQL: `false` if the binary log is not to be archived in `backup_directory`"),

@@ -19,7 +19,7 @@ export function buildMemberSource(member: ServerConfig, runAs = member.run_as): 
     runAs: resolveAccount(runAs ?? defaultAccount(member.engine)),
     binDirectory: member.bin_directory,
     user: member.user,
-    backupDirectory: member.backup_directory,
+    backupDirectory: member.backup_bucket ?? member.backup_directory,
     unpackCommand: member.backup_restore_command,
     stanza: member.backup_stanza,
     toolConfig: member.backup_config_file,

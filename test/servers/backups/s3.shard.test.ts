@@ -2,60 +2,22 @@
  * A second repository of pgBackRest in object storage. The server is SeaweedFS, on loopback.
  * Spec: BACKUP-1, BACKUP-3
  */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { NotInstalled } from "../../support/harness/binaries.ts";
 import { example } from "../../support/harness/hosts/page.ts";
-import { fixedPorts } from "../../support/harness/ports.ts";
-import { notYet, until } from "../../support/harness/until.ts";
-import { GOOD } from "../../unit/agent/certificates.ts";
+import { S3_KEYS, S3Server } from "../../support/harness/s3.ts";
 import { Stanza } from "./stanza.ts";
-
-const WEED = "/opt/interrex-seaweedfs/bin/weed";
-const KEYS = { accessKey: "test-key", secretKey: "test-secret" };
-
-if (!existsSync(WEED)) throw new NotInstalled("SeaweedFS is not installed: `.ci/install --all`");
 
 /** Returns the manual's options of `repo2`, with this server's address and keys. */
 async function startS3(): Promise<string[]> {
-  const directory = mkdtempSync(join(tmpdir(), "interrex-s3-"));
-  const parts = ["master", "volume", "filer", "s3"];
-  const ports = await fixedPorts(2 * parts.length);
-  const [, , filer, s3] = ports;
-  const identities = [{ name: "test", credentials: [KEYS], actions: ["Admin", "Read", "Write", "List"] }];
-  for (const [name, text] of Object.entries({ ...GOOD, config: JSON.stringify({ identities }) }))
-    writeFileSync(join(directory, name), text);
-  const words = [
-    "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false",
-    ...parts.map((part, n) => `-${part}.port=${ports[n]} -${part}.port.grpc=${ports[n + parts.length]}`),
-    "-master.volumeSizeLimitMB=64 -volume.max=32 -volume.minFreeSpace=0 -filer.localSocket=filer.sock",
-    "-s3 -s3.config=config -s3.key.file=key -s3.cert.file=cert -s3.localSocket=s3.sock -s3.port.iceberg=0",
-  ].flatMap((line) => line.split(" "));
-  const logFile = join(directory, "log");
-  const log = openSync(logFile, "a");
-  const weed = spawn(WEED, words, { cwd: directory, env: { HOME: directory }, stdio: ["ignore", log, log] });
-  const ended = once(weed, "exit");
-  onTestFinished(async () => {
-    weed.kill("SIGKILL");
-    await ended;
-    for (const [n, part] of parts.entries())
-      rmSync(`/tmp/seaweedfs-${part}-grpc-${ports[n + parts.length]}.sock`, { force: true });
-    rmSync(directory, { recursive: true });
-  });
-  await until("the S3 server", { deadlineMs: 120_000, everyMs: 200 }, () => {
-    const said = readFileSync(logFile, "utf8");
-    return /Start Seaweed S3 API Server .* https port/.test(said) || notYet(said.slice(-1_000));
-  });
-  // A bucket is a directory of the filer.
-  expect((await fetch(`http://127.0.0.1:${filer}/buckets/backups/`, { method: "POST" })).ok).toBe(true);
+  const server = new S3Server();
+  onTestFinished(() => server.stop());
+  const s3 = await server.start();
   const options = [
     `storage-port=${s3} storage-verify-tls=n`,
     "s3-endpoint=127.0.0.1 s3-uri-style=path s3-region=local s3-key-type=shared",
-    `s3-key=${KEYS.accessKey} s3-key-secret=${KEYS.secretKey}`,
+    `s3-key=${S3_KEYS.accessKey} s3-key-secret=${S3_KEYS.secretKey}`,
   ].flatMap((line) => line.split(" "));
   const lines = [...example("s3-repository").commands, ...options.map((option) => `repo2-${option}`)];
   // The last line of each option counts.

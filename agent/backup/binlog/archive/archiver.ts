@@ -3,10 +3,10 @@
  * transactions. Any member can fill a hole (a range of transactions that the archive lacks) from its own log, but a
  * replica first waits for the primary to do so. Spec: BINLOG-1, BINLOG-3
  */
-import { access, constants, readdir } from "node:fs/promises";
 import { basename } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { listLogFiles } from "../../../engine/binlog/log/files.ts";
+import { listDirectory, openStore } from "./bucket-store.ts";
 import { Copier, type BinlogSource, type WantedRange } from "./copier.ts";
 import { shortDigest, type BinlogFormat, type HistoryPoint } from "./format.ts";
 import type { BackupPosition, History, Hole } from "./history.ts";
@@ -14,7 +14,7 @@ import { EncryptedLog, LogFile } from "./log-file.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
 import { toBackupPosition } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
-import { ArchiveStore } from "./store.ts";
+import type { ArchiveStore } from "./store.ts";
 
 /**
  * How long a replica waits for the primary to fill a hole, and how long a member waits before it retries a hole that it
@@ -97,7 +97,7 @@ export class Archiver {
   constructor(options: ArchiverOptions) {
     this.systemId = options.systemId;
     this.#backupDirectory = options.backupDirectory;
-    this.#store = new ArchiveStore(options.backupDirectory, { ...options, unlogged: "" });
+    this.#store = openStore(options.backupDirectory, { ...options, unlogged: "" });
     this.#scrub = new Scrub(this.#store);
     this.#appender = new Copier(this.#store, options);
     this.#holeFiller = new Copier(this.#store, options);
@@ -110,14 +110,13 @@ export class Archiver {
       work().catch((error: unknown) => (result.failure ??= this.#describeError(error)));
     await attempt(async () => {
       await this.#store.create();
-      await access(this.#store.path, constants.W_OK);
       let segments = await this.#list(round);
       if (round.role.kind === "primary") {
         await attempt(async () => (result.warnings = await this.#scrub.round(segments)));
         if (result.warnings.length > 0) segments = await this.#list(round);
       }
       await attempt(() => this.#append(round, segments, result));
-      const names = (await readdir(this.#backupDirectory)).filter((name) => !name.startsWith("."));
+      const names = (await listDirectory(this.#backupDirectory)).filter((name) => !name.startsWith("."));
       const bases = this.#listBackupPositions(round, names);
       let history = await this.#store.history(round.role.kind === "primary" ? await this.#list(round) : segments);
       await attempt(async () => {

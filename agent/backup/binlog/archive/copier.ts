@@ -8,9 +8,8 @@ import { MAX_AHEAD_MS, type Segment, UNKNOWN_DIGEST } from "./names.ts";
 import { Damaged, isMissing, type ArchiveStore } from "./store.ts";
 
 /**
- * A new archived file is started when the current one holds FILE_BYTES of the log, or has been appended to for FILE_MS.
+ * A new archived file is started when the current one is full, or has been appended to for FILE_MS.
  */
-const FILE_BYTES = 128 * 1_048_576;
 const FILE_MS = 86_400_000;
 
 /** The transactions to copy: the positions greater than `after`, up to and including `last`. */
@@ -137,7 +136,7 @@ export class Copier {
 
   #createCollector(cursor: Cursor, { reign }: BinlogSource, want: WantedRange) {
     const { state } = cursor;
-    const limit = this.#options.fileBytes ?? FILE_BYTES;
+    const limit = this.#options.fileBytes ?? this.#store.fileBytes;
     let outcome: CopyOutcome = "stopped";
     const decline = (reason: CopyOutcome): false => {
       outcome = reason;

@@ -1,12 +1,13 @@
 /**
  * Carries out the requests of `read.ts` (plan, fetch and prune) inside the archive process. Spec: BINLOG-2, BINLOG-4
  */
-import { readdir, rm, writeFile } from "node:fs/promises";
+import { rm, writeFile } from "node:fs/promises";
+import { listDirectory, openStore } from "./bucket-store.ts";
 import type { GtidState, BinlogFormat } from "./format.ts";
 import type { BackupPosition, History, SurvivingPiece } from "./history.ts";
 import { appendRange, LogFile, type ByteRange, type Transaction } from "./log-file.ts";
 import { MAX_AHEAD_MS, formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
-import { archiveDirectory, Damaged, isMissing, ArchiveStore } from "./store.ts";
+import { archiveDirectory, Damaged, isMissing, type ArchiveStore } from "./store.ts";
 
 export function toBackupPosition(state: GtidState): BackupPosition {
   return { timeline: state.isTimelineKnown ? state.timeline : null, position: state.position, digest: state.digest() };
@@ -145,7 +146,7 @@ export class ArchiveRecovery {
   }
 
   #createStore(systemId: string): ArchiveStore {
-    return new ArchiveStore(this.#backupDirectory, {
+    return openStore(this.#backupDirectory, {
       format: this.#format,
       systemId,
       unlogged: "",
@@ -155,7 +156,7 @@ export class ArchiveRecovery {
 
   async #listSystemIds(): Promise<string[]> {
     const path = archiveDirectory(this.#backupDirectory);
-    const names = await readdir(path).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
+    const names = await listDirectory(path).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
     return names.filter((name) => /^\d+$/.test(name));
   }
 }

@@ -66,7 +66,7 @@ export class Scrub {
 
   #isDue({ id, bytes }: Segment): boolean {
     const read = this.#seen.get(id)?.read;
-    if (read === undefined) return false;
+    if (read === undefined || !this.#store.isReread) return false;
     return (
       read === null || performance.now() - read.atMs > REREAD_AFTER_MS[read.bytes === bytes ? "unchanged" : "grown"]
     );

@@ -2,7 +2,7 @@
  * The directory of one dataservice's archive. Only the archive process accesses it, because a network file system may
  * hang. Spec: BINLOG-1
  */
-import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
+import { access, constants, type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { PassThrough, Readable } from "node:stream";
 import { syncDirectory } from "#shared/io/write-file.ts";
@@ -17,7 +17,7 @@ import { CHUNK_BYTES, parseLogHeader, type LogReadOptions } from "./log-file.ts"
 import { formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
 
 /** A growing file is renamed every few seconds, so opening it may take several attempts. */
-const OPEN_ATTEMPTS = 5;
+export const OPEN_ATTEMPTS = 5;
 
 /** The content of an archived file does not match its name. */
 export class Damaged extends Error {}
@@ -33,6 +33,10 @@ export function archiveDirectory(backupDirectory: string): string {
 export class ArchiveStore {
   readonly path: string;
   readonly reading: LogReadOptions;
+  /** A file is full when it holds this much of the log. */
+  readonly fileBytes: number = 128 * 1_048_576;
+  /** Whether files are read again from time to time, to find damage. */
+  readonly isReread: boolean = true;
   #parsed = new Map<string, Segment | null>();
   readonly #histories = new Map<string, SegmentHistory>();
 
@@ -55,14 +59,16 @@ export class ArchiveStore {
         () => syncDirectory(dirname(path)),
         (error: NodeJS.ErrnoException) => (error.code === "EEXIST" ? undefined : Promise.reject(error)),
       );
+    await access(this.path, constants.W_OK);
   }
 
-  /**
-   * Lists the archived files. The directory is read twice, because one listing can miss a file that is renamed at the
-   * same time.
-   */
+  /** The directory is read twice, because one listing can miss a file that is renamed at the same time. */
+  protected async listNames(): Promise<string[]> {
+    return [...(await readdir(this.path)), ...(await readdir(this.path))];
+  }
+
   async list(): Promise<Segment[]> {
-    const names = new Set([...(await readdir(this.path)), ...(await readdir(this.path))]);
+    const names = new Set(await this.listNames());
     const known = this.#parsed;
     this.#parsed = new Map([...names].map((name) => [name, known.get(name) ?? parseSegmentName(name)]));
     const newest = new Map<string, Segment>();
@@ -106,21 +112,25 @@ export class ArchiveStore {
 
   /** Yields the stored bytes, without decompressing them. Throws as `content` does. */
   async *stored(segment: Segment, { isChecked = true } = {}): AsyncGenerator<Buffer> {
-    const file = await this.#open(segment);
     let [bytes, crc] = [0, 0];
-    try {
-      const options = { end: segment.bytes - 1, highWaterMark: CHUNK_BYTES, autoClose: false };
-      for await (const chunk of file.createReadStream(options) as AsyncIterable<Buffer>) {
-        [bytes, crc] = [bytes + chunk.length, crc32(chunk, crc)];
-        this.reading.onProgress();
-        yield chunk;
-      }
-    } finally {
-      await file.close();
+    for await (const chunk of this.read(segment)) {
+      [bytes, crc] = [bytes + chunk.length, crc32(chunk, crc)];
+      this.reading.onProgress();
+      yield chunk;
     }
     if (!isChecked) return;
     if (bytes < segment.bytes) throw new Damaged(`it has ${bytes} of ${segment.bytes} bytes`);
     if (crc !== segment.crc) throw new Damaged("its checksum is wrong");
+  }
+
+  protected async *read(segment: Segment): AsyncGenerator<Buffer> {
+    const file = await this.#open(segment);
+    try {
+      const options = { end: segment.bytes - 1, highWaterMark: CHUNK_BYTES, autoClose: false };
+      yield* file.createReadStream(options) as AsyncIterable<Buffer>;
+    } finally {
+      await file.close();
+    }
   }
 
   /**
@@ -140,12 +150,7 @@ export class ArchiveStore {
     const file = await open(path, isNew ? "w" : "r+", 0o600);
     try {
       if ((await file.stat()).size < keptBytes) throw new Damaged("it has become shorter");
-      for await (const chunk of next.isCompressed ? zstd([], plain) : plain) {
-        for (let done = 0; done < chunk.length;)
-          done += (await file.write(chunk, done, chunk.length - done, segment.bytes + done)).bytesWritten;
-        segment.bytes += chunk.length;
-        segment.crc = crc32(chunk, segment.crc);
-      }
+      await append(file, segment, plain);
       await file.datasync();
     } catch (error) {
       if (!(error instanceof Damaged)) await file.truncate(keptBytes).catch(() => {});
@@ -218,21 +223,43 @@ export class ArchiveStore {
   }
 }
 
-/**
- * Pipes the input through zstd. Concatenated zstd frames form one valid stream, so a compressed file can be appended to
- * as well.
- */
-async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+/** Writes `plain` behind the segment's bytes, and updates the segment's size and checksum. */
+export async function append(file: FileHandle, segment: Segment, plain: AsyncIterable<Buffer>): Promise<void> {
+  for await (const chunk of segment.isCompressed ? zstd([], plain) : plain) {
+    for (let done = 0; done < chunk.length;)
+      done += (await file.write(chunk, done, chunk.length - done, segment.bytes + done)).bytesWritten;
+    segment.bytes += chunk.length;
+    segment.crc = crc32(chunk, segment.crc);
+  }
+}
+
+/** Concatenated zstd frames form one valid stream, so a compressed file can be appended to as well. */
+function zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  return pipe("zstd", ["-cq", ...args], { input, Failure: args.includes("-d") ? Damaged : Error });
+}
+
+interface PipeOptions {
+  input?: AsyncIterable<Buffer> | undefined;
+  variables?: Record<string, string>;
+  /** What is thrown if the program fails. */
+  Failure?: new (message: string) => Error;
+}
+
+/** Yields the output of a program that comes in a package of the same name. */
+export async function* pipe(
+  path: string,
+  args: string[],
+  { input, variables = {}, Failure = Error }: PipeOptions,
+): AsyncGenerator<Buffer> {
   const abort = new AbortController();
-  const [stdin, stdout] = [Readable.from(input, { objectMode: false }), new PassThrough()];
+  const [stdin, stdout] = [Readable.from(input ?? [], { objectMode: false }), new PassThrough()];
   let failure: unknown;
   stdin.on("error", (error) => {
     failure = error;
     abort.abort();
   });
   const ended = run({
-    command: () =>
-      commandAs(null, { path: "zstd", args: ["-cq", ...args], defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
+    command: () => commandAs(null, { path, args, defaultEnv: {}, fileEnv: {}, forcedEnv: variables }),
     workingDirectory: "/",
     stdin,
     stdout,
@@ -244,8 +271,8 @@ async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerat
     yield* stdout as AsyncIterable<Buffer>;
     const end = await ended;
     if (failure !== undefined) throw failure as Error;
-    if (end.how.startsWith("could not be started")) throw new Error(`zstd ${end.how}: install the package zstd`);
-    if (!end.ok) throw new (args.includes("-d") ? Damaged : Error)(`zstd: ${formatLastOutput(end)}`);
+    if (end.how.startsWith("could not be started")) throw new Error(`${path} ${end.how}: install the package ${path}`);
+    if (!end.ok) throw new Failure(`${path}: ${formatLastOutput(end)}`);
   } finally {
     abort.abort();
     stdin.destroy();

@@ -4,6 +4,7 @@
  */
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { parseLsn, type Position, positionNumber } from "#shared/domain/position.ts";
+import { isBucket } from "../../../config/backup-keys.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { repeat, until } from "../../../os/wait.ts";
 import type { ArchiveHost, ArchiveWatcher } from "../../driver.ts";
@@ -15,6 +16,8 @@ import type { Job } from "../../../os/job.ts";
 import type { ArchivingMember } from "../../messages.ts";
 
 const ROUND_EVERY_MS = 2_000;
+/** Requests to a bucket cost money, so it is left alone for this long after a round. */
+const BUCKET_REST_MS = 30_000;
 /**
  * A replica archives only transactions that it has had for this long. By then the agent knows whether they are errant,
  * that is, written on the replica itself.
@@ -52,6 +55,9 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
   /** The start time of the last round that either failed or left nothing to copy. */
   #settledMs = 0;
   #isUrgent = false;
+  readonly #restMs: number;
+  /** No round is due before this time, unless the member's role changes. */
+  #rest = { untilMs: 0, role: "" };
   #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number }) | null = null;
   #failing: { sinceMs: number; detail: string } | null = null;
   /**
@@ -78,6 +84,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
     this.#server = server;
     this.#host = host;
     this.#storage = storage;
+    this.#restMs = isBucket(storage.path) ? BUCKET_REST_MS : 0;
     void repeat({ everyMs: ROUND_EVERY_MS }, () => until({ everyMs: 0 }, () => this.#round()));
   }
 
@@ -114,7 +121,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
         sinceMs: Math.min(sinceMs, lastActivityMs),
         detail: `${this.#storage.path} does not answer: check its storage`,
       };
-    if (this.#failing || nowMs - this.#currentMs < BEHIND_MS) return this.#failing;
+    if (this.#failing || nowMs - this.#currentMs < BEHIND_MS + this.#restMs) return this.#failing;
     const detail = `the archive does not reach the end of the binary log: see whether its server has a problem, and how fast ${this.#storage.path} is`;
     return { sinceMs: this.#currentMs, detail };
   }
@@ -130,6 +137,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
       [this.#settledMs, this.#failing] = [beganMs, null];
       return true;
     }
+    if (!this.#isUrgent && beganMs < this.#rest.untilMs && this.#rest.role === round.role.kind) return true;
     const { runAs, applicationName: host } = this.#server;
     const { path: backupDirectory, isCompressed } = this.#storage;
     if (this.#process?.hasEnded !== false) this.#process = new ArchiveProcess({ engine, backupDirectory, runAs });
@@ -143,6 +151,10 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
     this.#recordFailure((isFailed ? result.message : result.failure) ?? this.#listFailure, beganMs);
     const hasMore = !isFailed && result.hasMore;
     if (!hasMore) this.#settledMs = beganMs;
+    // A new backup is listed first, and only the next round can tell what it covers.
+    const isListed =
+      isFailed || !result.seen || result.seen.backupNames === backups.names || this.#listFailure !== null;
+    if (!hasMore && isListed) this.#rest = { untilMs: beganMs + this.#restMs, role: round.role.kind };
     if (isFailed) return true;
     for (const warning of result.warnings)
       this.#host.log.warn(`${warning}. A member that has its transactions replaces it`);

@@ -2,7 +2,8 @@
 import { freemem } from "node:os";
 import { basename } from "node:path";
 import { formatRecoveryTime, type RecoveryTarget } from "#shared/domain/recovery.ts";
-import { BackupDirectory, type StoredBackup } from "../../directory.ts";
+import { openBackups } from "../../bucket.ts";
+import type { BackupDirectory, StoredBackup } from "../../directory.ts";
 import { runScript } from "../../../os/job.ts";
 import {
   type RecoveredServer,
@@ -57,7 +58,7 @@ export function binlogRecovery(dialect: RecoveryDialect): RecoveryDriver {
       const problem = "backups in a repository of backup_command's own have no archive";
       throw new RecoveryFailure("invalid-configuration", problem, "set server.backup_directory, or give --from");
     }
-    const directory = new BackupDirectory(backupDirectory, "");
+    const directory = openBackups(backupDirectory, "");
     const all = await directory.list(job);
     if (all.length === 0)
       throw new RecoveryFailure("no-backup", `${backupDirectory} holds no backup`, "mount it, or make one");
