@@ -52,7 +52,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--data-directory <dir>", summary: "setup: which server, by its data directory" },
   { flags: "--address <address>", summary: "setup: the address that other hosts connect to; also to change it" },
   { flags: "--rebuild <word>", summary: "setup: what `recover` may do to a diverged server: clone, rewind or refuse" },
-  { flags: "--backups <dir>", summary: "setup: daily backups and the archive, on this storage that all members mount" },
+  { flags: "--backups <place>", summary: "setup: daily backups and the archive, in s3://BUCKET or a shared directory" },
   { flags: "--connector-port <port>", summary: "setup: where applications of this host find the primary" },
   { flags: "--read-only-port <port>", summary: "setup: where applications find replicas" },
   {
@@ -164,7 +164,13 @@ export function parseSetup(call: CommandCall): Record<string, string | number | 
 
 function parseStorage(text: string): string {
   if (text.startsWith("/") && !/\p{Cc}/u.test(text)) return resolve(text);
-  throw failure("usage", `--backups is '${text}'`, "give the absolute path of a directory, such as /mnt/backups");
+  if (/^s3:\/\/[a-z0-9][\w.-]+(?:\/[\w-][\w.-]*)*\/?$/.test(text)) return text.replace(/\/$/, "");
+  // A URL may hold a key before its `@`.
+  throw failure(
+    "usage",
+    `--backups is '${text.replace(/\/\/.*@/, "//...@")}'`,
+    "give the absolute path of a directory, such as /mnt/backups, or s3://BUCKET or s3://BUCKET/PATH",
+  );
 }
 
 function parseOwnSettings(text: string, isJoining: boolean): string[] {

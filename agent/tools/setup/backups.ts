@@ -1,16 +1,17 @@
 /**
- * `rex agent setup --backups DIRECTORY`: sets up daily backups and log archiving on shared storage, so that the
+ * `rex agent setup --backups`: sets up daily backups and log archiving on shared storage or in S3, so that the
  * operator need not edit any file.
  */
 import { chownSync, existsSync, mkdirSync, statSync } from "node:fs";
-import { join } from "node:path";
-import { BACKUP_TIMER, DUE_FILE, NATIVE_TOOL } from "../../config/backup-keys.ts";
+import { dirname, join } from "node:path";
+import { BACKUP_TIMER, DUE_FILE, isBucket, NATIVE_TOOL } from "../../config/backup-keys.ts";
 import { archiveRestart, arrangePgbackrest } from "./postgres/pgbackrest.ts";
 import { systemctl, queryUnitState, type Plan } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
 import type { ConfigTable } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { agentFile, type Host, runAs } from "./host.ts";
+import { planPgbackrestKeys, planRcloneKeys } from "./s3-keys.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import type { ChangesAndTasks } from "./services.ts";
 import { findServer, planSetup } from "./setup.ts";
@@ -40,11 +41,20 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
     throw new SetupError([
       `${agentFile(host)} names a backup command of yours: remove its keys, or leave --backups out`,
     ]);
-  const directory = join(storage, name);
+  if (before["backup_bucket"] !== undefined && !isBucket(storage))
+    throw new SetupError([`${agentFile(host)} names a bucket: remove backup_bucket, or give --backups that bucket`]);
+  const directory = `${storage.replace(/\/$/, "")}/${name}`;
   const isPostgres = found.server.engine === "postgres";
+  const location: ConfigTable = isBucket(storage)
+    ? {
+        backup_directory: getWorkDirectory(found),
+        backup_bucket: directory.replace("//", ""),
+        backup_compression: "zstd",
+      }
+    : { backup_directory: directory };
   const keys: ConfigTable = isPostgres
     ? { backup_stanza: name }
-    : { backup_directory: directory, backup_retention_ms: before["backup_retention_ms"] ?? `${RETENTION_DAYS}d` };
+    : { ...location, backup_retention_ms: before["backup_retention_ms"] ?? `${RETENTION_DAYS}d` };
   const planRestart = async (): Promise<ChangesAndTasks> =>
     isPostgres ? archiveRestart(host, found) : { changes: [], tasks: [] };
   // A joining server is restarted before its agent starts. Later, that would break a replica's copy or move the primary.
@@ -90,10 +100,34 @@ export async function planStorage(
   found: FoundServer,
   { storage, name }: { storage: string; name: string },
 ): Promise<Change[]> {
+  if (isBucket(storage)) return planBucket(host, found, { storage, name });
   const directory = join(storage, name);
   const changes = await storageChanges(host, found, { storage, directory });
   if (found.server.engine !== "postgres") return changes;
   return [...changes, ...(await arrangePgbackrest(host, found, { stanza: name, directory, days: RETENTION_DAYS }))];
+}
+
+async function planBucket(
+  host: Host,
+  found: FoundServer,
+  { storage, name }: { storage: string; name: string },
+): Promise<Change[]> {
+  const [, bucket = "", path = ""] = /^s3:\/\/([^/]+)(.*)$/.exec(storage) ?? [];
+  if (found.server.engine === "postgres") {
+    const stanza = { stanza: name, directory: `${path}/${name}` };
+    const s3 = { bucket, keys: planPgbackrestKeys(host, found, { ...stanza, bucket }) };
+    return arrangePgbackrest(host, found, { ...stanza, days: RETENTION_DAYS, s3 });
+  }
+  const directory = getWorkDirectory(found);
+  return [
+    ...(await planRcloneKeys(host, found, `s3:${bucket}${path}/${name}`)),
+    ...(await storageChanges(host, found, { storage: dirname(directory), directory })),
+  ];
+}
+
+/** MariaDB and MySQL make a backup on the host, and upload it afterwards. */
+function getWorkDirectory({ server }: FoundServer): string {
+  return `${server.dataDirectory}-backup`;
 }
 
 /**
@@ -135,7 +169,7 @@ async function timerChanges(host: Host): Promise<Change[]> {
 
 function firstBackup(dueFile: string): Change {
   const apply = (): void => putFile({ path: dueFile, content: "", mode: 0o644 });
-  return { what: "ask for the first backup: `rex backups` on the coordinator's host shows it", details: [], apply };
+  return { what: "ask for the first backup: `rex backups` shows it", details: [], apply };
 }
 
 function cronTasks(host: Host, dueFile: string): Task[] {
@@ -145,6 +179,7 @@ function cronTasks(host: Host, dueFile: string): Task[] {
 }
 
 function sameDiskTasks(host: Host, { server }: FoundServer, storage: string): Task[] {
+  if (isBucket(storage)) return [];
   if (statSync(hostPath(host, storage)).dev !== statSync(hostPath(host, server.dataDirectory)).dev) return [];
   const why = `${storage} is on the disk of the data, and would be lost with it. Mount storage there that all members share`;
   return [{ why, lines: [] }];

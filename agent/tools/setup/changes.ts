@@ -2,7 +2,7 @@
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
 import { type Change, SetupError } from "../../os/file-changes.ts";
-import type { Task } from "./tasks.ts";
+import { RESTART, type Task } from "./tasks.ts";
 
 export function timeoutError(server: string): SetupError {
   return new SetupError([
@@ -34,9 +34,13 @@ export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): 
     const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));
     return { changes: [{ what: `restart ${unit}: no client is connected`, details: [], apply }], tasks: [] };
   }
+  return { changes: [], tasks: [buildRestartTask(unit)] };
+}
+
+export function buildRestartTask(unit: string | null): Task {
   const why =
-    "The server needs a restart before other hosts can replicate from it. Do that when it suits its clients, then run this command again";
-  return { changes: [], tasks: [{ why, lines: unit === null ? [] : [`systemctl restart ${unit}`] }] };
+    "The server needs one restart before other hosts can replicate from it. Do that when it suits its clients, then run this command again. It needs no join line then";
+  return { why, lines: unit === null ? [] : [`systemctl restart ${unit}`], requirement: RESTART };
 }
 
 /**

@@ -97,6 +97,8 @@ export const agentFile = (host: Host): string => join(host.configuration, "agent
 export const tokenFile = (host: Host): string => join(host.configuration, "token");
 /** Stores the egress proxy of the shell in which setup was run, because a unit does not see that shell's variables. */
 export const proxyFile = (host: Host): string => join(host.configuration, "proxy.env");
+/** The address and the keys of the bucket that MariaDB and MySQL back up to. */
+export const rcloneFile = (host: Host): string => join(host.configuration, "s3.conf");
 export const caFile = (host: Host): string => join(host.configuration, "ca.pem");
 /** The passwords of the accounts with which the agents of MariaDB and MySQL log in. */
 export const passwordsFile = (host: Host): string => join(host.configuration, "passwords");

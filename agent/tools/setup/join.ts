@@ -30,6 +30,7 @@ import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { until } from "../../os/wait.ts";
 import { SetupError, writeFile, type Change, hostPath } from "../../os/file-changes.ts";
 import type { Plan } from "./changes.ts";
+import { formatTasks } from "./tasks.ts";
 
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** How long to wait for the primary's agent. The hosts may be set up in any order, or all at once. */
@@ -38,6 +39,7 @@ const POLL_INTERVAL_MS = 500;
 
 interface JoinContext {
   options: SetupOptions;
+  line: Join;
   token: string;
   /** Plans to write the token and the CA's certificate. */
   files: () => Change[];
@@ -49,7 +51,8 @@ interface JoinContext {
  * `text`. It is printed by `rex create --join`, and holds the coordinator's address and this host's name and token.
  */
 export async function createJoinContext(host: Host, cliOptions: SetupOptions, text: string): Promise<JoinContext> {
-  const { coordinator, fingerprint, dataservice, host: name, token } = findJoinLine(text, cliOptions.host);
+  const line = findJoinLine(text, cliOptions.host);
+  const { coordinator, fingerprint, dataservice, host: name, token } = line;
   assertLineIsForHost(host, { dataservice, host: name }, readConfigured(host));
   const ca =
     fingerprint === null
@@ -66,11 +69,19 @@ export async function createJoinContext(host: Host, cliOptions: SetupOptions, te
     ...writeToken(host, token),
     ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
   ];
-  return { options, token, files, fetchView: () => fetchViewForJoin(host, options, { token, ca }) };
+  return { options, line, token, files, fetchView: () => fetchViewForJoin(host, options, { token, ca }) };
 }
 
-/** Inspects the host and plans the join. Changes nothing. Spec: FOUND-11 */
-export async function planJoin(host: Host, cliOptions: SetupOptions, text: string): Promise<Plan> {
+/**
+ * Inspects the host and plans the join. Changes nothing. `onAccepted` is called if this host may join with the line.
+ * Spec: FOUND-11
+ */
+export async function planJoin(
+  host: Host,
+  cliOptions: SetupOptions,
+  text: string,
+  onAccepted?: (line: Join) => void,
+): Promise<Plan> {
   const context = await createJoinContext(host, cliOptions, text);
   const { options, files } = context;
   const configured = readConfigured(host);
@@ -81,6 +92,7 @@ export async function planJoin(host: Host, cliOptions: SetupOptions, text: strin
   // A host that has joined before only gets the coordinator's address and the token from the new join line.
   if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, options);
   await assertNameIsFree(host, view);
+  onAccepted?.(context.line);
   if (view.isMember && view.watched === true) return planWatcher(host, context);
   return view.isMember ? planMember(host, context, view) : planRouter(host, context, view);
 }
@@ -196,6 +208,7 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
         ? { name: DEFAULT_REPLICATION_USER, password: getReplicationPassword(view) }
         : null,
     allow: options.allow,
+    hasBackups: options.backups !== undefined,
   };
   const arranged = await software.arrange(host, found, arrangement);
   const role = isCopied ? undefined : await software.inheritRole?.(host, found, view);
@@ -209,8 +222,10 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   // This throws if the operator must supply `--address`, so it comes before any change.
   values();
   // So does this, if the storage is not mounted or the backup tool is missing.
-  if (options.backups !== undefined)
-    await planStorage(host, found, { storage: options.backups, name: String(options.dataservice) });
+  const storage =
+    options.backups === undefined
+      ? []
+      : await planStorage(host, found, { storage: options.backups, name: String(options.dataservice) });
   const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
   const assertReady = (): void => software.assertNoOtherManager?.(found, arranged.checks ?? []);
   if (isCopied && !hasPrimary(view))
@@ -223,6 +238,8 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   const changes = [
     ...files(),
     ...(adopted?.hasRules ? [] : await software.restrictSocket(host, found, restrictsSocket)),
+    // The archive's settings come first, so that one restart puts all settings into effect.
+    ...(isCopied ? [] : storage),
     ...arranged.changes,
     ...(role?.changes ?? []),
     ...stanza,
@@ -231,6 +248,10 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
     ({ requirement }) => requirement !== "stanza" || (stanza.length === 0 && options.backups === undefined),
   );
+  if (arranged.awaitsRestart) {
+    const finish = (): Promise<void> => Promise.reject(new SetupError(["Left to you:", ...formatTasks(tasks)]));
+    return { found: seen, changes, tasks, assertReady, finish };
+  }
   return beforeSetup(host, { found: seen, changes, tasks, assertReady }, async () => {
     const isCloned =
       options.rebuild === undefined && (await hasRoomForCopy(hostPath(host, found.server.dataDirectory)));
@@ -319,12 +340,13 @@ async function waitForView(
   whom: string,
   isReady: (view: HostView) => boolean,
 ): Promise<HostView> {
+  const remedy = "run `rex agent setup --join` there. If it asks for a restart of the server, do that and run it again";
   const found = await until(
     { everyMs: POLL_INTERVAL_MS, deadline: new Deadline(PRIMARY_TIMEOUT_MS) },
     async (attempt) => {
       const view = await fetchView();
       if (isReady(view)) return view;
-      if (attempt % 20 === 2) host.writeError(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
+      if (attempt % 20 === 2) host.writeError(`waiting for ${whom} to report: ${remedy}\n`);
       return null;
     },
   );

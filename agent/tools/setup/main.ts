@@ -1,8 +1,12 @@
 /** The entry points of `rex agent setup` and `rex agent remove`. Both print a plan, and `--apply` runs it. */
+import { existsSync } from "node:fs";
+import type { Join } from "#shared/protocol/join.ts";
 import { runPlan, type RunPlanOptions, ownHost } from "./run-plan.ts";
 import { planBackups } from "./backups.ts";
-import type { Host } from "./host.ts";
-import { planJoin } from "./join.ts";
+import type { Plan } from "./changes.ts";
+import { agentFile, type Host } from "./host.ts";
+import { beforeSetup, planJoin } from "./join.ts";
+import { findKeptLine, keepLine, settleLine } from "./join-line.ts";
 import { runServiceCommand, type ServiceVerb } from "./service.ts";
 import { planTakeOver } from "./take-over.ts";
 import { hasTerminal, readJoinLine } from "./terminal.ts";
@@ -14,14 +18,26 @@ import { SetupError } from "../../os/file-changes.ts";
 
 /** The exit status is 0 if the plan was applied or shown, and 1 if something prevents it. */
 export function setupMain(options: SetupOptions, runOptions: RunPlanOptions, host: Host = ownHost()): Promise<number> {
-  const { join, backups } = options;
+  const { backups } = options;
+  const isResumed =
+    host.isRoot &&
+    (options.dataservice ?? options.tokenFile ?? options.isTakenOver) === undefined &&
+    !!findKeptLine(host);
+  const join = options.join ?? (isResumed ? "" : undefined);
   if (backups !== undefined && join === undefined)
     return runPlan(host, runOptions, () => planBackups(host, options, backups));
   if (options.isTakenOver === true) return runPlan(host, runOptions, () => planTakeOver(host, options));
   if (join === undefined) return runPlan(host, runOptions, () => planSetup(host, options));
   // Offer to apply the plan at once, so that the operator need not paste the join line a second time.
   const mayAsk = !runOptions.apply && !runOptions.json && hasTerminal();
-  return runPlan(host, { ...runOptions, mayAsk }, async () => planJoin(host, options, await readJoinLine(join)));
+  const plan = async (): Promise<Plan> => {
+    const [kept, hasJoined] = [findKeptLine(host), existsSync(agentFile(host))];
+    const given = options.join === undefined ? "" : await readJoinLine(join, hasJoined || kept !== null);
+    if (hasJoined && given.trim() === "") return beforeSetup(host, { found: [], changes: [] }, { ...options, join });
+    const keep = runOptions.apply || mayAsk ? (line: Join) => keepLine(host, line) : undefined;
+    return planJoin(host, { ...options, join }, given.trim() || (kept ?? ""), keep);
+  };
+  return runPlan(host, { ...runOptions, mayAsk }, plan).finally(() => host.isRoot && settleLine(host));
 }
 
 /**

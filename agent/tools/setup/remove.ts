@@ -15,7 +15,7 @@ import { planStopAgent, planStopGuardian, planRemoveFirewall, planStopConnectors
 import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
 import { isWatching } from "./watch.ts";
 import { readState } from "./guards.ts";
-import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
+import { agentFile, caFile, passwordsFile, proxyFile, rcloneFile, tokenFile, type Host } from "./host.ts";
 import { deleteKeys, deleteState, listKeptFiles, checkSafeToPurge, removeIfEmpty } from "./purge.ts";
 import type { FoundServer, RemovalContext } from "./server.ts";
 import { findServers, serverAt, getSoftware } from "./software.ts";
@@ -58,6 +58,7 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
     ...(found ? await getSoftware(found.server).restore(host, found, leaving) : []),
     ...unitFiles(host),
     ...(isPurged ? [...deleteState(stateDirectory), ...deleteFile(passwordsFile(host))] : deleteKeys(stateDirectory)),
+    ...(isPurged ? deleteFile(rcloneFile(host)) : []),
     ...[
       tokenFile(host),
       caFile(host),

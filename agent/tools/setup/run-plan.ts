@@ -6,7 +6,7 @@ import { thisHost, type Host } from "./host.ts";
 import { lockHost } from "./host-lock.ts";
 import { confirm } from "./terminal.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
-import { indented, formatTasks, type Task } from "./tasks.ts";
+import { indented, formatTasks, mergeRestarts, type Task } from "./tasks.ts";
 import type { Plan } from "./changes.ts";
 
 export interface RunPlanOptions {
@@ -48,11 +48,14 @@ export async function runPlan(host: Host, given: RunPlanOptions, makePlan: () =>
       plan = await plan.next.plan();
       if (!options.json) host.write(`\n${renderFound(plan)}`);
     }
+    plan = { ...plan, tasks: mergeRestarts(plan.tasks) };
     host.write(options.json ? renderJson(plan, options.apply ? done : null) : renderRest(plan, options, done));
     return 0;
   } catch (error) {
     if (!(error instanceof SetupError) && !(error instanceof StateFileError)) throw error;
-    const lines = error instanceof SetupError ? error.lines : [error.message];
+    const said = error instanceof SetupError ? error.lines : [error.message];
+    // A refusal knows only its own stage, and an earlier stage may have changed something.
+    const lines = done.length > 0 ? said.map((line) => line.replace(" Nothing was changed.", "")) : said;
     if (options.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
     else
       host.writeError(

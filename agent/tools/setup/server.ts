@@ -194,6 +194,8 @@ export interface Arrangement {
   /** Null if replicas log in with the operator's own account. */
   login: { name: string; password: string } | null;
   allow: string[] | undefined;
+  /** Whether this setup also turns archiving on. */
+  hasBackups?: boolean;
 }
 
 export interface Arranged {
@@ -204,6 +206,8 @@ export interface Arranged {
    * yet.
    */
   checks?: EngineCheck[];
+  /** The agent cannot be set up until the operator has restarted the server, as `tasks` asks. */
+  awaitsRestart?: true;
   /** The options that must go into the agent's configuration as a result of these changes. */
   options: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }

@@ -124,7 +124,9 @@ export function buildConfigValues(
   options: SetupOptions,
   { found, configured }: { found: FoundServer | null; configured: ConfigValues | null },
 ): ConfigValues {
-  return chooseValues(host, { options, configured, found, addresses: findHostAddresses(found), taken: takenPorts() });
+  // A server that is down, or is about to be replaced by a copy, will need its port too.
+  const taken = new Set([...takenPorts(), ...(found ? [found.facts.port] : [])]);
+  return chooseValues(host, { options, configured, found, addresses: findHostAddresses(found), taken });
 }
 
 export async function findServer(

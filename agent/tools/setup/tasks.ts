@@ -11,6 +11,21 @@ export interface Task {
   requirement?: string;
 }
 
+/** Marks the task to restart a server so that others can replicate from it. */
+export const RESTART = "restart";
+/** The requirements that such a restart meets, because setup has written their settings. */
+const MET_BY_RESTART = new Set([RESTART, "server-reachable", "archive-mode"]);
+/** The warnings that describe settings which wait for that restart. */
+const PENDING_WARNINGS = new Set(["server-configuration", "rewind"]);
+
+/** If the operator is asked for a restart, drops the other tasks that this restart settles. */
+export function mergeRestarts(tasks: Task[]): Task[] {
+  const restart = tasks.find(({ requirement }) => requirement === RESTART);
+  const isSettled = ({ requirement = "", isAdvice }: Task): boolean =>
+    MET_BY_RESTART.has(requirement) || (isAdvice === true && PENDING_WARNINGS.has(requirement));
+  return restart ? [restart, ...tasks.filter((task) => !isSettled(task))] : tasks;
+}
+
 /** Formats tasks for printing: each reason, and below it the lines to write or to type. */
 export function formatTasks(tasks: readonly Task[]): string[] {
   return tasks.flatMap(({ why, lines }) => [`  ${why}${lines.length > 0 ? ":" : ""}`, ...lines.map(indented)]);

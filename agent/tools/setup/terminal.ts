@@ -7,8 +7,8 @@ import { SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 export const hasTerminal = (): boolean => isatty(0) && isatty(2);
 
-/** `source` is `-` for standard input, a file name, or the join line itself. */
-export async function readJoinLine(source: string): Promise<string> {
+/** `source` is `-` for standard input, a file name, or the join line itself. `isKnown` means that the line may be left out. */
+export async function readJoinLine(source: string, isKnown: boolean): Promise<string> {
   if (source.includes("rex_join_")) return source;
   if (source !== "-") {
     const content = readIfExistsForSetup(source);
@@ -16,7 +16,11 @@ export async function readJoinLine(source: string): Promise<string> {
     return content;
   }
   if (!hasTerminal()) return text(process.stdin);
-  process.stderr.write("Paste this host's line of `rex create --join` (it is not shown): ");
+  process.stderr.write(
+    isKnown
+      ? "Press Enter to continue with the join line that this host has, or paste a new one: "
+      : "Paste this host's line of `rex create --join` (it is not shown): ",
+  );
   const line = await prompt("", new Writable({ write: (_chunk, _encoding, done) => done() }));
   process.stderr.write("\n");
   return line;

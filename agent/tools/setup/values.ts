@@ -16,6 +16,8 @@ import { SetupError } from "../../os/file-changes.ts";
 
 /** The port on which the agents talk to each other, unless another one is chosen. */
 const PEER_PORT = 7432;
+/** No database server uses this port by default. */
+const SPARE_PORT = 6432;
 
 interface Sources {
   options: SetupOptions;
@@ -213,7 +215,9 @@ function assertPortsFree(
 ): void {
   const ports = ["port", "read_only_port"].filter((key) => wanted?.[key] !== before?.[key]).map((key) => wanted?.[key]);
   const port = ports.find((each) => taken.has(Number(each)));
-  if (port !== undefined) throw new SetupError([`port ${port} is taken on this host: give ${what} another one`]);
+  if (port === undefined) return;
+  const free = firstFree(Math.max(Number(port), SPARE_PORT), taken);
+  throw new SetupError([`port ${port} is taken on this host: give ${what} another one, such as ${free}`]);
 }
 
 function remainingKeys(kept: ConfigTable, top: ConfigTable): Record<string, ConfigValue> {

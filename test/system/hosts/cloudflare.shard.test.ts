@@ -1,6 +1,6 @@
 /**
  * docs/install/pair.md and docs/install/cloudflare.md, from a fresh checkout to the removal: two members, `wrangler dev`,
- * and nothing else.
+ * a bucket, and nothing else.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
@@ -11,7 +11,7 @@ import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { startReceiver } from "../../support/harness/hosts/production.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { Desk, DESK_ADDRESS } from "./desk.ts";
-import { Pair } from "./pair.ts";
+import { PACKAGE, Pair } from "./pair.ts";
 
 const page = "install/cloudflare.md";
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
@@ -25,7 +25,7 @@ class PairOnCloudflare extends Pair {
 
   protected override async typeAtDesk(line: string): Promise<string> {
     // `powerOn` has built the packages from the same sources.
-    if (line === "npm run package") return this.desk.type("npm ci");
+    if (line === PACKAGE) return this.desk.type("npm ci");
     const target = /^scp .* root@(\w+):$/.exec(line)?.[1] as HostName | undefined;
     if (target) return this.at[target].type("ln -s /share/*.deb .");
     if (line !== "npm run deploy") return this.desk.type(line.replace(/^npx wrangler delete/, "$& --dry-run"));
@@ -73,6 +73,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     two = new PairOnCloudflare([]);
     stopReceiver = startReceiver(two);
     await Promise.all([two.desk.checkOut(), two.powerOn()]);
+    await two.startS3();
   }, 1_200_000);
 
   afterAll(async () => {
@@ -81,12 +82,13 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two?.remove();
   });
 
-  test("are ready for production after 13 commands", async () => {
+  test("are ready for production after 14 commands", async () => {
     await two.typePage("1.");
-    expect(await two.typePage("2. The")).toContain("--production --timing economy");
+    expect(await two.typePage("2.", { only: "desk" })).toContain("--production --timing economy");
     expect(await two.typePage("3.")).not.toContain("Left to you");
-    await two.typePage("5.");
-    expect(two.commandCount).toBe(13);
+    expect(await two.typePage("5.")).not.toContain("Left to you");
+    await two.typePage("7.");
+    expect(two.commandCount).toBe(14);
     expect(await two.typePage("Check it", { page })).toMatch(/From this host the coordinator (fits|does NOT fit)/);
     expect((await two.settled()).primary.name).toBe("db1");
     expect(await two.typePage("Connect")).toContain(two.at.db1.address);

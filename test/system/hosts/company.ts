@@ -20,6 +20,8 @@ export class Company extends Installation {
   isInstalled = false;
   /** The host through whose connector the application writes. */
   application: HostName = "app1";
+  /** The port of its connector, if that is not the engine's usual one. */
+  connectorPort: string | undefined;
   #writer: ChildProcess | null = null;
   readonly #rows: { id: number; atMs: number }[] = [];
 
@@ -60,13 +62,16 @@ export class Company extends Installation {
     return moves.toSorted(([a], [b]) => Number(a) - Number(b)).map(([, kind, , state]) => `${kind} ${state}`);
   }
 
-  async startWriting(address = "127.0.0.1"): Promise<void> {
+  async startWriting(address = "127.0.0.1", port = this.connectorPort ?? PORTS[this.engine]): Promise<void> {
+    // An earlier writer may have committed a few rows that it did not report.
+    const lastId = this.#rows.length === 0 ? 1 : (this.#rows.at(-1)?.id ?? 0) + 100;
     const writer = [
       join(ROOT, "scripts/run.mjs"),
       join(import.meta.dirname, "writer.ts"),
       this.engine,
-      PORTS[this.engine],
+      port,
       address,
+      String(lastId),
     ];
     const child = spawn(
       "nsenter",
@@ -93,7 +98,7 @@ export class Company extends Installation {
     const select =
       this.engine === "postgres"
         ? "PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -Atc"
-        : "MYSQL_PWD=secret mariadb -h 127.0.0.1 -P 3306 -u app app -BNe";
+        : `MYSQL_PWD=secret $(command -v mariadb || echo mysql) -h 127.0.0.1 -P ${this.connectorPort ?? 3306} -u app app -BNe`;
     const stored = new Set(
       (await this.at[this.application].type(`${select} 'SELECT id FROM t'`)).split("\n").map(Number),
     );

@@ -1,16 +1,9 @@
-/** docs/install/pair.md, with the coordinator on a small host. */
+/** docs/install/pair.md, on fresh hosts, with the coordinator on a small host and backups in a directory. */
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
-import { ALLOW_RECEIVER, startReceiver } from "../../support/harness/hosts/production.ts";
-import { allowSsh } from "../../support/harness/hosts/ssh.ts";
-import { Pair } from "./pair.ts";
-
-class PairWithSmallHost extends Pair {
-  /** `powerOn` has run `npm run package` outside, because a test host cannot download anything. */
-  protected override typeAtDesk(line: string): Promise<string> {
-    return this.at.mon1.type(line === "npm run package" ? "mkdir dist; ln -s /share dist/packages" : line);
-  }
-}
+import { startReceiver } from "../../support/harness/hosts/production.ts";
+import { STORAGE } from "../../support/harness/hosts/storage.ts";
+import { type Pair, PairWithSmallHost } from "./pair.ts";
 
 describe("a pair, with the coordinator on a small host", { timeout: 900_000 }, () => {
   let pair: Pair;
@@ -22,24 +15,22 @@ describe("a pair, with the coordinator on a small host", { timeout: 900_000 }, (
   beforeAll(async () => {
     const why = whyNoHosts();
     if (why !== null) throw new Error(`no test hosts: ${why}`);
-    pair = new PairWithSmallHost(["mon1"]);
+    pair = new PairWithSmallHost("postgres");
+    pair.storage = STORAGE;
     await pair.powerOn();
-    const { mon1, db1, db2 } = pair.at;
-    await allowSsh(mon1, [db1, db2]);
-    await allowSsh(db2, [mon1]);
-    for (const host of [mon1, db2]) await host.type(ALLOW_RECEIVER);
   }, 1_200_000);
 
   afterAll(() => pair?.remove());
 
-  test("is ready for production after 15 commands", async () => {
+  test("is ready for production after 16 commands", async () => {
     onTestFinished(startReceiver(pair));
     await pair.typePage("1.");
-    await pair.typePage("2. Or");
+    await pair.typePage("2.", { only: "mon1" });
     expect(await pair.typePage("3.")).not.toContain("Left to you");
-    await pair.typePage("4.");
-    expect(await pair.typePage("5.")).toContain("alpha lacks nothing for production");
-    expect(pair.commandCount).toBe(15);
+    expect(await pair.typePage("5.")).not.toContain("Left to you");
+    await pair.typePage("6.");
+    expect(await pair.typePage("7.")).toContain("alpha lacks nothing for production");
+    expect(pair.commandCount).toBe(16);
     expect(await pair.moves()).toEqual([]);
     expect(await pair.typePage("Connect")).toContain(pair.at.db1.address);
   });

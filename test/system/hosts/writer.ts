@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection } from "mysql2/promise";
 import { Client } from "pg";
 
-const [engine, port, host = ""] = process.argv.slice(2);
+const [engine, port, host = "", lastId = "1"] = process.argv.slice(2);
 const login = { host, port: Number(port), user: "app", password: process.env["PASSWORD"] ?? "secret", database: "app" };
 const CONNECT_MS = Number(process.env["CONNECT_MS"] ?? 35_000);
 /** A connector's host that loses its power closes no connection. */
@@ -18,7 +18,7 @@ async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; en
 }
 
 process.stdin.resume().on("end", () => process.exit(0));
-for (let id = 1; ; await pause(10)) {
+for (let id = Number(lastId); ; await pause(10)) {
   const session = await connect().catch(() => null);
   if (session === null) continue;
   try {

@@ -11,7 +11,7 @@ const FOLLOWED: Record<string, string> = {
   "install/containers.md": "system/containers/compose.ts",
   "install/migrating.md": "system/hosts/patroni.shard.test.ts",
   "install/mysql.md": "system/hosts/story.ts",
-  "install/pair.md": "system/hosts/{pair,cloudflare.shard.test,pair.shard.test}.ts",
+  "install/pair.md": "system/hosts/{pair,pair-existing,cloudflare.shard.test,pair.shard.test}.ts",
   "install/postgresql.md": "system/hosts/story.ts",
   "operate/disaster-recovery.md": "system/hosts/sites.shard.test.ts",
   "operate/removing.md": "system/hosts/life/remove.ts",

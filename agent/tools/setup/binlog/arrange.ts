@@ -87,7 +87,7 @@ export async function arrange(
   });
   const restart =
     isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, usage?.sessions === 0);
-  if (restart.tasks.length > 0) return { changes, tasks: restart.tasks, options: {} };
+  if (restart.tasks.length > 0) return { changes, tasks: restart.tasks, options: {}, awaitsRestart: true };
   if (variables !== null && !isCopied && lines.length === 0)
     changes.push(...(await planLiveChanges(dialect, facts, variables)));
   const login = await arrangeLogin(dialect, host, found, wanted);

@@ -7,6 +7,7 @@ import { dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config/config.ts";
+import { isTimeout } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
 import { deleteBlock, putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
@@ -40,6 +41,7 @@ const FIRST_OID = 16_384;
 const STATE_SQL = `
   SELECT (SELECT count(*) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND backend_type IN ('client backend', 'walsender'))::int AS sessions,
     current_setting('wal_log_hints')::bool OR current_setting('data_checksums')::bool AS can_rewind,
+    current_setting('archive_mode') <> 'off' AS archives,
     (SELECT coalesce(json_agg(rolname), '[]') FROM pg_roles WHERE rolcanlogin AND rolname <> current_user) AS roles,
     EXISTS (SELECT FROM pg_hba_file_rules WHERE type = 'local' AND (auth_method NOT IN ('peer', 'reject') OR options IS NOT NULL)) AS lets_any_in,
     EXISTS (SELECT FROM pg_database WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_roles WHERE oid >= ${FIRST_OID} AND rolname <> 'interrex')
@@ -71,11 +73,13 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const files = findConfigFiles(host, found);
   const isIdle = isCopied || state?.["sessions"] === 0;
   const canRewind = isIdle || state?.["can_rewind"] === true;
+  const isUnreachable = LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses);
+  const willRestart = isIdle || isUnreachable || (wanted.hasBackups === true && state?.["archives"] === false);
   const lines = [
-    ...(LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
+    ...(isUnreachable ? ["listen_addresses = '*'"] : []),
     // pg_rewind needs data checksums or wal_log_hints. A server that is about to be replaced by a copy always gets
     // wal_log_hints, because it will have the primary's checksum setting, not its current one.
-    ...(isCopied || (isIdle && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
+    ...(isCopied || (willRestart && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
   ];
   const passwordFile = facts.passwordFile ?? join(facts.account.home ?? host.configuration, ".pgpass");
   const changes = files
@@ -94,7 +98,9 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
       ...(isPrimary ? await makeRole(found, login) : []),
     );
   }
-  const restart = isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, isIdle);
+  // If the server is in use and others can replicate from it, the restart is the one that its archive asks for.
+  const isRestarted = !isCopied && lines.length > 0 && (isIdle || isUnreachable);
+  const restart = isRestarted ? restartOrAsk(host, server, isIdle) : { changes: [], tasks: [] };
   // An existing replica keeps the role with which it streams. If that is the operator's own role, it may lack the
   // privileges for pg_rewind, so this member is rebuilt by clone.
   const own = facts.upstream === null || facts.replicationUser?.name === login?.name ? login : null;
@@ -220,8 +226,19 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
   } catch (error) {
     // The slot exists already, or the primary has no free slot. The copy may succeed anyway.
     if (getErrorCode(error) === "42710" || NO_FREE_SLOT.has(getErrorCode(error))) return async () => {};
+    const address = hostAndPort(primary.host, primary.port);
+    if (getErrorCode(error) === "ECONNREFUSED")
+      throw new SetupError([
+        `the primary's server does not listen at ${address}. If setup on its host has asked for a restart, do that first.`,
+        "Otherwise see that it runs, and that no firewall rejects this host. Then run this command again.",
+      ]);
+    if (isTimeout(error) || /^E[A-Z]{5,}$/.test(getErrorCode(error)))
+      throw new SetupError([
+        `the primary's server at ${address} cannot be reached: ${(error as Error).message}`,
+        "Open that port to this host, then run this command again.",
+      ]);
     throw new SetupError([
-      `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,
+      `the primary at ${address} does not let ${user} in: ${(error as Error).message}`,
       "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
       "If the members log in with a role of yours, give --replication-user, and write its password into ~postgres/.pgpass.",
     ]);

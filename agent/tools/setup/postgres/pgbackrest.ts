@@ -21,6 +21,8 @@ interface Stanza {
   directory: string;
   /** For how many days backups are kept. */
   days: number;
+  /** If set, `directory` is a path in this bucket. `keys` stores the bucket's address and keys. */
+  s3?: { bucket: string; keys: Change[] };
 }
 
 /**
@@ -33,13 +35,19 @@ export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: 
       "pgBackRest is not installed: run `apt-get install pgbackrest`, then run this command again",
     ]);
   const settings = settingChanges(host, found, wanted.stanza);
-  return [...configChanges(host, found, wanted), ...stanzaChanges(host, found, wanted), ...settings];
+  const config = [...(wanted.s3?.keys ?? []), ...configChanges(host, found, wanted)];
+  const { directory, stanza, s3 } = wanted;
+  // The settings are written after the stanza is created, so they tell of a stanza that cannot be seen from here.
+  const hasStanza = s3
+    ? config.length + settings.length === 0
+    : existsSync(hostPath(host, join(directory, "backup", stanza, "backup.info")));
+  return [...config, ...(hasStanza ? [] : [createStanza(host, found, stanza)]), ...settings];
 }
 
 export function configChanges(
   host: Host,
   { server, facts }: FoundServer,
-  { stanza, directory, days }: Stanza,
+  { stanza, directory, days, s3 }: Stanza,
 ): Change[] {
   const path = hostPath(host, CONFIG_FILES.find((file) => existsSync(hostPath(host, file))) ?? CONFIG_FILES[1]);
   const text = readIfExistsForSetup(path) ?? "";
@@ -47,14 +55,15 @@ export function configChanges(
   const block = getBlockLines(text, TITLE);
   if (!block.includes(heading) && text.split("\n").some((line) => line.trim() === heading))
     throw new SetupError([`${path} has a stanza ${stanza} of yours: docs/operate/backups.md says how to use it`]);
-  // Only the two paths are compared, because the operator may have changed the other lines.
-  if (block.includes(`repo1-path=${directory}`) && block.includes(`pg1-path=${server.dataDirectory}`)) return [];
+  const repository = [...(s3 ? ["repo1-type=s3", `repo1-s3-bucket=${s3.bucket}`] : []), `repo1-path=${directory}`];
+  // Only the locations are compared, because the operator may have changed the other lines.
+  if ([...repository, `pg1-path=${server.dataDirectory}`].every((line) => block.includes(line))) return [];
   const lines = [
     heading,
     `pg1-path=${server.dataDirectory}`,
     `pg1-port=${facts.port}`,
     `pg1-socket-path=${facts.socketDirectory}`,
-    `repo1-path=${directory}`,
+    ...repository,
     "repo1-retention-full-type=time",
     `repo1-retention-full=${days}`,
     "repo1-bundle=y",
@@ -66,14 +75,13 @@ export function configChanges(
  * Plans to create the stanza. With `--no-online` pgBackRest reads the control file, so this also works on a replica. An
  * existing stanza is not verified here, because the agent's check does that.
  */
-function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
+function createStanza(host: Host, { facts }: FoundServer, stanza: string): Change {
   const argv = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
-  if (existsSync(hostPath(host, join(directory, "backup", stanza, "backup.info")))) return [];
   const apply = async (): Promise<void> => {
     const { status, stdout, stderr } = await runAs(host, facts.account.name, argv);
     if (status !== 0) throw new SetupError([`${argv.join(" ")}: ${`${stdout}${stderr}`.trim()}`]);
   };
-  return [{ what: `create the stanza ${stanza}`, details: [], apply }];
+  return { what: `create the stanza ${stanza}`, details: [], apply };
 }
 
 function settingChanges(host: Host, found: FoundServer, stanza: string): Change[] {
@@ -122,6 +130,7 @@ export async function archiveRestart(host: Host, found: FoundServer): Promise<{ 
     "archive_mode needs a restart, which moves the primary. When all members are set up, and it suits their clients, run";
   return {
     changes: changes.map((change) => ({ ...change, details })),
-    tasks: changes.length > 0 ? [] : [{ why, lines: ["rex restart --rolling", "rex backup"] }],
+    tasks:
+      changes.length > 0 ? [] : [{ why, lines: ["rex restart --rolling", "rex backup"], requirement: "archive-mode" }],
   };
 }

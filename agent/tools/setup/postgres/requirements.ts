@@ -4,6 +4,8 @@
  */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
+import { findSettingValue, readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { buildRestartTask } from "../changes.ts";
 import type { ConfigTable } from "../config-text.ts";
 import type { FoundServer } from "../server.ts";
 import type { RequirementInfo, EngineCheck } from "../../../engine/requirements.ts";
@@ -22,6 +24,9 @@ export const AT_SETUP: (RequirementInfo & { judge(found: FoundServer, table: Con
     judge({ server, facts }, { host }) {
       if (isLoopbackAddress(String(host)) || !LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses)) return null;
       const file = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
+      const written = findSettingValue(readSettingsFiles(file), "listen_addresses") ?? "";
+      if (!LOCAL_ONLY_ADDRESSES.test(written))
+        return buildRestartTask(server.starter.kind === "nobody" ? null : server.starter.unit);
       const why = `The other hosts cannot reach the server: it listens to this host alone. In ${file}, before its next restart`;
       return { why, lines: [`listen_addresses = '*'`] };
     },

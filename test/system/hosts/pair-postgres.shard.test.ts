@@ -1,0 +1,3 @@
+import { testExistingDatabase } from "./pair-existing.ts";
+
+testExistingDatabase("postgres");
