@@ -98,8 +98,7 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
     successor: obstacle === null || obstacle.code === "failover-held-back" ? (best?.member ?? null) : null,
     code: shown?.code ?? "",
     detail:
-      shown?.detail ??
-      `If ${reign.deposed} fails now, ${best?.member} takes over${best?.isUnreached === true ? `, although ${UNREACHABLE}` : ""}.`,
+      shown?.detail ?? `If ${reign.deposed} fails now, ${best?.member} takes over${best ? describeDoubt(best) : ""}.`,
     remedy: shown?.remedy ?? "",
     obstacle,
     members: Object.keys(members).map((name): MemberOutlook => {
@@ -114,6 +113,13 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
       return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
     }),
   };
+}
+
+/** Such a member is elected for want of a better one, and may not serve its clients. */
+function describeDoubt({ isUnreached, defects = [] }: Candidate): string {
+  if (isUnreached === true) return `, although ${UNREACHABLE}`;
+  const grave = defects.find(({ grade }) => grade === "grave");
+  return grave ? `, although it ${grave.summary}` : "";
 }
 
 /**

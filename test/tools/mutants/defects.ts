@@ -33,6 +33,15 @@ export const DEFECT_FAULTS: readonly Fault[] = [
     tests: ["test/unit/core/failover/unpromotable.test.ts"],
   },
   {
+    id: "long-promise-understated",
+    rule: "PROBLEM-7",
+    what: "ls announces only the part of a long promise that the coordinator counts at a time",
+    file: `${CLUSTER}/problems/awaited.ts`,
+    search: "Math.max(until, ...running.map(({ endsAt }) => endsAt))",
+    replace: "until",
+    tests: ["test/unit/core/awaited.test.ts"],
+  },
+  {
     id: "defect-outranks-log",
     rule: "DEFECT-2",
     what: "a sound member is elected although one with a defect has more log",

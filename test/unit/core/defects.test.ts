@@ -90,6 +90,12 @@ describe("a failover", () => {
     expect(elect(having(everyReplica({ collations: [MISMATCH] })))).toBe("db2");
   });
 
+  test("is forecast with the grave defect of its successor", () => {
+    expect(evaluateReadiness(having(everyReplica({ troubles: [trouble("disk-full")] })).state).detail).toBe(
+      "If db1 fails now, db2 takes over, although it has a full disk.",
+    );
+  });
+
   test("prefers more log to soundness", () => {
     const cluster = having({ db2: { troubles: [EXPIRED], collations: [MISMATCH] } });
     say(cluster, "db2", { server: { position: position("0/3000700"), receiver: { state: "none" } } });
