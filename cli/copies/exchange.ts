@@ -38,7 +38,10 @@ export async function exchange(
   const follower = updated[to] ?? { role: "superseded", cursor: "" };
   if (pair.isEnded || updated[from]?.role !== "deciding" || follower.role !== "superseded") return false;
   const copy = await clients[from].getCopy(name, follower.cursor, waitMs);
-  if (copy.cursor !== follower.cursor) await clients[to].putCopy(copy, "follow");
+  if (copy.cursor === follower.cursor) return true;
+  const { cursor } = await clients[to].putCopy(copy, "follow");
+  // A standby of a newer version keeps no cursor, so its next request would get a whole copy without waiting for a change.
+  if (cursor === "" && waitMs > 0) await clients[from].getCopy(name, copy.cursor, waitMs);
   return true;
 }
 
