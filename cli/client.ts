@@ -39,7 +39,7 @@ import type {
   zCreate,
   zOperatorCommand,
 } from "#shared/protocol/api.ts";
-import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
+import { explainCloudflareResponse, findNewNameRemedy, type ResponseHead } from "#shared/domain/cloudflare.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import {
   zConnectorOrder,
@@ -298,11 +298,11 @@ async function send(settings: ClientSettings, signal: AbortSignal, request: ApiR
       method: request.method,
       headers: { ...buildHeaders(settings.token, request), ...(request.method !== "GET" && { prefer }) },
       body: request.body === undefined ? null : JSON.stringify(request.body),
-      redirect: "error",
+      redirect: "manual",
       signal: AbortSignal.any([signal, deadline]),
     });
     const text = await response.text();
-    if (!response.ok) throw errorResponseFailure(response.status, text, url);
+    if (!response.ok) throw errorResponseFailure(response, text, url);
     const unconfirmed = response.headers.get(UNCONFIRMED_HEADER);
     if (unconfirmed !== null) request.onUnconfirmed?.(unconfirmed.split(", "));
     return text;
@@ -329,16 +329,24 @@ export function buildHeaders(token: string | null, request: ApiRequest): Record<
 }
 
 /** Converts an error response to a Failure. */
-export function errorResponseFailure(status: number, text: string, url: URL): Failure {
+export function errorResponseFailure({ status, headers }: ResponseHead, text: string, url: URL): Failure {
   const problem = zProblem.safeParse(jsonOrNull(text));
   if (!problem.success) {
-    const limit = detectAccountLimit(text);
-    if (limit !== null) {
-      const detail = `${formatBaseUrl(url)} is blocked: ${limit}`;
+    const cloudflare = explainCloudflareResponse({ status, headers }, text);
+    if (cloudflare) {
       return new Failure({
         code: "coordinator-unavailable",
-        detail,
-        remedy: `${ACCOUNT_LIMIT_REMEDY}. ${OUTAGE_HINT}`,
+        detail: `${formatBaseUrl(url)}: ${cloudflare.detail}`,
+        remedy: `${cloudflare.remedy}. ${OUTAGE_HINT}`,
+        retryable: cloudflare.kind !== "lasting",
+      });
+    }
+    const location = status < 400 && headers.get("location");
+    if (location) {
+      return new Failure({
+        code: "unreachable",
+        detail: `${formatBaseUrl(url)} redirects to ${location.replace(/[?#].*/, "")}, where the token is not sent`,
+        remedy: "check --url: it must be the coordinator's own address, without a login page in front of it",
         retryable: true,
       });
     }
@@ -419,7 +427,10 @@ export function noResponseFailure(
       retryable: true,
     });
   }
-  const connectError = explainConnectError(error, cause);
+  const newName = findNewNameRemedy(url, cause);
+  const connectError = newName
+    ? { detail: `cannot be reached (${cause})`, remedy: `${newName}${caveat}. ${OUTAGE_HINT}`, retryable: true }
+    : explainConnectError(error, cause);
   if (connectError)
     return new Failure({
       code: "unreachable",

@@ -39,7 +39,7 @@ async function openStream({ settings, signal }: Session, path: string, timeout: 
     const headers = { ...buildHeaders(access.token, request), accept: "text/event-stream, application/problem+json" };
     response = await fetchFromActive(access, route, path, {
       headers,
-      redirect: "error",
+      redirect: "manual",
       signal: AbortSignal.any([signal, timeout]),
     });
   } catch (error) {
@@ -51,6 +51,6 @@ async function openStream({ settings, signal }: Session, path: string, timeout: 
       isTimedOut: timeout.aborted,
     });
   }
-  if (!response.ok) throw errorResponseFailure(response.status, await response.text(), route.url);
+  if (!response.ok) throw errorResponseFailure(response, await response.text(), route.url);
   return response;
 }

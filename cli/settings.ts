@@ -11,6 +11,7 @@ import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { parseCertificates } from "#shared/net/certificates.ts";
 import { formatBaseUrl } from "#shared/net/http-target.ts";
+import { parseEnvFile } from "./env-file.ts";
 import { failure } from "./failure.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 
@@ -100,7 +101,13 @@ export function resolveSettings(
 }
 
 function findDeployedToken(text = ""): string | undefined {
-  return /^ADMIN_TOKEN=(["']?)(\S+)\1$/m.exec(text)?.[2];
+  const { ADMIN_TOKEN: token, SECRET: secret } = parseEnvFile(text);
+  if (token || (token ?? secret) === undefined) return token;
+  throw failure(
+    "invalid-configuration",
+    "the given file of secrets has no ADMIN_TOKEN",
+    "add the line ADMIN_TOKEN=TOKEN",
+  );
 }
 
 /** Takes the administrator's token from a coordinator's `secrets.json`. The other secrets in it are never used. */

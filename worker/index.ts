@@ -10,7 +10,7 @@ import { bodyLimit } from "hono/body-limit";
 import { methodNotAllowed } from "hono/method-not-allowed";
 import { MAX_COPY_BYTES } from "#shared/protocol/copies.ts";
 import { authenticate } from "./http/authenticate.ts";
-import { docsPage, serveStatusPage } from "./http/pages.ts";
+import { servePages } from "./http/pages.ts";
 import type { App, Env } from "./http/env.ts";
 import { collectGarbage } from "./http/garbage.ts";
 import { refuseInput, redactAndTruncate } from "./http/invalid-input.ts";
@@ -45,11 +45,6 @@ const BODY_LIMIT_BYTES = 262_144;
  * without being read here.
  */
 const isCopyPath = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
-
-const DOCUMENT = {
-  openapi: "3.1.0",
-  info: { title: "Interrex coordinator", version: "1", description: "Who is primary, and who may write." },
-};
 
 const app = new OpenAPIHono<App>({ defaultHook: (result, c) => refuseInput(result, c) });
 
@@ -105,10 +100,8 @@ serveHealth(app);
 serveMetrics(app);
 
 app.openAPIRegistry.registerComponent("securitySchemes", "token", { type: "http", scheme: "bearer" });
-app.doc31("/openapi.json", DOCUMENT);
-app.get("/docs", (c) => c.html(docsPage(app.getOpenAPI31Document(DOCUMENT))));
 
-serveStatusPage(app);
+servePages(app);
 
 app.notFound((c) =>
   problemResponse(

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import * as esbuild from "esbuild";
 import { ROOT } from "../bundled.mjs";
 import { isNewer, listingInputs } from "./options.mjs";
-// The status page is a part of the Worker.
-import "./web.mjs";
+// The pages are a part of the Worker.
+import "./api.mjs";
 
 const SOURCES = ["worker", "shared", "dist/web", "package-lock.json", "scripts/build"];
 const OUT = join(ROOT, "dist", "worker");

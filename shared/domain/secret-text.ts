@@ -8,8 +8,25 @@ export function canBeToken(text: string): boolean {
   return /^[\x21-\x7e]+$/.test(text);
 }
 
+/** The shortest administrator's token and root secret of a coordinator. Shorter ones could be guessed. */
+export const SECRET_MIN_LENGTH = 16;
+
 /** The remedy for text that cannot be a token. The text itself is not quoted. */
 export const TOKEN_REMEDY = "give the token alone, without spaces, line breaks or other text around it";
+
+/**
+ * Returns why a Worker with these secrets cannot authenticate anybody, or null if it can. The message names the
+ * secret, and never shows its value. `npm run deploy` reads that name.
+ */
+export function findSecretProblem(env: { ADMIN_TOKEN?: string; SECRET?: string }): string | null {
+  for (const name of ["ADMIN_TOKEN", "SECRET"] as const) {
+    if ((env[name]?.length ?? 0) < SECRET_MIN_LENGTH) {
+      return `the Worker secret ${name} is not set or shorter than ${SECRET_MIN_LENGTH} characters: set it with 'wrangler secret put ${name}', and for 'wrangler dev' in the file .dev.vars`;
+    }
+  }
+  if (canBeToken(env.ADMIN_TOKEN ?? "")) return null;
+  return `the Worker secret ADMIN_TOKEN holds a character that no request can carry: ${TOKEN_REMEDY}`;
+}
 
 /** Removes tokens and webhook secrets from a text. The kind of a token stays visible if the token shows it. */
 export function redactSecrets(text: string): string {

@@ -2,12 +2,13 @@
  * Identifies the caller of a request. Forged tokens, and tokens of another dataservice, are refused here, without
  * waking a Durable Object. The object decides whether a token is still valid, and what it may do (`auth/rights.ts`).
  */
+import { findSecretProblem } from "#shared/domain/secret-text.ts";
 import type { Context, MiddlewareHandler } from "hono";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { createMacs, type Macs } from "../auth/mac.ts";
 import { MONITOR_READ_ONLY_MESSAGE } from "../auth/rights.ts";
 import { identifyCaller, parseBearerToken, type Caller } from "../auth/token.ts";
-import { findSecretProblem, type App, type Env } from "./env.ts";
+import type { App, Env } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
 import { getAdminTokens } from "./own-secrets.ts";
 

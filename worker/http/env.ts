@@ -1,5 +1,4 @@
 /** What the platform gives the Worker: its secrets, its settings and its Durable Objects. */
-import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import type { Caller } from "../auth/token.ts";
 import type { Coordinator, CoordinatorEnv } from "../object/coordinator.ts";
 import type { Registry } from "../object/registry.ts";
@@ -27,21 +26,4 @@ export interface Env extends CoordinatorEnv {
 export interface App {
   Bindings: Env;
   Variables: { caller: Caller };
-}
-
-/** Shorter secrets could be guessed. */
-const SECRET_MIN_LENGTH = 16;
-
-/**
- * Returns why this Worker cannot authenticate anybody, or null if it can. The message names the secret, and never shows
- * its value.
- */
-export function findSecretProblem(env: Env): string | null {
-  for (const name of ["ADMIN_TOKEN", "SECRET"] as const) {
-    if ((env[name]?.length ?? 0) < SECRET_MIN_LENGTH) {
-      return `the Worker secret ${name} is not set or shorter than ${SECRET_MIN_LENGTH} characters: set it with 'wrangler secret put ${name}', and for 'wrangler dev' in the file .dev.vars`;
-    }
-  }
-  if (canBeToken(env.ADMIN_TOKEN)) return null;
-  return `the Worker secret ADMIN_TOKEN holds a character that no request can carry: ${TOKEN_REMEDY}`;
 }

@@ -5,3 +5,9 @@ declare module "#status-page" {
   /** Its Content-Security-Policy. */
   export const POLICY: string;
 }
+
+/** The types of the module that `scripts/build/api.mjs` generates. */
+declare module "#api-pages" {
+  export const OPENAPI: string;
+  export const DOCS: string;
+}

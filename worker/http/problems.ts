@@ -5,7 +5,7 @@
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
-import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
+import { explainObjectError } from "#shared/domain/cloudflare.ts";
 import { problem, type ErrorCode, type ProblemDetails } from "#shared/protocol/errors.ts";
 import type { RpcResult } from "../rpc-result.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
@@ -45,8 +45,8 @@ export function errorToResponse(error: Error, c: Context): Response {
   // Any other error comes from the Durable Object or the connection to it, so it is unknown whether the request took
   // effect.
   console.error(JSON.stringify({ message: "request failed", path: c.req.path, error: String(error) }));
-  const limit = detectAccountLimit(error.message);
-  if (limit !== null) return problemResponse(c, "coordinator-unavailable", `${limit}: ${ACCOUNT_LIMIT_REMEDY}`);
+  const limit = explainObjectError(error.message);
+  if (limit !== null) return problemResponse(c, "coordinator-unavailable", `${limit.detail}: ${limit.remedy}`);
   return problemResponse(c, "coordinator-unavailable", "the dataservice's object did not answer: try again");
 }
 

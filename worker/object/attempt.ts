@@ -1,3 +1,4 @@
+import { explainObjectError } from "#shared/domain/cloudflare.ts";
 import { type RpcResult, refuse } from "../rpc-result.ts";
 import { StaleInstance } from "./store.ts";
 
@@ -11,6 +12,8 @@ export function attempt<T>(event: string, change: () => T): RpcResult<T> {
   } catch (error) {
     if (error instanceof StaleInstance) return refuse("coordinator-unavailable", `${error.message}: try again`);
     console.error(JSON.stringify({ message: "step failed, nothing persisted", event, error: String(error) }));
+    const limit = explainObjectError(String(error));
+    if (limit) return refuse("coordinator-unavailable", `${limit.detail}: ${limit.remedy}`);
     return refuse("internal", `handling a ${event} failed and changed nothing: the coordinator's log says why`);
   }
 }

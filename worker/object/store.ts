@@ -58,6 +58,7 @@ export class StaleInstance extends Error {
 export class Store {
   readonly #sql: SqlStorage;
   readonly #onEvent: () => void;
+  readonly #newestEvents = new Map<string, { id: number; searchedTo: number }>();
   readonly tokens: TokenTable;
   readonly keyring: KeyringTable;
   readonly webhooks: WebhookTable;
@@ -89,6 +90,7 @@ export class Store {
   dropCaches(): void {
     this.tokens.dropCache();
     this.keyring.dropCache();
+    this.#newestEvents.clear();
   }
 
   /** Inserts the first rows of a new dataservice. */
@@ -177,13 +179,21 @@ export class Store {
     return { events, last: this.lastEvent() };
   }
 
+  /** Searches each event only once for these kinds, because Cloudflare counts the rows that are read. */
   newestEvent(kinds: readonly LoggedEvent["kind"][]): StoredEvent | null {
+    const key = JSON.stringify(kinds);
+    const known = this.#newestEvents.get(key) ?? { id: 0, searchedTo: 0 };
     const [row] = this.#sql.exec<{ id: number }>(
-      `SELECT id FROM events WHERE json_extract(body, '$.kind') IN (SELECT value FROM json_each(?))
+      `SELECT id FROM events WHERE id > ? AND json_extract(body, '$.kind') IN (SELECT value FROM json_each(?))
         ORDER BY id DESC LIMIT 1`,
-      JSON.stringify(kinds),
+      known.searchedTo,
+      key,
     );
-    return (row && this.events(row.id - 1, 1).events[0]) ?? null;
+    const id = row?.id ?? known.id;
+    const { events, last } = this.events(id - 1, 1);
+    this.#newestEvents.set(key, { id, searchedTo: last });
+    // The event may have been deleted since it was found.
+    return events.find((event) => event.id === id) ?? null;
   }
 
   /** Returns the newest `problem-raised` event with this cause. */

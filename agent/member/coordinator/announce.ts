@@ -1,4 +1,5 @@
 /** Tells the coordinator what this host is doing, outside its polls. */
+import { explainCloudflareResponse } from "#shared/domain/cloudflare.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { fetchFrom, createHttpTarget } from "#shared/net/http-target.ts";
 import type { AgentConfig } from "../../config/config.ts";
@@ -29,6 +30,14 @@ export async function announce(
 }
 
 async function readRefusal(response: Response): Promise<string | null> {
+  const problem = explainCloudflareResponse(
+    response,
+    await response
+      .clone()
+      .text()
+      .catch(() => ""),
+  );
+  if (problem) return `is not reached: ${problem.detail}: ${problem.remedy}`;
   const { code, detail = "" } = (await response.json().catch(() => ({}))) as { code?: string; detail?: string };
   if (response.ok) return null;
   return code === "not-found"

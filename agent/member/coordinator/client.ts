@@ -9,7 +9,7 @@ import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
-import { detectAccountLimit } from "#shared/domain/account-limit.ts";
+import { explainCloudflareResponse, type ResponseHead } from "#shared/domain/cloudflare.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
 import {
@@ -36,13 +36,8 @@ import { readBody } from "../read-body.ts";
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;
 
 /** A raw HTTP response, not yet validated. */
-interface RawPollResponse {
-  status: number;
+interface RawPollResponse extends ResponseHead {
   body: string;
-  /** The reply signature header, if present. */
-  signature: string | undefined;
-  /** The redirect target, if present. */
-  location: string | undefined;
 }
 
 interface PollRequest {
@@ -236,13 +231,7 @@ function getRank({ outcome }: PathOutcome): number {
 }
 
 function toRawResponse({ statusCode = 0, headers }: IncomingMessage, body: string): RawPollResponse {
-  const signature = headers[REPLY_SIGNATURE_HEADER];
-  return {
-    status: statusCode,
-    body,
-    signature: typeof signature === "string" ? signature : undefined,
-    location: headers.location,
-  };
+  return { status: statusCode, body, headers: { get: (name) => headers[name]?.toString() } };
 }
 
 /**
@@ -250,7 +239,7 @@ function toRawResponse({ statusCode = 0, headers }: IncomingMessage, body: strin
  * Spec: POLL-3, POLL-5
  */
 function parseReply(
-  { body, signature }: RawPollResponse,
+  { body, headers }: RawPollResponse,
   { poll, text, token }: { poll: Poll; text: string; token: string },
 ): Reply {
   const { success, data: reply } = zReply.safeParse(parseJson(body));
@@ -261,6 +250,7 @@ function parseReply(
   if (reply.answersSeq !== poll.seq) {
     throw new BadAnswer("other-poll", `it answers poll ${reply.answersSeq}, and this was ${poll.seq}`);
   }
+  const signature = headers.get(REPLY_SIGNATURE_HEADER) ?? undefined;
   if (!isSignedWith(token, buildSignedReplyText(text, body), signature)) {
     throw new BadAnswer("unsigned", signature === undefined ? "no signature" : "the signature is not of this answer");
   }
@@ -279,7 +269,7 @@ function isSignedWith(token: string, signed: string, signature: string | undefin
  * a status. Spec: POLL-5
  */
 function parseRefusal(
-  { status, body, location }: RawPollResponse,
+  { status, body, headers }: RawPollResponse,
   { text, token }: { text: string; token: string },
 ): PollOutcome {
   const { code, detail, coordinator: named, fenceOrder } = (parseJson(body) ?? {}) as Record<string, unknown>;
@@ -296,11 +286,13 @@ function parseRefusal(
       ...(mustFence && { mustFence }),
     };
   }
-  if (location !== undefined) {
-    return { kind: "unreachable", cause: "redirected", detail: `HTTP ${status} to ${location}` };
+  const problem = explainCloudflareResponse({ status, headers }, body);
+  if (problem) {
+    const cause = problem.kind === "account-limit" ? problem.kind : "cloudflare";
+    return { kind: "unreachable", cause, detail: problem.detail, remedy: problem.remedy };
   }
-  const limit = detectAccountLimit(body);
-  if (limit !== null) return { kind: "unreachable", cause: "account-limit", detail: limit };
+  const location = headers.get("location");
+  if (location) return { kind: "unreachable", cause: "redirected", detail: `HTTP ${status} to ${location}` };
   return { kind: "unreachable", cause: "status", detail: `HTTP ${status}` };
 }
 

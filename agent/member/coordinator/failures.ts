@@ -6,7 +6,6 @@
  * Spec: NET-1
  */
 import type { Logger } from "pino";
-import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import type { CoordinatorAddress } from "#shared/domain/standby.ts";
@@ -69,7 +68,11 @@ export const UNREACHABLE = {
   },
   "account-limit": {
     means: "Cloudflare blocks it, because its account has reached a limit",
-    remedy: ACCOUNT_LIMIT_REMEDY,
+    remedy: "see Cloudflare's dashboard",
+  },
+  cloudflare: {
+    means: "Cloudflare answers in its place",
+    remedy: "see Cloudflare's dashboard",
   },
   status: {
     means: "something answered with an error that is not the coordinator's own",
@@ -107,7 +110,7 @@ export type UnreachableCause = keyof typeof UNREACHABLE;
 /** Whether the poll got as far as the coordinator or the platform in front of it, which responded with an error. */
 export function isErrorResponse(outcome: PollOutcome): boolean {
   if (outcome.kind !== "unreachable") return outcome.kind === "problem";
-  return outcome.cause === "status" || outcome.cause === "account-limit";
+  return ["status", "account-limit", "cloudflare"].includes(outcome.cause);
 }
 
 /** Maps system and Node error codes to causes. Certificate and HTTP errors are matched by prefix instead. */
@@ -196,16 +199,15 @@ export function createOutcomeLogger(log: Pick<Logger, "info" | "warn" | "error">
       return logged.clear();
     }
     isReachable = false;
-    const what = outcome.kind === "problem" ? `problem ${outcome.code}` : outcome.cause;
+    const what = outcome.kind === "problem" ? `problem ${outcome.code}` : (outcome.remedy ?? outcome.cause);
     if (logged.has(what)) return;
     logged.add(what);
     if (outcome.kind === "problem") {
       const { code, status, detail } = outcome;
       return log.error({ code, status, detail }, "coordinator refuses");
     }
-    const { cause, detail } = outcome;
-    const { means, remedy } = UNREACHABLE[cause];
-    log.warn({ cause, detail, remedy }, `coordinator unreachable: ${means}`);
+    const { cause, detail, remedy = UNREACHABLE[cause].remedy } = outcome;
+    log.warn({ cause, detail, remedy }, `coordinator unreachable: ${UNREACHABLE[cause].means}`);
   };
 }
 
@@ -220,4 +222,5 @@ export type PollOutcome =
       coordinator?: CoordinatorAddress;
       mustFence?: true;
     }
-  | { kind: "unreachable"; cause: UnreachableCause; detail: string };
+  /** `remedy` is more specific than the one of the cause. */
+  | { kind: "unreachable"; cause: UnreachableCause; detail: string; remedy?: string };

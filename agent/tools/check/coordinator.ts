@@ -1,5 +1,5 @@
 /** Checks that this host reaches the coordinator and its standby, and that its token is accepted. */
-import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
+import { type CloudflareProblem, explainCloudflareResponse, findNewNameRemedy } from "#shared/domain/cloudflare.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
@@ -45,8 +45,8 @@ export interface CoordinatorCheckResult {
 interface CoordinatorResponse {
   status: number;
   body: unknown;
-  /** The Cloudflare account limit that blocks the coordinator, if the response names one. */
-  limit: string | null;
+  /** Set if Cloudflare has answered in the coordinator's place. */
+  cloudflare: CloudflareProblem | null;
   clocks: ClockReadings;
 }
 
@@ -70,11 +70,12 @@ export const COORDINATOR: Requirement<CoordinatorProbe>[] = [
       const { href } = resolveApiUrl(way, "healthz");
       if (health.status === "rejected") {
         const { found, remedy, hasTimedOut } = explainError(health.reason);
-        return { ...failing(`${href}: ${found}`, remedy), ...(hasTimedOut && { hasTimedOut }) };
+        const newName = findNewNameRemedy(way.url, String(health.reason?.cause?.code ?? health.reason?.code));
+        return { ...failing(`${href}: ${found}`, newName ?? remedy), ...(hasTimedOut && { hasTimedOut }) };
       }
-      const { status, body, limit } = health.value;
+      const { status, body, cloudflare } = health.value;
       const found = `${href} answers ${status}`;
-      if (limit !== null) return failing(`${found}: ${limit}`, ACCOUNT_LIMIT_REMEDY);
+      if (cloudflare) return failing(`${found}: ${cloudflare.detail}`, cloudflare.remedy);
       return status === 200 ? passing(found) : failing(found, parseProblem(body)?.detail ?? UNREACHABLE.status.remedy);
     },
   },
@@ -185,14 +186,15 @@ async function request(
   });
   const receivedMs = Date.now();
   const theirsMs = Date.parse(response.headers.get("date") ?? "");
-  const limit = response.ok
-    ? null
-    : await response
-        .clone()
-        .text()
-        .then(detectAccountLimit, () => null);
+  const cloudflare = explainCloudflareResponse(
+    response,
+    await response
+      .clone()
+      .text()
+      .catch(() => ""),
+  );
   const body: unknown = await response.json().catch(() => null);
-  return { status: response.status, body, limit, clocks: { sentMs, theirsMs, receivedMs } };
+  return { status: response.status, body, cloudflare, clocks: { sentMs, theirsMs, receivedMs } };
 }
 
 function explainError(error: unknown): { found: string; remedy: string; hasTimedOut: boolean } {
@@ -204,7 +206,12 @@ function explainError(error: unknown): { found: string; remedy: string; hasTimed
   return { found: `${explanation} (${describeFailure(inner)})`, remedy, hasTimedOut };
 }
 
-function checkToken({ dataservice, host, token }: AgentConfig, { status, body }: CoordinatorResponse): CheckFinding {
+function checkToken(
+  { dataservice, host, token }: AgentConfig,
+  { status, body, cloudflare }: CoordinatorResponse,
+): CheckFinding {
+  // A rule at Cloudflare may let /healthz pass, and stop the rest.
+  if (cloudflare) return (cloudflare.kind === "transient" ? warning : failing)(cloudflare.detail, cloudflare.remedy);
   const newTokenRemedy = `rex token create agent --host ${host} --service ${dataservice}, then put what it prints into token_file`;
   const problem = parseProblem(body);
   if (status === 200) {

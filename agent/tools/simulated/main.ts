@@ -151,6 +151,6 @@ function describeFailure(outcome: PollOutcome): TimedPoll["failure"] {
   if (outcome.kind === "reply") return null;
   if (outcome.kind === "problem")
     return { detail: `${outcome.code}: ${outcome.detail}`, remedy: "see the coordinator's log" };
-  const { means, remedy } = UNREACHABLE[outcome.cause];
+  const { means, remedy } = { ...UNREACHABLE[outcome.cause], ...outcome };
   return { detail: `${means} (${outcome.detail})`, remedy: remedy.replaceAll("`coordinator`", "--url") };
 }

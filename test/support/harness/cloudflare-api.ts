@@ -1,8 +1,26 @@
-/** A stand-in on 127.0.0.1 for the part of Cloudflare's API that wrangler uses to deploy, with an account on the free plan. */
+/**
+ * A stand-in on 127.0.0.1 for the part of Cloudflare's API that wrangler uses to deploy, with an account on the free plan.
+ * It is also the proxy for all https, and answers for the Workers' addresses itself.
+ */
 import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage } from "node:http";
+import { createServer as createSecureServer } from "node:https";
 import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
+import { findSecretProblem } from "#shared/domain/secret-text.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { problem } from "#shared/protocol/errors.ts";
+import {
+  createIssuer,
+  exportPrivateKeyPem,
+  exportPublicKeyDer,
+  issueAuthority,
+  issueServer,
+  newKey,
+} from "#shared/x509/issue.ts";
 
 const ACCOUNT = "0".repeat(32);
 const VERSION = "11111111-1111-1111-1111-111111111111";
@@ -16,12 +34,39 @@ interface Upload {
 
 type Outcome = { result: unknown } | { status: number; code: number };
 
+export interface Page {
+  status: number;
+  headers?: Record<string, string>;
+  body: string;
+}
+
+const ADDRESSES = ["interrex", "renamed"].map((name) => `${name}.example.workers.dev`);
+
+function createCertificates(): { ca: string; key: string; cert: string } {
+  const [issuer, key] = [createIssuer(newKey(), "Mock"), newKey()];
+  const validity = { fromMs: Date.now() - 3_600_000, untilMs: Date.now() + 86_400_000 };
+  const cert = issueServer(issuer, { name: "mock", publicKey: exportPublicKeyDer(key) }, ADDRESSES, validity);
+  return { ca: issueAuthority(issuer, validity), key: exportPrivateKeyPem(key), cert };
+}
+
 export class CloudflareApi {
   readonly workers = new Map<string, { secrets: Record<string, string>; uploads: number; tag?: string | undefined }>();
   /** The requests that this mock does not know, and those for other hosts, which it refuses as their proxy. */
   readonly unexpected: string[] = [];
   /** Decides whether a request such as `GET scripts/interrex/secrets` fails, before or after it has had its effect. */
   fails: (request: string) => "before" | "after" | false = () => false;
+  /** What the next requests for a Worker's address get in place of its answer. With "closed" there is no handshake. */
+  pages: (Page | "closed")[] = [];
+  readonly #directory = mkdtempSync(join(tmpdir(), "interrex-cloudflare-"));
+  readonly #certificates = createCertificates();
+  readonly #edge = createSecureServer(
+    { key: this.#certificates.key, cert: this.#certificates.cert },
+    (request, response) => {
+      const page = this.pages.shift();
+      const { status, headers, body } = typeof page === "object" ? page : this.#answerAsWorker(request);
+      response.writeHead(status, { server: "cloudflare", ...headers }).end(body);
+    },
+  );
   readonly #server = createServer((request, response) => {
     void this.#respond(request).then((outcome) => {
       const errors = "code" in outcome ? [{ code: outcome.code, message: "refused by the mock" }] : [];
@@ -29,15 +74,24 @@ export class CloudflareApi {
       return response.end(JSON.stringify({ success: errors.length === 0, errors, messages: [], ...outcome }));
     });
   }).on("connect", ({ url }, socket) => {
-    this.unexpected.push(`CONNECT ${url}`);
-    socket.end("HTTP/1.1 403 Forbidden\r\n\r\n");
+    if (!ADDRESSES.some((address) => url === `${address}:443`)) {
+      this.unexpected.push(`CONNECT ${url}`);
+      return void socket.end("HTTP/1.1 403 Forbidden\r\n\r\n");
+    }
+    socket.on("error", () => {}).write("HTTP/1.1 200 OK\r\n\r\n");
+    if (this.pages[0] !== "closed") return void this.#edge.emit("connection", socket);
+    this.pages.shift();
+    socket.end();
   });
 
   /** Returns the environment with which wrangler talks to this mock, and to nothing else. */
   async start(): Promise<Record<string, string>> {
     await once(this.#server.listen(0, "127.0.0.1"), "listening");
     const url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
+    const caFile = join(this.#directory, "ca.pem");
+    writeFileSync(caFile, this.#certificates.ca);
     return {
+      NODE_EXTRA_CA_CERTS: caFile,
       CLOUDFLARE_API_BASE_URL: url,
       CLOUDFLARE_API_TOKEN: "the-token-of-the-mock",
       CLOUDFLARE_ACCOUNT_ID: ACCOUNT,
@@ -54,6 +108,18 @@ export class CloudflareApi {
 
   stop(): void {
     this.#server.close().closeAllConnections();
+    rmSync(this.#directory, { recursive: true, force: true });
+  }
+
+  /** Answers /healthz and the list of dataservices, by the secrets that the Worker was given. */
+  #answerAsWorker({ url, headers }: IncomingMessage): Page {
+    const secrets = this.workers.get(headers.host?.split(".")[0] ?? "")?.secrets ?? {};
+    const flaw = findSecretProblem(secrets);
+    if (flaw !== null) return { status: 503, body: JSON.stringify(problem("coordinator-unavailable", flaw)) };
+    if (url === "/healthz") return { status: 200, body: JSON.stringify({ status: "ok", protocol: PROTOCOL_VERSION }) };
+    if (headers.authorization === `Bearer ${secrets["ADMIN_TOKEN"]}`)
+      return { status: 200, body: '{"dataservices":[]}' };
+    return { status: 401, body: JSON.stringify(problem("unauthorized", "no valid token")) };
   }
 
   async #respond(request: IncomingMessage): Promise<Outcome> {

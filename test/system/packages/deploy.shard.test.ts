@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { parseEnv } from "node:util";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { findSecretProblem } from "#shared/domain/secret-text.ts";
 import { resolveSettings } from "../../../cli/settings.ts";
 import { CloudflareApi } from "../../support/harness/cloudflare-api.ts";
 import { ROOT } from "../../support/runner/suites.ts";
@@ -83,7 +84,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(await deploy()).toEqual(succeeded(`export REX_URL=${URL}`));
     expect(readStored()).toBeNull();
     writeFileSync(join(home, "interrex.env"), "ADMIN_TOKEN=another-admin-token\nSECRET=yet-another-secret\n");
-    expect(await deploy()).toEqual(succeeded("Its secrets are unchanged"));
+    expect(await deploy()).toEqual(succeeded("interrex.env is not the Worker's"));
     expect(api.workers.get("interrex")).toMatchObject({ secrets: EXISTING, uploads: 3 });
   });
 
@@ -92,7 +93,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     const [config, text] = [join(home, ".config/rex.toml"), 'url = "https://10.77.0.10:8787"\n'];
     mkdirSync(dirname(config));
     writeFileSync(config, text);
-    expect(await deploy()).toEqual(succeeded(`export REX_URL=${URL} REX_TOKEN=$(sed`));
+    expect(await deploy()).toEqual(succeeded(`export REX_URL=${URL} REX_TOKEN="$(grep`));
     expect(readStored()).toEqual({ ADMIN_TOKEN: expect.any(String) });
     expect(getSecrets()).toEqual({ ...readStored(), SECRET: EXISTING.SECRET });
     expect(readFileSync(config, "utf8")).toBe(text);
@@ -135,6 +136,48 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
       ADMIN_TOKEN: "",
       SECRET: "",
     });
+  });
+
+  test("waits until a new address answers as the coordinator, also if the secrets arrive late", async () => {
+    const early = { status: 503, body: JSON.stringify({ code: "x", detail: findSecretProblem({}) }) };
+    api.pages = [
+      "closed",
+      { status: 404, body: "error code: 1042" },
+      { status: 523, body: "" },
+      { status: 200, body: "Hello" },
+      early,
+    ];
+    const result = await deploy();
+    expect(result).toEqual({ ok: true, output: expect.stringMatching(/Waiting \(0 s of 600 s\).*It answers/s) });
+    expect(result.output).not.toContain("replaced");
+    expect(api.pages).toEqual([]);
+  });
+
+  test("gives up at its deadline, and at once before a bot challenge, with the console configured", async () => {
+    api.pages = Array.from({ length: 20 }, () => ({ status: 404, body: "error code: 1042" }));
+    expect(await deploy({}, "--wait", "2s")).toEqual(failed("no-answer"));
+    expect(resolveSettings({ config: join(home, ".config/rex.toml") }, {}).token).toBe(getSecrets()?.["ADMIN_TOKEN"]);
+    api.pages = [{ status: 403, headers: { "cf-mitigated": "challenge" }, body: "" }];
+    expect(await deploy()).toEqual({ ok: false, output: expect.stringContaining("turn off Bot Fight Mode") });
+  });
+
+  test("refuses a short secret of a handwritten file, and uploads what the console reads there", async () => {
+    const file = join(home, "interrex.env");
+    const head = "\uFEFFexport ADMIN_TOKEN = a-handwritten#token # mine\r\n";
+    writeFileSync(file, `${head}SECRET=2short\r\n`);
+    expect(await deploy()).toEqual(failed("invalid-secret"));
+    expect(getSecrets()).toEqual({});
+    writeFileSync(file, head);
+    expect(await deploy()).toEqual(succeeded("It answers"));
+    expect(getSecrets()?.["ADMIN_TOKEN"]).toBe("a-handwritten#token");
+    expect(resolveSettings({ config: join(home, ".config/rex.toml") }, {}).token).toBe("a-handwritten#token");
+  });
+
+  test("replaces the secret that the Worker cannot use, and keeps the other", async () => {
+    addWorker({ ...EXISTING, ADMIN_TOKEN: "2short" });
+    expect(await deploy()).toEqual(succeeded("cannot use its ADMIN_TOKEN"));
+    expect(readStored()).toEqual({ ADMIN_TOKEN: expect.stringMatching(/^[0-9a-f]{64}$/) });
+    expect(getSecrets()).toEqual({ ...readStored(), SECRET: EXISTING.SECRET });
   });
 
   test("changes nothing in a dry run, and refuses options that could replace a secret", async () => {

@@ -28,7 +28,7 @@ const LAYERS: [folder: string, layers: string][] = [
     "context.ts  identity  datasources.ts  lease  durability  jobs  operations  failover  watch  config  requests  reply  problems  step.ts|status.ts",
   ],
   ["", "selfhost/runtime|agent"],
-  ["worker/", "rpc-result.ts  auth|webhooks  object  http  http/routes  index.ts"],
+  ["worker/", "rpc-result.ts  auth|webhooks  object  http  http/routes  index.ts  describe-api.ts"],
   ["agent/", "os  process  engine  guardian  backup|connector  member  tools|main.ts"],
   ["agent/", "os  config  guardian  backup|connector"],
   ["agent/", "config  member"],

@@ -3,6 +3,7 @@ import { env } from "cloudflare:workers";
 import { describe, expect } from "vitest";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { zReply } from "#shared/protocol/wire.ts";
+import { attempt } from "../../../worker/object/attempt.ts";
 import { isSetUp, migrate, MIGRATIONS, type Migration } from "../../../worker/object/migrations.ts";
 import { EVENTS_KEPT, OPERATIONS_KEPT, Store } from "../../../worker/object/store.ts";
 import { upgradeState } from "../../../worker/object/upgrade.ts";
@@ -393,6 +394,41 @@ describe("what only grows is capped", () => {
       await ask(`/v1/dataservices/alpha/events?after=${last - 2}&limit=10`)
     ).json<{ events: { id: number }[] }>();
     expect(page.events.map(({ id }) => id)).toEqual([last - 1, last]);
+  });
+
+  it("a search for the newest event of a kind reads the log only once", async () => {
+    await createService();
+    const found = await runInDurableObject(stub(), (_, { storage }) => {
+      const cursors: { rowsRead: number }[] = [];
+      const exec = (query: string, ...values: unknown[]) => {
+        const cursor = storage.sql.exec(query, ...values);
+        cursors.push(cursor);
+        return cursor;
+      };
+      const store = new Store({ exec } as SqlStorage);
+      const append = (count: number): void => {
+        for (let left = count; left > 0; left -= 1)
+          store.appendEvent({ kind: "agent-started", host: "db1", startCount: left }, 0);
+      };
+      const search = (): number | undefined => store.newestEvent(["sync-sets-covered"])?.wallMs;
+      append(1_000);
+      const before = search();
+      cursors.length = 0;
+      search();
+      const rows = cursors.reduce((sum, { rowsRead }) => sum + rowsRead, 0);
+      store.appendEvent({ kind: "sync-sets-covered", version: 1, retired: [] }, 7);
+      const after = [search(), search()];
+      storage.sql.exec("DELETE FROM events WHERE wall_ms = 7");
+      return { before, isCheap: rows < 10, after, deleted: search() };
+    });
+    expect(found).toEqual({ before: undefined, isCheap: true, after: [7, 7], deleted: undefined });
+  });
+
+  it("a storage quota that is used up is named", () => {
+    const result = attempt("poll", () => {
+      throw new Error("Exceeded allowed rows read in Durable Objects free tier.");
+    });
+    expect(result).toMatchObject({ code: "coordinator-unavailable", detail: expect.stringContaining("(rows read)") });
   });
 
   it("operations and their transcripts: the newest are kept", async ({ service }) => {

@@ -1,4 +1,5 @@
 /** `/metrics` for Prometheus, and `/healthz`. */
+import { findSecretProblem } from "#shared/domain/secret-text.ts";
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
@@ -6,7 +7,7 @@ import { zName } from "#shared/protocol/wire.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import type { RpcResult } from "../../rpc-result.ts";
 import { authenticateAnyScope } from "../authenticate.ts";
-import { type App, findSecretProblem } from "../env.ts";
+import type { App } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";

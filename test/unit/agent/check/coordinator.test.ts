@@ -89,6 +89,7 @@ test.each([
   ["a forged or revoked one", refusal("unauthorized", "no"), "fail", /does not know it, or it was revoked/],
   ["of no dataservice", refusal("unknown-dataservice", "'alpha' does not exist"), "fail", /rex create alpha/],
   ["for a coordinator without the route", refusal("not-found", "no route"), "ok", /does not say for which host/],
+  ["blocked by Cloudflare", { status: 403, body: { error_code: 1_020 } }, "fail", /blocks this client.*exempt/],
   ["for one that has trouble", { status: 502, body: null }, "warning", /answers 502/],
 ])("a token: %s", async (_, its, level, detail) => {
   answer = its;

@@ -181,6 +181,10 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     `Cloudflare's page ${JSON.stringify(page)}`,
     () => web((_, response) => response.writeHead(429).end(page)),
   ]),
+  cloudflare: [
+    ["Cloudflare's bot challenge", () => web(withStatus(403, { "cf-mitigated": "challenge" }))],
+    ["Cloudflare's login", () => web(withStatus(302, { location: "http://127.0.0.1:1/cdn-cgi/access/login" }))],
+  ],
   status: [
     ...STATUSES.map((status): [string, () => Promise<Place>] => [
       `HTTP ${status} with the end of the reign in its body`,
