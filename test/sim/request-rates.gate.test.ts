@@ -3,6 +3,8 @@ import { expect, test } from "vitest";
 import { REAL_MACHINES, type Machines } from "./simulator/machines.ts";
 import { buildLastingState, STATES } from "./simulator/request-rates.ts";
 import { runSeed } from "./simulator/run.ts";
+import { FAIR_WEATHER } from "./simulator/network.ts";
+import type { Script } from "./simulator/script.ts";
 import { violationsIn } from "./violations.ts";
 
 test.each(Object.keys(STATES))("the free plan is enough while %s", { timeout: 0 }, (what) => {
@@ -18,4 +20,17 @@ test("the checker finds a coordinator that forgets how often its hosts have poll
   const machines = { ...REAL_MACHINES, cluster: { ...cluster, step } };
   const scenario = buildLastingState("a member catches up in a recovery");
   expect(runSeed(1, { machines, scenario }).violation?.rule).toBe("requests");
+});
+
+test("a distant member that catches up polls no faster than the free plan allows after a minute", () => {
+  const counts: number[] = [];
+  const script = (each: Script): void => {
+    STATES["a member catches up in a recovery"]?.(each);
+    counts.push(each.coordinator.requests);
+    each.wait(60_000);
+    counts.push(each.coordinator.requests);
+  };
+  const weather = { ...FAIR_WEATHER, minMs: 50, maxMs: 60 };
+  expect(violationsIn({ ...buildLastingState(""), weather, script }, [1])).toEqual([]);
+  expect(((counts[1] ?? Infinity) - (counts[0] ?? 0)) * 24 * 60).toBeLessThan(100_000);
 });

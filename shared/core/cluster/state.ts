@@ -775,7 +775,7 @@ export interface LiveState {
   /** When a step last logged an event. */
   eventAt: number;
   /** The quick polls that each host has sent for one occasion, such as a step of a switch (reply/poll-interval.ts). */
-  extraPolls?: { occasion: string; hosts: Record<HostName, ExtraPolls> };
+  extraPolls?: { occasion: string; hosts: Record<HostName, ExtraPolls & { hurriedAt: number | null }> };
   /** When this instance first saw the current plan. `stepAt` is the same for its current step. */
   planAt: number;
   stepAt: number;

@@ -56,6 +56,12 @@ const MAX_OTHER_POLLS = 400;
 const UNSETTLED_FOR_MS = 6_000;
 const UNSETTLED_POLL_MS = DEFAULT_SETTINGS.pollMs;
 
+/**
+ * A distant host needs minutes to use up its allowance. So a host also slows down once it has been hurried for longer
+ * than a failover may take: its pause is then this share of the further time.
+ */
+const LONG_WAIT = { afterMs: DEFAULT_SETTINGS.failoverMs, share: 0.25 };
+
 /** A standby is polled only in an outage, and takes over only on recent polls of all members. */
 function isUnsettled(state: ClusterState, host: HostName): boolean {
   // The primary slows down first, so that the others hear of its last early renewal.
@@ -73,7 +79,11 @@ export function isSleepingTooLong(state: ClusterState, { poll, reply, handledAt 
 export function scheduleNextPoll(ctx: StepContext, poll: Poll): number {
   const occasion = describeOccasion(ctx);
   const hosts = ctx.live.extraPolls?.occasion === occasion ? ctx.live.extraPolls.hosts : {};
-  const counted = countPoll(hosts[poll.host], ctx.live.at, restingPollMs(ctx));
+  const [before, restingMs] = [hosts[poll.host], restingPollMs(ctx)];
+  // A switch has a timeout, and must not take longer because it had to wait.
+  const isHurried = wantedPollMs(ctx, poll) < restingMs && ctx.durable.plan?.kind !== "switch";
+  const hurriedAt = isHurried ? (before?.hurriedAt ?? ctx.live.at) : null;
+  const counted = { ...countPoll(before, ctx.live.at, restingMs), hurriedAt };
   ctx.live = { ...ctx.live, extraPolls: { occasion, hosts: { ...hosts, [poll.host]: counted } } };
   return computeNextPollMs(ctx, poll);
 }
@@ -84,10 +94,11 @@ export function scheduleNextPoll(ctx: StepContext, poll: Poll): number {
  */
 function describeOccasion(state: ClusterState): string {
   const { epoch, phase, plan, operation, confirmations } = state.durable;
-  const isExpired = phase.kind === "reigning" && state.live.at >= (expiryAt(state) ?? Infinity);
+  const isExpired = state.live.at >= (expiryAt(state) ?? Infinity) && promisedUntil(state) === null;
   return [
     epoch,
-    phase.kind === "reigning" && [phase.opened, phase.isSuspected, isExpired && promisedUntil(state) === null],
+    phase.kind === "reigning" && [phase.opened, phase.isSuspected, isExpired],
+    phase.kind === "deposing" && [isExpired, phase.kind],
     plan?.kind === "switch" && plan.step.kind,
     operation?.requestedBy === "operator" && operation.op,
     confirmations?.at(-1)?.version,
@@ -97,7 +108,10 @@ function describeOccasion(state: ClusterState): string {
 /** The shortest pause that the host's allowance permits. */
 function minPauseMs(state: ClusterState, host: HostName): number {
   const { lease, live } = state;
-  const pauseMs = computeMinPauseMs(live.extraPolls?.hosts[host]);
+  if (isStandby(state)) return 0;
+  const extra = live.extraPolls?.hosts[host];
+  const waitedMs = live.at - (extra?.hurriedAt ?? live.at);
+  const pauseMs = Math.max(computeMinPauseMs(extra), Math.round((waitedMs - LONG_WAIT.afterMs) * LONG_WAIT.share));
   const primary = lease && lease.member !== host ? live.hosts[lease.member] : undefined;
   if (!primary?.reply) return pauseMs;
   // The primary may renew its lease early, and a member that heard of that late would delay a failover.
