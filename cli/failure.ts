@@ -157,7 +157,7 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "operators-word": "an operator took the primary out: `rex datasource MEMBER online`, or `rex failover`",
   "operator-went-first": "the recovery restarts automatically; `rex datasource MEMBER recover` does it now",
   "members-awaited":
-    "all members were down at the same time, and the failover waits for those that may have newer writes; to continue without them, `rex failover`",
+    "the failover waits for members that are down and may have newer writes; to continue without them, `rex failover`",
   "catch-up-timed-out":
     "end any query that holds up the target's replay, name another target, or switch again when the write load is lower",
   "target-lost": "see `rex ls` for the target, or name another",

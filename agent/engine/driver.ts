@@ -71,6 +71,7 @@ type PassThroughMethod =
   | "fence"
   | "probeUpstream"
   | "keepLog"
+  | "expectDegrade"
   | "readTail"
   | "readProfile"
   | "check"

@@ -289,6 +289,8 @@ export interface Engine {
    * throws.
    */
   keepLog(needs: readonly LogNeed[]): void;
+  /** Says after how long the coordinator will let waiting commits continue; null if it will not. Never throws. */
+  expectDegrade(afterMs: number | null): void;
   /**
    * Reads a range of the log from a dead server's files. The result is shorter than requested if the log ends earlier.
    * Rejects if the log cannot be read.

@@ -227,6 +227,10 @@ export class Supervisor implements Engine, Supervision {
     this.#driver.keepLog(needs);
   }
 
+  expectDegrade(afterMs: number | null): void {
+    this.#driver.expectDegrade(afterMs);
+  }
+
   readTail(range: Omit<TailRange, "withinMs">): Promise<Buffer> {
     return this.#driver.readTail(range);
   }

@@ -65,6 +65,7 @@ export function makeWatchOnlyEngine(makeObserver: (onLost: () => void) => Server
     readTail: rejectAsWatchOnly,
     cancelCopy: () => {},
     keepLog: () => {},
+    expectDegrade: () => {},
   };
 }
 

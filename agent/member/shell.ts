@@ -177,6 +177,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     then(reply);
     if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.applyOrders(reply.jobs));
     contain("the server's profile", () => profile?.handleReply(reply));
+    engine?.expectDegrade(reply.degradeMs ?? null);
     const { logNeeds } = reply;
     // Before the bootstrap, the agent must not change the server.
     if (logNeeds && shell.state.durable.founded) contain("the retention of the log", () => engine?.keepLog(logNeeds));

@@ -237,6 +237,11 @@ export interface ServerHealth {
   troubles: ProblemReport[];
   /** How long the agent's own test commit has been waiting on this primary; null if none is waiting. */
   commitWaitMs: number | null;
+  /**
+   * For how long this primary's commits have had to wait for replicas, while none was acknowledged. Absent below
+   * `MIN_ACK_WAIT_MS`. Protocol version 7.
+   */
+  ackWaitMs?: number | undefined;
   /** How long this primary has not responded to new connections; absent while it responds. Protocol version 3. */
   acceptWaitMs?: number | undefined;
   /** How long this replica's agent has been unable to connect to an upstream that it had reached before. Protocol version 3. */
@@ -300,6 +305,9 @@ export interface ServerHealth {
    */
   delay?: "set" | "awaited" | undefined;
 }
+
+/** A shorter wait for acknowledgements is not reported, because each report costs a poll. */
+export const MIN_ACK_WAIT_MS = 2_000;
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
 
@@ -721,6 +729,8 @@ export interface Reply {
   commands: Command[];
   /** The sync set for this member's server, used immediately or when it becomes the primary. Null means no change. */
   sync: SyncSet | null;
+  /** With `degrade`, how long this primary's commits wait before the coordinator lowers its sync set. Protocol version 7. */
+  degradeMs?: number | undefined;
   /** The log that the other members need; absent for agents of protocol version 1, and while it is unknown. */
   logNeeds?: LogNeed[] | undefined;
   /** Absent for agents of protocol version 1, and on a host without a server. */

@@ -143,3 +143,9 @@ export const KNOWS_FENCE_ORDER = 6;
 export const KNOWS_OWN_WRITES = 6;
 
 // Version 7, since release 0.7.0
+//
+// - Polls say how long the primary's commits have waited for an acknowledgement (`ackWaitMs`), and replies say when
+//   that wait will be ended (`degradeMs`).
+
+/** A primary's agent measures how long commits wait for replicas (`ackWaitMs`), and is told the limit (`degradeMs`). */
+export const KNOWS_ACK_WAITS = 7;

@@ -68,6 +68,14 @@ const ROWS = {
     anyTime: true,
     meaning: "how long an agent may be silent before its member is FAILED",
   },
+  degradeMs: {
+    type: "duration",
+    default: 12_000,
+    min: 3_000,
+    anyTime: true,
+    meaning:
+      "with degrade: how long commits wait for replicas that acknowledge nothing, before they continue without them",
+  },
   takeoverMs: {
     type: "duration",
     default: 15_000,
@@ -86,7 +94,8 @@ const ROWS = {
     type: "duration",
     default: 120_000,
     anyTime: true,
-    meaning: "after all members were down at once: how long a failover waits for those that may have newer writes",
+    meaning:
+      "how long a failover waits for members that may have newer writes: after all were down at once, or while their servers start",
   },
   suspicionMs: {
     type: "duration",
@@ -105,7 +114,7 @@ const ROWS = {
     type: "duration",
     default: 2_000,
     meaning:
-      "how long a silent agent is waited for while a successor fetches what only the dead primary's disk holds; 0: nothing is fetched",
+      "how long a silent agent is waited for while a successor fetches what only the dead primary's disk holds; 0: nothing is fetched, and its start is not waited for",
   },
   failsafeReturnMs: {
     type: "duration",

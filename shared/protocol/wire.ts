@@ -192,6 +192,7 @@ export const zHealth = z.strictObject({
     )
     .max(MAX_HEALTH_REPORT.count),
   commitWaitMs: z.number().min(0).nullable(),
+  ackWaitMs: zCount.optional(),
   acceptWaitMs: zCount.optional(),
   upstreamWaitMs: zCount.optional(),
   unreached: zEndpoint.optional(),
@@ -637,6 +638,7 @@ export const zReply = z.strictObject({
    * Which replicas must acknowledge this server's commits. It applies at once, or when the member becomes the primary.
    */
   sync: zSyncSet.nullable(),
+  degradeMs: zCount.optional(),
   /** From which position each other member still needs the log; protocol version 2. */
   logNeeds: z
     .array(z.strictObject({ member: zName, from: zLsn.nullable() }))

@@ -1,5 +1,6 @@
 /** Primaries that die with much that they have sent to nobody, under agents that live. */
 import { beforeAll, describe, expect, test } from "vitest";
+import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { FAIR_WEATHER } from "./simulator/network.ts";
 import { runSeed, type Outcome } from "./simulator/run.ts";
 import type { Scenario } from "./simulator/scenario.ts";
@@ -37,27 +38,32 @@ function losing(outcomes: Outcome[]): number {
 
 describe("primaries that die with a tail", () => {
   let salvaging: Outcome[];
+  let unreadable: Outcome[];
   let without: Outcome[];
   beforeAll(() => {
     salvaging = outcomesOf({});
-    without = outcomesOf({ readsTails: false });
+    unreadable = outcomesOf({ readsTails: false });
+    without = outcomesOf({ settings: { ...MEDIUM_SETTINGS, salvageMs: 0 } });
   }, 0);
 
   test("break no rule", () => {
-    const violations = [...salvaging, ...without].flatMap(({ seed, violation }) =>
+    const violations = [...salvaging, ...unreadable, ...without].flatMap(({ seed, violation }) =>
       violation ? [[seed, violation]] : [],
     );
     expect(violations).toEqual([]);
   });
 
-  // Spec: CHOOSE-10
-  test("lose something where it cannot be read, hardly ever where it can, and say so", () => {
+  // Spec: CHOOSE-10, CHOOSE-13
+  test("lose nothing, whether or not the tail can be read", () => {
     expect(told(salvaging, '"kind":"tail-salvaged"')).toBeGreaterThan(20);
+    expect([losing(salvaging), losing(unreadable)]).toEqual([0, 0]);
+  });
+
+  test("lose it with salvage_ms 0, and say so", () => {
     expect(losing(without)).toBeGreaterThan(20);
-    const untold = salvaging.filter(
+    const untold = without.filter(
       ({ trace, lost }) => lost > 0 && !trace.some((line) => line.includes("possible-loss")),
     );
     expect(untold.map(({ seed, lost }) => [seed, lost])).toEqual([]);
-    expect(losing(salvaging)).toBeLessThan(losing(without) / 4);
   });
 });

@@ -169,7 +169,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   "members-awaited": [
     "primary",
     (e) =>
-      `All members were down. The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}.`,
+      `The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}, which may have newer writes.`,
   ],
   "failover-completed": [
     "primary",
@@ -336,6 +336,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   ],
   "sync-set-taken": ["durability", (e) => `${e.member} uses sync set ${e.version}.`, INTERNAL],
   "sync-sets-covered": ["durability", (e) => `Sync set ${e.version} replaced the earlier ones.`, INTERNAL],
+  "acknowledgements-missed": [
+    "durability",
+    (e) =>
+      `Commits on ${e.member} have waited ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}, and no longer do.`,
+  ],
   "sync-degraded": [
     "durability",
     (e) =>

@@ -25,7 +25,8 @@ export type StoredState = Omit<DurableState, "reigns">;
 export function upgradeState({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
   return {
     ...stored,
-    settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin }, stored.settings),
+    // Before version 0.7.0, `silentMs` also limited how long commits waited with `degrade`.
+    settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin, degradeMs: stored.settings.silentMs }, stored.settings),
     members: mapValues(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
     identities: mapValues(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
     phase: upgradePhase(stored.phase),

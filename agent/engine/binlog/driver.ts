@@ -631,6 +631,10 @@ class BinlogDriver implements Driver {
 
   keepLog(_needs: readonly LogNeed[]): void {}
 
+  expectDegrade(afterMs: number | null): void {
+    this.#blockedCopy.degradeMs = afterMs;
+  }
+
   async readTail({ from, bytes, offset = 0 }: Omit<TailRange, "withinMs">): Promise<Buffer> {
     const { dataDirectory } = this.#options;
     const { logIndex } = readMetadata(dataDirectory);

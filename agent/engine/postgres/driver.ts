@@ -359,6 +359,8 @@ class PostgresDriver implements Driver {
     return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
   }
 
+  expectDegrade(): void {}
+
   keepLog(needs: readonly LogNeed[]): void {
     this.#probe.foreignStandbys.applyReports(needs);
     // If the coordinator no longer knows any member's replication position, the primary is being replaced. Slot

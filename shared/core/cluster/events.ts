@@ -269,6 +269,7 @@ export type LogEvent =
    * Only `available` of the `k` requested replicas can acknowledge. With `block`, commits wait. Old events have no
    * `onLoss`.
    */
+  | { kind: "acknowledgements-missed"; member: MemberName; members: MemberName[]; forMs: number }
   | { kind: "sync-degraded"; member: MemberName; k: number; available: number; onLoss?: "block" | "degrade" }
   /**
    * An agent has restored something that was changed in its server. The guarantees in `breaks` did not hold for at most

@@ -25,6 +25,7 @@ import { recordJobReports } from "./jobs/jobs.ts";
 import { recordProfile } from "./profiles.ts";
 import { recordLateLoss } from "./operations/lost-writes.ts";
 import { recordIncompleteLog } from "./failover/incomplete-log.ts";
+import { trackDowntime } from "./failover/more-log.ts";
 import { isWatched } from "./watch/observed.ts";
 
 /** Stores the poll as its host's newest report, and updates what is derived from that host's reports. */
@@ -46,6 +47,7 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
     replay: known?.replay ?? null,
     received: findLastLogGrowth(sameStart ? known : undefined, poll, ctx.live.at),
     unanswered: trackUnresponsiveTime(known, poll, ctx.live.at),
+    downtime: trackDowntime(known, poll),
     writersRoute: sameStart ? known.writersRoute : null,
     admissions: known?.admissions ?? {},
     confirmedRoute: findConfirmedRoute(known, poll),

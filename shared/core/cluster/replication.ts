@@ -92,6 +92,12 @@ export function hasReceivedAll(state: ClusterState, name: MemberName): boolean {
   return host !== undefined && getProgress(state, host)?.hasAll === true;
 }
 
+/** Whether a replica was at most one poll behind its primary in receiving log, at its last poll. */
+export function isCloseBehind(state: ClusterState, name: MemberName): boolean {
+  const host = state.live.hosts[name];
+  return host !== undefined && getProgress(state, host)?.isClose === true;
+}
+
 /**
  * Whether a replica has lagged behind the open primary without progress, or has had no stream, for `silentMs`.
  * Spec: STATE-3
@@ -256,6 +262,8 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
     since: known?.since ?? at,
     received,
     hasAll,
+    primaryEnd: end === "untold" ? (known?.primaryEnd ?? received) : end.lsn,
+    isClose: hasAll || (known !== null && received >= known.primaryEnd && at - known.at <= recentMs(ctx)),
     streamOffset,
     applied,
     appliedAt,

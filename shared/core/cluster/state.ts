@@ -13,7 +13,17 @@ import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Loss } from "../../domain/loss.ts";
-import type { Command, ConnectorOrder, Endpoint, LogPoint, Peer, Poll, Reply, SyncSet } from "../../domain/messages.ts";
+import type {
+  Command,
+  ConnectorOrder,
+  Endpoint,
+  LogPoint,
+  MemberServerReport,
+  Peer,
+  Poll,
+  Reply,
+  SyncSet,
+} from "../../domain/messages.ts";
 import type { DataserviceName, HostName, MemberName, SiteName } from "../../domain/names.ts";
 import type { ExtraPolls } from "../../domain/pauses.ts";
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
@@ -115,6 +125,8 @@ export type Phase =
        */
       mayLose: boolean;
       toSite?: SiteOrder;
+      /** The wait for members that may have more log has timed out, and is not begun again. */
+      hasWaited?: true;
       /**
        * Set if the old primary's server gave no clear answer to an earlier `inquiry`, which is now repeated. Only the
        * result `read-only` then lets the election continue.
@@ -674,6 +686,8 @@ export interface LiveHost {
    * responds.
    */
   unanswered: { from: number; to: number } | null;
+  /** Null while its server runs, and has read its log. */
+  downtime: Downtime | null;
   /** The furthest position that its present data directory was seen to reach; null if none is known. */
   furthest: Position | null;
   /** The route for writers that its connector was last told; null if it has none, or was told nothing. */
@@ -686,6 +700,21 @@ export interface LiveHost {
   promisedUntil: number;
   /** The reply to `poll`; null if it was refused. */
   reply: ReplyBody | null;
+}
+
+/** What is known about a server that is stopped or starting (more-log.ts). */
+export interface Downtime {
+  /** The best report on its log. With `isRead` its position is the end of that log. */
+  server: MemberServerReport;
+  isRead: boolean;
+  /** Its start has made progress since the poll before. */
+  isAdvancing: boolean;
+}
+
+/** When a replica left the sync set because it acknowledged nothing, and for how long it stays out (degrade.ts). */
+export interface SyncPause {
+  at: number;
+  forMs: number;
 }
 
 /** A position in the primary's log, as the number that `ls` shows, and when the primary reported it. */
@@ -714,6 +743,9 @@ export interface Replay {
   /** The replica's position at its last poll. `hasAll` says whether the primary had no more. */
   received: number;
   hasAll: boolean;
+  /** The end of the primary's log at that poll. `isClose` says whether the replica had reached that of the poll before. */
+  primaryEnd: number;
+  isClose: boolean;
   /**
    * The highest `streamOffset` (progress within a transaction that is still being received) since `received` last
    * changed. Keeping the highest ensures that a stream that keeps restarting does not count as progress.
@@ -816,6 +848,7 @@ export interface LiveState {
   refused: Record<HostName, RefusedAgent>;
   /** Recoveries that began without an operator: how many in a row in `epoch`, and when the next may begin. */
   rejoins: Record<MemberName, { attempts: number; epoch: Epoch; notBefore: number; isCancelled?: true }>;
+  syncPauses: Record<MemberName, SyncPause>;
   /** How many switches were begun for a host that is stopping its server. */
   switchesBeforeStop: Record<MemberName, number>;
   /** The agent process whose restart was announced. Its silence is expected until `until`. */
@@ -1149,6 +1182,7 @@ export function newLiveState(generation: number, wallMs: number, random = 0): Li
     timelineSeen: 0,
     refused: {},
     rejoins: {},
+    syncPauses: {},
     switchesBeforeStop: {},
     agentRestart: null,
     checks: {},

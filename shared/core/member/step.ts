@@ -307,7 +307,8 @@ function recordObservation(ctx: StepContext, view: ServerView): void {
   // wait instead.
   const isClosing = ctx.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
   const hasReportChanged = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
-  const hasChanged = hasReportChanged || before.receiver.streaming !== view.receiver.streaming;
+  const hasWaitChanged = (before.health.ackWaitMs === undefined) !== (view.health.ackWaitMs === undefined);
+  const hasChanged = hasReportChanged || hasWaitChanged || before.receiver.streaming !== view.receiver.streaming;
   // While the agent stops the server, the other hosts wait only for the end of the fence, which is reported at once.
   // Intermediate states are not worth a poll.
   const isStoppingServer = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;

@@ -3,6 +3,13 @@
  */
 import type { ShellHandle, ShellPorts } from "./ports.ts";
 
+/**
+ * A primary whose commits wait for replicas is observed at least this often, however rarely its agent polls. A wait is
+ * measured only from the first observation that sees it. This is a little longer than the default poll interval, so that
+ * it adds no observation there. Spec: SYNC-10
+ */
+const SYNC_PRIMARY_EVERY_MS = 1_200;
+
 export class Observations {
   readonly #ports: ShellPorts;
   readonly #member: ShellHandle;
@@ -12,10 +19,15 @@ export class Observations {
   /** Callbacks for which the running observation is recent enough. */
   #joined: (() => void)[] = [];
   #newestMonoMs = Number.NEGATIVE_INFINITY;
+  #cancelNext: () => void = () => {};
 
   constructor(ports: ShellPorts, member: ShellHandle) {
     this.#ports = ports;
     this.#member = member;
+  }
+
+  stop(): void {
+    this.#cancelNext();
   }
 
   /** How old the newest observation is. */
@@ -42,6 +54,7 @@ export class Observations {
   #begin(): void {
     if (this.#member.isStopped) return;
     this.#isObserving = true;
+    this.#cancelNext();
     const waiting = this.#waiting;
     this.#waiting = [];
     const after = this.#member.state.live.nonce;
@@ -52,6 +65,13 @@ export class Observations {
       this.#member.handle({ kind: "observed", clocks, view, after });
       for (const then of [...waiting, ...this.#joined.splice(0)]) then();
       if (this.#waiting.length > 0 && !this.#isObserving) this.#begin();
+      if (!this.#isObserving) this.#scheduleNext();
     });
+  }
+
+  #scheduleNext(): void {
+    const { state, isStopped } = this.#member;
+    if (!isStopped && state.phase.kind === "open" && state.durable.syncSet.k > 0)
+      this.#cancelNext = this.#ports.after(SYNC_PRIMARY_EVERY_MS, () => this.observe());
   }
 }

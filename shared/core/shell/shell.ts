@@ -80,6 +80,7 @@ export class AgentShell implements ShellHandle {
     this.#isStopped = true;
     this.#cancelDeadline();
     this.#polls.stop();
+    this.#observations.stop();
   }
 
   /** Observes the server, because something may have happened to it. */

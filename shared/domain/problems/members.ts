@@ -136,7 +136,8 @@ export function duplicateAgentRemedy(member: string) {
   return advise`Shut down the duplicate machine and make sure that it does not start again. Then run ${rex(`datasource ${member} recover --force`)}.`;
 }
 
-const START_AGENT = "Start the agent or its host. The agent's log says why it exited or cannot reach the coordinator.";
+const START_AGENT =
+  "If its host and its agent run, they cannot reach the coordinator, and `rex agent --check` there says why. Otherwise start them.";
 const TWO_AGENTS = (host: string) =>
   `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`;
 

@@ -186,10 +186,10 @@ export const OUTAGE_PROBLEMS = {
     note: "A member has failed or reported since you accepted the loss. Repeat `failover` to see the new loss.",
   }),
   "members-awaited": siteOutageRow({
-    detail: ({ awaited }) =>
-      `All members were down at once, and ${joinWithAnd(awaited)} may hold writes that no other member has.`,
-    remedy: ({ awaited }) => advise`Start ${joinWithAnd(awaited)}. To stop waiting, run ${FAILOVER}.`,
-    note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
+    detail: ({ awaited }) => `${joinWithAnd(awaited)} may hold writes that no running server has.`,
+    remedy: ({ awaited }) =>
+      advise`Start ${joinWithAnd(awaited)} if the host is down: its agent starts the server. To stop waiting, and lose those writes, run ${FAILOVER}.`,
+    note: "After a power failure or several crashes, the first server that is back may lack the last commits. The wait is `boot_wait_ms`, and longer while a crash recovery advances.",
   }),
   "not-automatic": siteOutageRow({
     detail: (facts) =>
@@ -332,6 +332,10 @@ function stallRemedy({ member, policy, stallMs }: typeof STALL_EXAMPLE) {
     : advise`To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
 }
 
+function describeAckCheck(members: readonly string[]): string {
+  return `Check the disk of ${joinWithAnd(members)} and its network to the primary, and run \`rex agent --check\` there.`;
+}
+
 const SYNC_EXAMPLE = {
   /** `k` is how many acknowledgements each commit waits for, and `wanted` how many the operator configured. */
   k: 1,
@@ -343,6 +347,11 @@ const SYNC_EXAMPLE = {
   otherSyncSite: null as string | null,
   /** The primary's name if its server does not respond; otherwise null. */
   hanging: null as string | null,
+  /** With `degrade`, how long commits wait at most; otherwise null. */
+  degradeMs: null as number | null,
+  /** The replicas that stream, and stay out of the sync set because they acknowledged nothing, or are catching up. */
+  paused: [] as readonly string[],
+  behind: [] as readonly string[],
 };
 
 export const PRIMARY_PROBLEMS = {
@@ -399,14 +408,19 @@ export const PRIMARY_PROBLEMS = {
     }),
   ),
   "commits-wait": defineRows(SYNC_EXAMPLE)({
-    detail: ({ k, members, streaming }) =>
-      `Each commit waits for ${k} of ${joinWithAnd(members)}, and ${streaming.length === 0 ? "none of them" : `only ${joinWithAnd(streaming)}`} is seen to replicate.`,
-    remedy: ({ missing, otherSyncSite, hanging }) => {
+    detail: ({ k, members, streaming }) => {
+      const seen = streaming.length === 0 ? "none of them" : `only ${joinWithAnd(streaming)}`;
+      const why = streaming.length < k ? `${seen} is seen to replicate` : "too few acknowledgements arrive";
+      return `Each commit waits for ${k} of ${joinWithAnd(members)}, and ${why}.`;
+    },
+    remedy: ({ k, wanted, members, streaming, missing, otherSyncSite, hanging, degradeMs }) => {
       if (hanging)
         return advise`The server of ${hanging} does not answer, so no replica can connect. If this lasts, run ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
+      const repair = streaming.length < k ? `Bring ${joinWithAnd(missing)} back.` : describeAckCheck(members);
+      if (degradeMs !== null) return `${repair} Commits continue by themselves after ${degradeMs / 1_000} s.`;
       return otherSyncSite
-        ? advise`Bring ${joinWithAnd(missing)} back. To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`
-        : advise`Bring ${joinWithAnd(missing)} back. To let writers continue unprotected, run ${rex("set durability async")}.`;
+        ? advise`${repair} To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`
+        : advise`${repair} To let writers continue unprotected while replicas are missing, run ${rex(`set durability sync ${wanted} degrade`)}.`;
     },
     severity: "critical",
     note: "**Writers hang.** Nothing is lost.",
@@ -417,7 +431,12 @@ export const PRIMARY_PROBLEMS = {
         k === 0
           ? "No replica acknowledges commits: a failover may lose the newest."
           : `Only ${k} instead of ${wanted} replicas acknowledge each commit.`,
-      remedy: ({ missing }) => (missing.length === 0 ? "" : `Bring ${joinWithAnd(missing)} back.`),
+      remedy: ({ missing, paused, behind, wanted }) => {
+        if (missing.length > 0) return `Bring ${joinWithAnd(missing)} back.`;
+        if (paused.length > 0)
+          return advise`${joinWithAnd(paused)} acknowledged nothing, and is tried again later. ${describeAckCheck(paused)} To try at once, run ${rex(`set durability sync ${wanted} degrade`)}.`;
+        return behind.length > 0 ? `Wait until ${joinWithAnd(behind)} has caught up.` : "";
+      },
       severity: "warning",
       note: "Writers continue with less protection than you asked for.",
     },

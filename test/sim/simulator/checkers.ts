@@ -29,6 +29,7 @@ export interface Violation {
     | "tail"
     | "archive"
     | "defects"
+    | "degrade"
     | "site"
     | "policy"
     | "switch"
@@ -109,13 +110,16 @@ export class Checkers {
   /** The server that has begun to accept writes in the highest epoch. */
   #lastOpened: { epoch: number; name: string } | null = null;
 
+  readonly #keepsEveryCommit: boolean;
   readonly #reignStays: Scenario["reignStays"];
   /** The last acknowledged write before all hosts lost their power; null once a server accepts writes again. */
   #beforeTheDark: Write | null = null;
 
   constructor(
     world: World,
-    scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays"> & { seed?: number },
+    scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays" | "keepsEveryCommit"> & {
+      seed?: number;
+    },
   ) {
     this.#world = world;
     this.archive = new Archive(world, seededRandom(scenario.seed ?? 0).fork("archive"));
@@ -124,6 +128,7 @@ export class Checkers {
     const isChanged = scenario.faults.includes("operator-durability");
     this.#mayOnlyOneBeAlone = isChanged ? !scenario.isUntimely : scenario.durability === "async";
     this.#reignStays = scenario.reignStays;
+    this.#keepsEveryCommit = scenario.keepsEveryCommit === true;
   }
 
   /**
@@ -133,8 +138,9 @@ export class Checkers {
    */
   acknowledged(host: Host, write: Write): void {
     this.#recordForInherits(host, write);
-    if (!write.isGuarded || this.#promised === "async" || !host.isManaged || host.server.isByHand) return;
-    this.#kept.push(write);
+    const isGuaranteed = write.isGuarded && this.#promised !== "async" && host.isManaged && !host.server.isByHand;
+    if (isGuaranteed || this.#keepsEveryCommit) this.#kept.push(write);
+    if (!isGuaranteed) return;
     this.#sites.acknowledged(host.server, write);
     const { attempted } = host.disk.synced;
     const { epoch, by } = this.#lastAcknowledged;

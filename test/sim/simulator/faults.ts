@@ -36,6 +36,7 @@ import { continueWithout } from "./continuing.ts";
 import { drawDefects } from "./defects.ts";
 import { typeConfig } from "./changing-config.ts";
 import { isolate, strandConnector } from "./reads.ts";
+import { catchUpSlowly, crashInTurn, withholdAcks } from "./pair.ts";
 import { typeAnyCommand } from "./operator.ts";
 
 export interface FaultPorts {
@@ -100,6 +101,12 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return cut(network, random, { a: host.name, b: random.pick(hosts).name, forMs });
     case "server-crash":
       return crashServer(ports, host);
+    case "crashes-in-turn":
+      return crashInTurn(ports);
+    case "acks-withheld":
+      return withholdAcks(ports, host, forMs);
+    case "slow-catch-up":
+      return catchUpSlowly(ports, host);
     case "server-hang":
       host.server.setHung(true);
       world.after(forMs, () => host.server.setHung(false));

@@ -12,6 +12,7 @@ import { isSetByOperator } from "#shared/domain/datasource.ts";
 import { holdsAll, restOf, type Rest } from "./liveness.ts";
 import { REAL_MACHINES, type Machines } from "./machines.ts";
 import { Network } from "./network.ts";
+import { watchDegrade } from "./pair.ts";
 import { seededRandom } from "./random.ts";
 import { scenarioOf, type Scenario, withVersions } from "./scenario.ts";
 import { Script } from "./script.ts";
@@ -97,6 +98,7 @@ function runChaos(stage: Stage, isBroken: () => boolean): void {
   world.chaos = true;
   new Freshness(stage).watch();
   if (scenario.hasArchive) watchArchive(stage);
+  if (scenario.checksDegrade) watchDegrade(stage);
   if (scenario.hasReaders) startReaders(stage);
   const strike = (): void => unleash({ ...stage, random: seededRandom(seed).fork("faults") });
   if (scenario.isWatched) runOtherManager({ ...stage, random: seededRandom(seed).fork("other manager") }, strike);
@@ -221,6 +223,8 @@ function calm({ world, network, coordinator, hosts, copies, scenario }: Stage): 
     host.server.setDiskStuck(false);
     host.server.refuseAgent(null);
     host.server.holdReplay(null);
+    host.server.withholdsAcks = false;
+    host.server.receivesSlowly = false;
     host.wake();
     host.resume();
     // After a common loss of power each host boots at its own time.

@@ -121,7 +121,11 @@ export const DEFECT_FAULTS = ["defects"] as const;
 /** A connector misses the end of a reign. This has worlds of its own (`reads.ts`). */
 export const READ_FAULTS = ["connector-stranded", "primary-isolated"] as const;
 
+/** Faults that matter most with two members. They have worlds of their own (`pair.ts`). */
+export const PAIR_FAULTS = ["crashes-in-turn", "acks-withheld", "slow-catch-up"] as const;
+
 export type FaultKind =
+  | (typeof PAIR_FAULTS)[number]
   | (typeof READ_FAULTS)[number]
   | (typeof DEFECT_FAULTS)[number]
   | (typeof CONTINUE_FAULTS)[number]
@@ -224,6 +228,10 @@ export interface Scenario {
   hasArchive?: true;
   /** Whether another manager runs the servers until an operator adopts them. The faults begin only then. */
   isWatched?: true;
+  /** Whether the time for which commits wait with `degrade` is checked. That needs a network that loses nothing. */
+  checksDegrade?: true;
+  /** Whether every acknowledged commit must survive, also one that no replica has confirmed. */
+  keepsEveryCommit?: true;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */

@@ -7,7 +7,7 @@
  * killed server. MariaDB and MySQL differ: they count transactions, do not sync what they receive, and let an
  * administrator write on a replica. On MySQL a commit that waits for replicas is in the log, and not applied.
  */
-import type { Endpoint, ServerHealth, ProblemReport } from "#shared/domain/messages.ts";
+import { type Endpoint, MIN_ACK_WAIT_MS, type ServerHealth, type ProblemReport } from "#shared/domain/messages.ts";
 import type { EngineName, Position } from "#shared/domain/position.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
 import * as logs from "./log.ts";
@@ -26,6 +26,8 @@ const KEEPALIVE_MS = 500;
 const LONGEST_READ_MS = 5_000;
 /** An agent reports `wasDiskFull` for this long after the disk has room again. */
 const SPACE_RETRY_MS = 70_000;
+/** How much log a slow replica receives in a millisecond. That is a third more than clients write. */
+const SLOW_RECEPTION = { bytes: 7, transactions: 0.012 };
 
 /** A client's write. `isGuarded`: replicas had to acknowledge it before its client got success. */
 export interface Write {
@@ -90,6 +92,8 @@ export class Server {
   standbySignal: boolean;
   isHung = false;
   isAsleep = false;
+  withholdsAcks = false;
+  receivesSlowly = false;
   /** Client sessions are terminated. Sometimes a client still completes a write. */
   isSessionBlocked = false;
   /** A person has opened the server with `pg_promote()`, and Interrex does not know it. */
@@ -118,6 +122,11 @@ export class Server {
   /** Writes that wait for replicas, and how far each replica has reported to have flushed. */
   #waiting: Write[] = [];
   #flushed = new Map<string, number>();
+  /** When the last commit was completed, or the first one began to wait after that. */
+  #waitingSinceMs = 0;
+  /** When a probe first saw the wait that began at `forWait`. */
+  #waitSeen: { forWait: number; atMs: number } | null = null;
+  #receivedAtMs = 0;
   /** MariaDB syncs its relay log only while it acknowledges commits. */
   #syncsReceived = false;
   /** The log of which a loss of power has last taken the end. */
@@ -167,6 +176,11 @@ export class Server {
   get isAnswering(): boolean {
     const isAwake = !this.isHung && !this.isAsleep && !this.#isDying;
     return this.process.kind === "running" && isAwake && !this.isCutOff;
+  }
+
+  /** For how long commits have been waiting while none was completed. */
+  get unacknowledgedForMs(): number {
+    return this.#waiting.length === 0 ? 0 : this.#ports.world.nowMs - this.#waitingSinceMs;
   }
 
   get isDiskStuck(): boolean {
@@ -278,7 +292,7 @@ export class Server {
         receiver: { streaming: this.stream !== null, configured: this.conninfo },
         shutdownLsn: null,
         tail: null,
-        health: this.#health(),
+        health: { ...this.#health(), ...this.#measureAckWait() },
       };
       return this.#lastView;
     }
@@ -328,6 +342,16 @@ export class Server {
         this.#unreachedSinceMs !== null && { upstreamWaitMs: this.#ports.world.nowMs - this.#unreachedSinceMs }),
       ...(this.syncResets.repairs.length > 0 && { repairs: this.syncResets.repairs }),
     };
+  }
+
+  /** Like a real probe, this counts from the first time that it sees a wait. */
+  #measureAckWait(): Pick<ServerHealth, "ackWaitMs"> {
+    const { nowMs } = this.#ports.world;
+    if (this.#waiting.length === 0) return {};
+    if (this.#waitSeen?.forWait !== this.#waitingSinceMs)
+      this.#waitSeen = { forWait: this.#waitingSinceMs, atMs: nowMs };
+    const ackWaitMs = Math.round(nowMs - this.#waitSeen.atMs);
+    return ackWaitMs < MIN_ACK_WAIT_MS ? {} : { ackWaitMs };
   }
 
   #troubles(): ProblemReport[] {
@@ -674,6 +698,7 @@ export class Server {
     const bytes = this.#ports.random.whole(0x40, 0x400);
     this.log = logs.extended(this.log, this.#isBinlog ? 1 : bytes, this.#ports.world.nowMs);
     const { end } = this.log;
+    if (this.#waiting.length === 0) this.#waitingSinceMs = this.#ports.world.nowMs;
     this.#waiting.push({ branch: logs.branchAt(this.log, end), lsn: end, isGuarded: false });
     this.#release();
     this.#feed();
@@ -698,9 +723,17 @@ export class Server {
     if (sent.end <= this.log.end || this.#fullSinceMs !== null) return;
     // The log that it needs next was removed while it hung.
     if (this.log.end < sent.start) return this.#lose(stream);
-    this.log = sent;
+    const end = this.receivesSlowly ? this.log.end + this.#slowAllowance() : sent.end;
+    if (end === this.log.end) return;
+    this.log = end < sent.end ? logs.cutAt(sent, end) : sent;
+    this.#receivedAtMs = this.#ports.world.nowMs;
     this.#confirm(stream);
     this.#feed();
+  }
+
+  #slowAllowance(): number {
+    const elapsedMs = Math.min(2 * KEEPALIVE_MS, this.#ports.world.nowMs - this.#receivedAtMs);
+    return Math.round(elapsedMs * SLOW_RECEPTION[this.#isBinlog ? "transactions" : "bytes"]);
   }
 
   /** Reports how far this replica has flushed. A report on its way can arrive after the receiver has stopped. */
@@ -710,7 +743,7 @@ export class Server {
     const { life } = upstream;
     const name = this.streamName ?? this.name;
     this.#syncsReceived = upstream.syncNames.members.includes(name);
-    if (!network.reaches(this.name, upstream.name)) return;
+    if (this.withholdsAcks || !network.reaches(this.name, upstream.name)) return;
     world.after(random.between(0.5, 8), () => {
       if (life === null || upstream.life !== life || !upstream.isAnswering) return;
       upstream.#flushed.set(name, Math.max(end, upstream.#flushed.get(name) ?? 0));
@@ -731,6 +764,7 @@ export class Server {
     while (this.#waiting[0] && isDone(this.#waiting[0])) {
       const write = { ...(this.#waiting.shift() as Write), isGuarded: k > 0 };
       this.acknowledged.push(write);
+      this.#waitingSinceMs = this.#ports.world.nowMs;
       if (this.syncResets.current) this.syncResets.current.lastUnguarded = write;
       this.#ports.onAcknowledge(this, write);
     }

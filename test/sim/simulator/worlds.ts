@@ -10,6 +10,7 @@ import { COPIED_MACHINES } from "./copied-machines.ts";
 import { DEFECTS } from "./defects.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
+import { PAIR_WORLDS } from "./pair.ts";
 import { REPLACED_HOSTS } from "./replaced-hosts.ts";
 import type { Scenario } from "./scenario.ts";
 import { UNATTENDED } from "./unattended.ts";
@@ -309,6 +310,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     ],
     faultEveryMs: 12_000,
   },
+  ...PAIR_WORLDS,
   ...TOLERANCE_WORLDS,
   ...READ_WORLDS,
   ...COUNTEREXAMPLE_WORLDS,

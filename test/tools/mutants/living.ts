@@ -105,8 +105,8 @@ export const LIVING_FAULTS: readonly Fault[] = [
     rule: "CHOOSE-11",
     what: "a member that never boots again is waited for until a person speaks",
     file: NO_PRIMARY,
-    search: "return isInTime && listAwaitedMembers(ctx, phase).length > 0;",
-    replace: "return (isInTime || phase.epoch > 0) && listAwaitedMembers(ctx, phase).length > 0;",
+    search: "return !hasWaitedInVain(ctx, phase) && listAwaitedMembers(ctx, phase).length > 0;",
+    replace: "return listAwaitedMembers(ctx, phase).length > 0;",
     tests: ["test/unit/core/failover/outage.test.ts"],
   },
   {

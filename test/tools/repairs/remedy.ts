@@ -22,7 +22,7 @@ const AGENT_SETTING = /(\w+) = (?:"\w+" or )*"(\w+)" in \S*agent\.toml/;
 /** The steps of the first sentence that has any. Later sentences offer alternatives. */
 export function parseRemedy(problem: ProblemLine, { mayForce }: { mayForce: boolean }): Step[] {
   for (const sentence of problem.remedy.split(/(?<=\.) (?=[A-Z`])|; (?=to )/)) {
-    const givesUpDurability = sentence.includes("set durability async") && !sentence.includes("set durability sync");
+    const givesUpDurability = sentence.includes("continue unprotected");
     if (givesUpDurability || (FORCE.test(sentence) && !mayForce)) continue;
     const steps = parseSentence(sentence, problem);
     if (steps.length > 0) return steps;

@@ -125,8 +125,9 @@ const policy = (cluster: Cluster, to: "manual" | "maintenance") => {
 const trouble = (cluster: Cluster, host: string, code: string | null, detail = "") =>
   say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail }] } } });
 
-/** The host's server has written `bytes` that nobody has received, and dies. */
+/** The host's server has written `bytes` that nobody has received, and dies. The failover does not try to save them. */
 function dieAhead({ cluster }: Scene, bytes: number): void {
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, salvageMs: 0 } });
   for (const host of REPLICAS) say(cluster, host, { server: { receiver: { state: "ended", upstream: "db1" } } });
   say(cluster, "db1", { server: { position: position(further("0/3000000", bytes)) } });
   killServer(cluster, "db1");
@@ -418,11 +419,12 @@ const CASES: Case[] = [
   },
   {
     code: "commits-wait",
-    typed: ["set durability async"],
+    typed: ["set durability sync 1 degrade"],
     provoke: (scene) => {
       const cluster = synchronous();
       round(cluster);
-      Object.assign(scene, { cluster, fault: { silent: REPLICAS } });
+      Object.assign(scene, { cluster, fault: { silent: REPLICAS, usesSyncSets: true } });
+      live(cluster, cluster.state.durable.settings.silentMs, scene.fault);
     },
   },
   {

@@ -16,6 +16,8 @@ export interface Fault {
   obey?: (host: string, command: Command) => PollPatch | undefined;
   /** The connector continues letting everybody in. */
   neverHolds?: boolean;
+  /** The servers use each sync set that they are sent. */
+  usesSyncSets?: boolean;
 }
 
 /** Lets `ms` go by. */
@@ -82,11 +84,12 @@ function turn(cluster: Cluster, fault: Fault): void {
   }
 }
 
-function speak(cluster: Cluster, host: string, { obey, neverHolds = false }: Fault): void {
+function speak(cluster: Cluster, host: string, { obey, neverHolds = false, usesSyncSets = false }: Fault): void {
   const { answer } = poll(cluster, host);
   if (answer.kind !== "reply") return;
-  const { commands, policyVersion, routes } = answer.reply;
+  const { commands, policyVersion, routes, sync } = answer.reply;
   say(cluster, host, { policyVersion });
+  if (usesSyncSets && sync) say(cluster, host, { syncSeen: sync.version, server: { sync } });
   for (const command of commands) say(cluster, host, obey?.(host, command) ?? obedience(cluster, host, command));
   const readWrite = routes.find((route) => route.service === "read-write");
   const { connector } = pollOf(cluster, host);

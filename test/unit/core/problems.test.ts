@@ -106,12 +106,15 @@ describe("of a primary", () => {
     expect(told(cluster)).toEqual(["commits-wait"]);
     expect(first(cluster)).toEqual({
       severity: "critical",
-      commands: ["set durability async"],
+      commands: ["set durability sync 1 degrade"],
       facts: {
         k: 2,
         wanted: 1,
         otherSyncSite: null,
         hanging: null,
+        degradeMs: null,
+        paused: [],
+        behind: [],
         members: ["db2", "db3"],
         streaming: ["db3"],
         missing: ["db2"],
@@ -119,7 +122,8 @@ describe("of a primary", () => {
       member: null,
       code: "commits-wait",
       detail: "Each commit waits for 2 of db2 and db3, and only db3 is seen to replicate.",
-      remedy: "Bring db2 back. To let writers continue unprotected, run `set durability async`.",
+      remedy:
+        "Bring db2 back. To let writers continue unprotected while replicas are missing, run `set durability sync 1 degrade`.",
     });
   });
 

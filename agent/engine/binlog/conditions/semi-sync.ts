@@ -1,6 +1,7 @@
 /** Reads and tracks the state of semi-synchronous replication on a primary. */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import type { AckSample } from "../../ack-timer.ts";
 import { problemReport } from "../../engine.ts";
 import { replicaServerId } from "../replication/server-id.ts";
 import { type Row, columnText, type QueryFn } from "../connection/connection.ts";
@@ -71,6 +72,18 @@ export function hasTooFewReplicas({
   semiSync,
 }: Pick<ProbeSample, "syncVariables" | "semiSync">): boolean {
   return Number(semiSync?.["clients"]) < Number(syncVariables.wait_for_slave_count?.value ?? 1);
+}
+
+/** Returns what the status says about acknowledgements, or null if commits wait for no replica. */
+export function toAckSample(state: Pick<ProbeSample, "syncVariables" | "semiSync">): AckSample | null {
+  if (state.semiSync === null) return null;
+  const acknowledged = BigInt(state.semiSync["yes_tx"] ?? 0);
+  return {
+    isBlocked: Number(state.semiSync["wait_sessions"]) > 0 || hasTooFewReplicas(state),
+    mark: acknowledged,
+    // FLUSH STATUS resets the counter, so any change counts.
+    hasPassed: (mark) => acknowledged !== mark,
+  };
 }
 
 /** Counts the commits that have ended without an acknowledgement, until a later one is acknowledged. */

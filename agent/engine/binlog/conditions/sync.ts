@@ -96,8 +96,7 @@ const ENOUGH_ACKNOWLEDGE: ProbeCondition = {
     isSyncPrimary(desired) && tooFewMs >= SHORTAGE_GRACE_MS
       ? {
           found: `each commit waits for ${requiredAcks(desired)} of its replicas, and ${semiSync?.["clients"]} acknowledge`,
-          remedy:
-            "Run `rex agent --check` on the replicas: their agents must be able to log in here. To let writers continue unprotected, run `set durability async`.",
+          remedy: "Run `rex agent --check` on the replicas: their agents must be able to log in here.",
         }
       : null,
 };

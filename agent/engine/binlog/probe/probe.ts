@@ -4,6 +4,7 @@ import { POSITION_REFUSED } from "#shared/domain/engines.ts";
 import { type LogPoint, MAX_HEALTH_REPORT, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn, positionNumber, type Position } from "#shared/domain/position.ts";
 import { Deadline, OutOfTime, withTimeout } from "../../../os/deadline.ts";
+import { AckTimer } from "../../ack-timer.ts";
 import type { Supervision } from "../../driver.ts";
 import { type Observation, DELAYED_REPLICA_PROBLEM, problemReport } from "../../engine.ts";
 import { isDiskFull } from "../../space.ts";
@@ -18,6 +19,7 @@ import {
   readSemiSyncState,
   UnmanagedSemiSyncWatch,
   ReplicaShortageTimer,
+  toAckSample,
   UnacknowledgedCommits,
 } from "../conditions/semi-sync.ts";
 import type { AcceptWatch } from "../../watches.ts";
@@ -103,6 +105,7 @@ export class Probe {
   readonly #accepts: AcceptWatch;
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
+  readonly #acks = new AckTimer();
   readonly #shortage = new ReplicaShortageTimer();
   readonly #unmanagedSemiSync = new UnmanagedSemiSyncWatch();
   readonly unacknowledged = new UnacknowledgedCommits();
@@ -405,6 +408,7 @@ export class Probe {
       health: {
         ...UNKNOWN_HEALTH,
         commitWaitMs,
+        ...this.#acks.update(this.commitsBypassReplicas ? null : toAckSample(sync)),
         ...(isReadOnly && parseStreamOffset(replica)),
         ...(isReadOnly &&
           Number(replica?.["SQL_Delay"]) > 0 && {

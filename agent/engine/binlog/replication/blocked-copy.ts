@@ -9,6 +9,7 @@
  * Semi-synchronous replication is never turned off for this, not even briefly. A commit in that moment would succeed
  * without a replica, and so would all later ones if the agent died. Spec: REBUILD-7
  */
+import { awakeMs } from "../../../os/awake-clock.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { runQuery, type Control } from "../control.ts";
 import type { SemiSyncDialect } from "./semi-sync.ts";
@@ -18,8 +19,13 @@ const CHECK_EVERY_MS = 2_000;
 const MIN_PROGRESS_BYTES = 16_384;
 /** `mariadb-backup` alone opens four connections. */
 const MIN_FREE_CONNECTIONS = 5;
+/** How long the coordinator may take beyond `degradeMs` to hear of the wait, and to end it. */
+const DEGRADE_SLACK_MS = 5_000;
 
 export class BlockedCopy {
+  /** With `degrade`, the waiting commits succeed after this long, unless the coordinator is away. */
+  degradeMs: number | null = null;
+  #starvedSinceMs: number | null = null;
   readonly #semiSync: SemiSyncDialect;
   readonly #pause = new Deadline(CHECK_EVERY_MS);
   #sentBytes: number | null = null;
@@ -33,7 +39,9 @@ export class BlockedCopy {
    * waiting, and too few replicas are connected. Call this after each probe.
    */
   isCheckDue(isStarved: boolean): boolean {
-    if (!isStarved) {
+    this.#starvedSinceMs = isStarved ? (this.#starvedSinceMs ?? awakeMs()) : null;
+    const starvedMs = awakeMs() - (this.#starvedSinceMs ?? 0);
+    if (!isStarved || (this.degradeMs !== null && starvedMs < this.degradeMs + DEGRADE_SLACK_MS)) {
       this.#sentBytes = null;
       this.#pause.restart();
     }

@@ -31,6 +31,7 @@ import { TimelineHistories } from "../wal/history.ts";
 import { ReplayIdleTimer } from "../wal/replay-idle.ts";
 import { LogExtent } from "../wal/extent.ts";
 import {
+  parseAckSample,
   parseLogFacts,
   hasEndOfWal,
   numberOrNull,
@@ -47,6 +48,7 @@ import {
   parseLoadedSettings,
   withServerDefaults,
 } from "./facts.ts";
+import { AckTimer } from "../../ack-timer.ts";
 import { ClientWatch } from "../../client-watch.ts";
 import { CLIENTS_SQL } from "./clients.ts";
 import { StaleDefaults, SESSIONS_SQL } from "./session-defaults.ts";
@@ -98,6 +100,7 @@ export class Probe {
   readonly #restores: RestoreWatch;
   readonly #rest: ReplayIdleTimer;
   readonly #commits: CommitWatch;
+  readonly #acks = new AckTimer();
   readonly #accepts: AcceptWatch;
   #pending: Promise<ProbeResult> | null = null;
   #last: Observation | null = null;
@@ -431,6 +434,7 @@ export class Probe {
           row["is_delayed"] === true && { delay: this.#isReplayDelayed && !streams ? "awaited" : "set" }),
         logicalSlots: row["logical_slots"] as string[],
         commitWaitMs: this.#commits.update(parseWritePositions(row) ?? "none"),
+        ...this.#acks.update(parseAckSample(row)),
       },
     };
   }

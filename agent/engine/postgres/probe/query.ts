@@ -1,6 +1,7 @@
 /** The probe's query, and the functions that parse its result. */
 import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
-import { type Lsn, normalizeLsn } from "#shared/domain/position.ts";
+import { type Lsn, normalizeLsn, parseLsn } from "#shared/domain/position.ts";
+import type { AckSample } from "../../ack-timer.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 
@@ -58,11 +59,14 @@ export const PROBE_SQL = `
     ARRAY(SELECT slot_name::text FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary
       AND wal_status IS DISTINCT FROM 'lost' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' = 'true')
       ORDER BY 1 LIMIT ${MAX_HEALTH_REPORT.names}) AS logical_slots,
-    a.clients, a.startup_waits_for, a.senders,
+    ARRAY(SELECT w.flush_lsn::text FROM pg_stat_get_wal_senders() w WHERE w.sync_priority > 0
+      AND w.flush_lsn IS NOT NULL ORDER BY w.flush_lsn DESC) AS acknowledged,
+    a.clients, a.startup_waits_for, a.senders, a.awaits_standby,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,
     r.received_tli AS stream_timeline, r.flushed_lsn::text AS stream_lsn
   FROM (SELECT count(*) FILTER (WHERE backend_type = 'client backend')::int AS clients,
+      bool_or(wait_event = 'SyncRep') AS awaits_standby,
       max(wait_event) FILTER (WHERE backend_type = 'startup') AS startup_waits_for,
       string_agg(lower(application_name), E'\\n') FILTER (WHERE backend_type = 'walsender') AS senders,
       max(backend_start) FILTER (WHERE backend_type = 'walreceiver') AS receiver_start
@@ -99,6 +103,22 @@ export function parseIdentifySystem([row]: Row[]): LogPoint | null {
 export function parseWritePositions(row: Row): { inserted: Lsn; flushed: Lsn } | null {
   const [inserted, flushed] = [lsnOrNull(row["inserted_lsn"]), lsnOrNull(row["current_lsn"])];
   return inserted !== null && flushed !== null ? { inserted, flushed } : null;
+}
+
+/**
+ * Returns what the probe's row says about acknowledgements, or null if commits wait for no standby. The positions decide
+ * whether one has arrived, because a waiting session also disappears when it is terminated.
+ */
+export function parseAckSample(row: Row): AckSample | null {
+  const flushed = lsnOrNull(row["current_lsn"]);
+  const k = Number(/^ANY (\d+) /.exec(String(row["standby_names"]))?.[1] ?? 0);
+  if (flushed === null || k === 0) return null;
+  const acknowledged = lsnOrNull((row["acknowledged"] as string[])[k - 1]);
+  return {
+    isBlocked: acknowledged === null || row["awaits_standby"] === true,
+    mark: parseLsn(flushed),
+    hasPassed: (mark) => acknowledged !== null && parseLsn(acknowledged) >= mark,
+  };
 }
 
 function lsnOrNull(value: unknown): Lsn | null {

@@ -29,6 +29,8 @@ import {
 } from "./sync-sets.ts";
 import { advanceGap, findDurabilityBreach } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
+import { getAckWaitMs, isDegrading } from "./degrade.ts";
+import { possibleAcknowledgers } from "./placement.ts";
 
 /**
  * The timeout is long because a change includes a checkpoint, which is slow on a busy server. The agent allows its
@@ -70,7 +72,8 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequ
   if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
   const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
   setStep(ctx, { op, step: { kind: step } });
-  ctx.live = { ...ctx.live, planAt: ctx.live.at };
+  // This is also how an operator has a paused replica tried again at once. Spec: SYNC-11
+  ctx.live = { ...ctx.live, planAt: ctx.live.at, syncPauses: {} };
   return { kind: "accepted", op };
 }
 
@@ -89,10 +92,11 @@ function refuseIfUnsupported(
   return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${limitation}`);
 }
 
-function refuseIfTooFewReplicas(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): ClusterResponse | null {
+function refuseIfTooFewReplicas(ctx: StepContext, primary: MemberName, sync: SyncPolicy): ClusterResponse | null {
   const { dataservice, members, durability, syncPolicy } = ctx.durable;
-  // An operator can always keep or lower `k`, because that needs no additional replica.
-  if (durability === "sync" && k <= syncPolicy.k) return null;
+  const { k } = sync;
+  // An operator can keep or lower `k`, because that needs no additional replica.
+  if (durability === "sync" && k <= syncPolicy.k && !wouldKeepWeakSet(ctx, primary, sync)) return null;
   const replicas = Object.keys(members).length - 1;
   if (k > replicas) {
     return refused(
@@ -100,13 +104,20 @@ function refuseIfTooFewReplicas(ctx: StepContext, primary: MemberName, { k }: Sy
       `'${dataservice}' has ${replicas} replica${replicas === 1 ? "" : "s"}: ${k} cannot acknowledge; ask for fewer`,
     );
   }
-  const eligible = eligibleAcknowledgers(ctx, primary, []);
+  const eligible = eligibleAcknowledgers({ ...ctx, durable: { ...ctx.durable, syncPolicy: sync } }, primary, []);
   if (eligible.length >= k) return null;
   const others = Object.keys(members).filter((name) => name !== primary && !eligible.includes(name));
   return refused(
     "target-not-eligible",
     `${eligible.length} of the ${k} replicas that are to acknowledge are ONLINE, stream from '${primary}@${dataservice}' and may be elected: \`recover\` ${others.join(", ")} first, or ask for fewer`,
   );
+}
+
+/** `block` keeps the present set while replicas are missing. If `degrade` has weakened it, commits stay unprotected. */
+function wouldKeepWeakSet(ctx: StepContext, primary: MemberName, { k, onLoss }: SyncPolicy): boolean {
+  const present = ctx.durable.syncTold[primary];
+  if (onLoss !== "block" || !isDegrading(ctx) || !present) return false;
+  return present.k < k || present.members.some((name) => !possibleAcknowledgers(ctx, primary).includes(name));
 }
 
 /**
@@ -151,7 +162,9 @@ export function advanceDurability(ctx: StepContext): void {
     case "covering":
       return cover(ctx, change, change.step.set);
     case "adjusting":
-      return isAdjusted(ctx) ? completeChange(ctx, change, "sync") : failIfTimedOut(ctx, change);
+      return isAdjusted(ctx) || isDegraded(ctx, primary)
+        ? completeChange(ctx, change, "sync")
+        : failIfTimedOut(ctx, change);
     case "relaxing":
       return isRelaxed(ctx, primary) ? completeChange(ctx, change, "async") : failIfTimedOut(ctx, change);
   }
@@ -211,7 +224,9 @@ function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): vo
 function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);
   const eligible = eligibleAcknowledgers(ctx, set.primary, before);
-  if (eligible.length < ctx.durable.syncPolicy.k) {
+  const { syncPolicy, settings } = ctx.durable;
+  const isOverdue = syncPolicy.onLoss === "degrade" && getAckWaitMs(ctx, set.primary) >= settings.degradeMs;
+  if (eligible.length < syncPolicy.k || isOverdue) {
     failChange(ctx, change, "too-few-replicas");
     return true;
   }
@@ -235,6 +250,14 @@ function isAdjusted({ durable: { syncSets, syncPolicy, syncGap } }: StepContext)
   if (syncGap) return false;
   const [only, ...others] = syncSets;
   return only !== undefined && others.length === 0 && only.from !== null && only.k === syncPolicy.k;
+}
+
+/** Whether too few replicas are left, and the set is in force to which `degrade` has been lowered for that. */
+function isDegraded(ctx: StepContext, primary: MemberName): boolean {
+  const { syncSets, syncPolicy } = ctx.durable;
+  const newest = syncSets.at(-1);
+  if (!newest?.from || newest.k >= syncPolicy.k || !isDegrading(ctx)) return false;
+  return eligibleAcknowledgers(ctx, primary, ctx.durable.syncTold[primary]?.members ?? []).length < syncPolicy.k;
 }
 
 /** Whether the primary was seen to wait for no replica, in every process of its server. */

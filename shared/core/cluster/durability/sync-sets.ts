@@ -35,6 +35,7 @@ import { findOwnEpoch } from "../voucher.ts";
 import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
+import { isOnlyTimedOut, isPaused, mayJoinSet, pauseSilentAcknowledgers, reportsAckWaits } from "./degrade.ts";
 import { reportShortage } from "./shortage.ts";
 import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "./placement.ts";
 import { mayWin } from "../sites.ts";
@@ -485,15 +486,34 @@ function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
 function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const { primary, epoch } = phase;
   const { plan, durabilityChange } = ctx.durable;
-  if (phase.isSuspected || plan?.kind === "switch") return;
+  if (phase.isSuspected) return;
   const newest = ctx.durable.syncSets.at(-1);
+  const isOverdue = newest?.epoch === epoch && pauseSilentAcknowledgers(ctx, newest);
+  if (plan?.kind === "switch" && !isOverdue) return;
   const eligible = eligibleAcknowledgers(ctx, primary, newest?.members.map(getName) ?? []);
   const desired = computeDesiredSet(ctx.durable.syncPolicy, eligible);
+  if (desired && newest && !isOverdue && mayKeepProtection(ctx, newest, desired)) return;
   const isLowered = desired !== null && newest !== undefined && newest.version > 0 && desired.k < newest.k;
   reportShortage(ctx, phase, { available: eligible.length, isLowered });
   if (desired === null || isSetUpToDate(ctx, newest, desired)) return;
-  if (newest && newest.version > 0 && desired.k >= newest.k && shouldPostponeChange(ctx, newest, desired)) return;
-  changeSet(ctx, { epoch, primary }, desired, durabilityChange?.op);
+  const isUrgent = isOverdue || !newest || newest.version === 0 || desired.k < newest.k;
+  if (isUrgent || !shouldPostponeChange(ctx, newest, desired))
+    changeSet(ctx, { epoch, primary }, desired, durabilityChange?.op);
+}
+
+/**
+ * Whether `degrade` keeps a set that it would have to lower, because the missing replicas may still be acknowledging. If
+ * they are not, the primary's agent reports that. Only a set that has worked is kept: the first one of a reign names
+ * replicas that were lost long ago. Spec: SYNC-10
+ */
+function mayKeepProtection(ctx: StepContext, present: OpenSyncSet, desired: DesiredSet): boolean {
+  if (desired.k >= present.k || present.k > ctx.durable.syncPolicy.k) return false;
+  if (ctx.durable.syncSets.length > 1 || present.version === 0 || !reportsAckWaits(ctx, present.primary)) return false;
+  const members = present.members.filter((entry) => isSameIncarnation(ctx, entry)).map(getName);
+  const eligible = members.filter((name) => desired.members.includes(name));
+  // A replica that could take over under the lowered set must also be able to under this one.
+  if (desired.k > 0 && eligible.length < readQuorum(present)) return false;
+  return members.filter((name) => eligible.includes(name) || isOnlyTimedOut(ctx, name)).length >= present.k;
 }
 
 function changeSet(ctx: StepContext, { epoch, primary }: EpochOwner, desired: DesiredSet, op?: number): void {
@@ -545,6 +565,7 @@ export function eligibleAcknowledgers(
       // A member stays in the set until it has received nothing for `silentMs`. A new member must be streaming and
       // electable, because a failover could not use its acknowledgements otherwise.
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
+      .filter(({ name }) => !isPaused(ctx, name) && (before.includes(name) || mayJoinSet(ctx, name)))
       // In MAINTENANCE a stalled replica stays ONLINE, but commits would still wait for it.
       .filter(({ name }) => !isReplicationStalled(ctx, name))
       .map(getName),

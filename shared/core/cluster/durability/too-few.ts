@@ -5,10 +5,13 @@ import { type ClusterResponse, refused } from "../responses.ts";
 import type { ClusterState } from "../state.ts";
 import { eligibleAcknowledgers } from "./sync-sets.ts";
 
-/** Returns a refusal if synchronous commits would hang without the member `name`, or null if enough replicas remain. */
+/**
+ * Returns a refusal if synchronous commits would hang without the member `name`. Returns null if enough replicas remain,
+ * or `degrade` lets commits continue.
+ */
 export function refuseIfAcknowledgerNeeded(state: ClusterState, name: MemberName): ClusterResponse | null {
   const { dataservice, durability, members, syncPolicy } = state.durable;
-  if (durability !== "sync") return null;
+  if (durability !== "sync" || syncPolicy.onLoss === "degrade") return null;
   const primary = activePrimary(state);
   const remaining =
     primary === null

@@ -26,7 +26,7 @@ import {
 import { budgetDelayMs } from "./budget.ts";
 import { isReporting, isStoppedByHost } from "../datasources.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { suspendForBootingMembers, isOldPrimaryAwaited } from "./outage.ts";
+import { suspendForBootingMembers, suspendForMoreLog, isOldPrimaryAwaited } from "./outage.ts";
 import { advanceInquiry } from "./inquiry.ts";
 import { whyPolicyForbidsElection } from "./policy.ts";
 import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead } from "./salvage.ts";
@@ -131,6 +131,8 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   // If the old primary's disk has log that no replica has, the likely winner fetches it first. A later call then elects
   // that member.
   if (beginSalvage(ctx, phase, ready.filter(isKept))) return;
+  // If that log cannot be fetched, as from a server that is starting, that server is waited for. It then wins itself.
+  if (suspendForMoreLog(ctx, phase)) return;
   electBest(ctx, phase, { eligible: eligible.filter(isKept), ready: ready.filter(isKept), preferred: returning });
 }
 

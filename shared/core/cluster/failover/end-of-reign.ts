@@ -10,7 +10,7 @@ import { interruptDurability } from "../durability/change.ts";
 import { whyPolicyForbidsElection } from "./policy.ts";
 import { mustInquire } from "./inquiry.ts";
 import { effectiveProof } from "../lease/promises.ts";
-import { listAwaitedMembers } from "./outage.ts";
+import { listBootingMembers } from "./outage.ts";
 import type { AbortCode, FailoverCause } from "../events.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
 import { mayBeBusyWithSwitch } from "../operations/undo-switch.ts";
@@ -156,7 +156,7 @@ function whyWait(
   ended: { epoch: number; deposed: MemberName; cause: FailoverCause; byOperator: boolean },
 ): AbortCode | null {
   const isRequested = ended.byOperator || CONSEQUENCES[ended.cause].isPlanned;
-  const awaited = isRequested ? [] : listAwaitedMembers(ctx, ended);
+  const awaited = isRequested ? [] : listBootingMembers(ctx, ended);
   if (awaited.length === 0) return null;
   emit(ctx, { kind: "members-awaited", members: awaited, forMs: ctx.durable.settings.bootWaitMs });
   return "members-awaited";

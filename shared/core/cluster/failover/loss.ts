@@ -75,7 +75,8 @@ interface LogEnd extends Padding {
   position: Position | null;
 }
 
-function measureMissingRecords(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
+/** Returns how much of the log up to this end is missing at `own`. */
+export function measureMissingRecords(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
   if (position === null || comparePositions(position, own) !== "covers") return 0;
   const missingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
   return missingUpTo(position.lsn) - Math.min(paddingBytes, missingUpTo(paddingEnd ?? position.lsn));

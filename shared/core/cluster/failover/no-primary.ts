@@ -14,6 +14,7 @@ import { hasReleased } from "../identity/duplicate-agents.ts";
 import type { FailoverCause } from "../events.ts";
 import type { EndProof, OperationRecord, PhaseOf } from "../state.ts";
 import { mayInquireAgain, needsInquiry } from "./inquiry.ts";
+import { isStartAdvancing } from "./more-log.ts";
 import { listAwaitedMembers } from "./outage.ts";
 import { isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
@@ -27,6 +28,9 @@ export function advanceVacant(ctx: StepContext, phase: PhaseOf<"vacant">): void 
   // MAINTENANCE changes no member's state, so the old primary may still be ONLINE. It is marked as failed once that
   // policy has ended.
   if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
+  // A crash recovery can take longer than any fixed wait, so its progress restarts the wait. Spec: CHOOSE-13
+  if (phase.code === "members-awaited" && listAwaitedMembers(ctx, phase).some((name) => isStartAdvancing(ctx, name)))
+    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
   const next = nextAttempt(ctx, phase);
   if (next) retryElection(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
 }
@@ -115,8 +119,11 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
 }
 
 function isWaitingForBoot(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
-  const isInTime = ctx.live.at - ctx.live.phaseAt < ctx.durable.settings.bootWaitMs;
-  return isInTime && listAwaitedMembers(ctx, phase).length > 0;
+  return !hasWaitedInVain(ctx, phase) && listAwaitedMembers(ctx, phase).length > 0;
+}
+
+function hasWaitedInVain({ durable, live }: StepContext, { code }: PhaseOf<"vacant">): boolean {
+  return code === "members-awaited" && live.at - live.phaseAt >= durable.settings.bootWaitMs;
 }
 
 /** Whether the likely successor lacks more log than the limit allows. */
@@ -150,6 +157,7 @@ export function retryElection(ctx: StepContext, phase: PhaseOf<"vacant">, attemp
     byOperator,
     isForced,
     mayLose,
+    ...(hasWaitedInVain(ctx, phase) && { hasWaited: true as const }),
     ...(unanswered && { unanswered: { ...unanswered, times: unanswered.times + 1 } }),
   });
   emitCandidates(ctx);

@@ -6,6 +6,7 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { whyIneligible, presentCandidates } from "./candidates.ts";
 import { CONSEQUENCES } from "./causes.ts";
+import { listMembersWithMoreLog, NOT_UP } from "./more-log.ts";
 import { emit, endOperation, setPhase, type StepContext } from "../context.ts";
 import { isReporting } from "../datasources.ts";
 import type { AbortCode, Ineligible } from "../events.ts";
@@ -16,19 +17,17 @@ import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 type EndedReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed"> & { code?: AbortCode };
 
 /** These reasons only mean that a member is not back yet. It may become eligible soon. */
-const NOT_BACK: ReadonlySet<Ineligible> = new Set([
-  "no-report",
-  "silent",
-  "server-down",
-  "no-position",
-  "log-unread",
-  "sync-unsettled",
-]);
+const NOT_BACK: ReadonlySet<Ineligible> = new Set(["no-report", "silent", ...NOT_UP]);
+
+/** Returns the members for which the phase `vacant` waits, if its code is `members-awaited`. */
+export function listAwaitedMembers(state: ClusterState, phase: PhaseOf<"vacant">): MemberName[] {
+  return [...new Set([...listBootingMembers(state, phase), ...listMembersWithMoreLog(state, phase)])];
+}
 
 /**
  * Returns the members to wait for. That is none unless all were down, and none once enough are back. Spec: CHOOSE-11
  */
-export function listAwaitedMembers(state: ClusterState, ended: EndedReign): MemberName[] {
+export function listBootingMembers(state: ClusterState, ended: EndedReign): MemberName[] {
   if (!wereAllDown(state, ended)) return [];
   // Only members that poll now count, because a report from before the outage does not show that a member is back.
   const eligible = presentCandidates(state, ended);
@@ -48,17 +47,26 @@ export function listAwaitedMembers(state: ClusterState, ended: EndedReign): Memb
  * was back first. Returns true if it gave up. Spec: CHOOSE-11
  */
 export function suspendForBootingMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
-  const { epoch, deposed, op, proof, cause } = phase;
-  const isRequested = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
-  if (isRequested || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
+  if (phase.salvage.kind !== "none") return false;
   // The phase `vacant` would lose the record that the old primary's server counts as writable.
   if (phase.unanswered && phase.inquiry.kind === "asking") return false;
+  const { epoch, deposed, proof } = phase;
   const ended = { epoch, deposed, proof };
-  const members = listAwaitedMembers(ctx, ended);
-  if (members.length === 0 || !isBooting(ctx)) return false;
+  return isBooting(ctx) && suspendFor(ctx, phase, listBootingMembers(ctx, ended));
+}
+
+/** Likewise gives up an election whose winner lacks log of a member that is coming back. Spec: CHOOSE-13 */
+export function suspendForMoreLog(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
+  return !phase.hasWaited && suspendFor(ctx, phase, listMembersWithMoreLog(ctx, phase));
+}
+
+function suspendFor(ctx: StepContext, phase: PhaseOf<"collecting">, members: MemberName[]): boolean {
+  const { epoch, deposed, op, proof, cause } = phase;
+  const isRequested = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
+  if (members.length === 0 || isRequested || ctx.durable.plan !== null) return false;
   emit(ctx, { kind: "members-awaited", members, forMs: ctx.durable.settings.bootWaitMs });
   endOperation(ctx, "members-awaited");
-  setPhase(ctx, { kind: "vacant", ...ended, op, cause, code: "members-awaited", welcomed: null });
+  setPhase(ctx, { kind: "vacant", epoch, deposed, proof, op, cause, code: "members-awaited", welcomed: null });
   return true;
 }
 

@@ -38,7 +38,8 @@ export function hasSlowCandidate(
     return false;
   const doesSilenceCount = ready.some((name) => countPollsSinceReignEnd(state, name) >= MIN_POLLS);
   return state.durable.electorate.members.some((name) => {
-    if (name === phase.deposed || ready.includes(name) || !isReporting(state, name)) return false;
+    if (ready.includes(name) || !isReporting(state, name)) return false;
+    if (name === phase.deposed && !eligible.includes(name)) return false;
     if (doesSilenceCount && countPollsSinceReignEnd(state, name) === 0) return false;
     if (eligible.includes(name)) return !hasFailedToFreeze(state, phase, name);
     return isOnline(state, name) && isElectable(state, name) && isSlowToAnswer(state, name);
@@ -84,9 +85,14 @@ export function collectTimeoutMs(state: ClusterState, phase: Collecting): number
   return isPollingSlowly ? collectMs + pollMs + pollTimeoutMs : collectMs;
 }
 
-/** Whether a member has not reported since this coordinator started. It may have the most log, unless it is FAILED. */
+/**
+ * Whether a member has not reported since this coordinator started. It may have the most log, unless it is FAILED. An old
+ * primary that has released its epoch is FAILED too, but its agent was alive then, and can hand its log over.
+ */
 export function hasUnheardMember(state: ClusterState, phase: Collecting): boolean {
+  const isExpected = (name: MemberName): boolean =>
+    state.durable.members[name]?.state !== "failed" || (name === phase.deposed && phase.proof === "released");
   return state.durable.electorate.members.some(
-    (name) => whyIneligible(state, phase, name) === "no-report" && state.durable.members[name]?.state !== "failed",
+    (name) => whyIneligible(state, phase, name) === "no-report" && isExpected(name),
   );
 }

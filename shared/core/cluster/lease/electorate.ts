@@ -157,7 +157,16 @@ function mustLeave(ctx: StepContext, name: MemberName): boolean {
   const { state, reason, neverPrimary, replicator } = member(ctx, name);
   if (replicator !== undefined) return true;
   const isOut = neverPrimary || state === "shunned" || UNFIT_REASONS.has(reason.kind);
-  return isOut || isSetByOperator(reason) || isSilent(ctx, name);
+  return isOut || isSetByOperator(reason) || isSilent(ctx, name) || isLeftBehind(ctx, name);
+}
+
+/**
+ * Whether `degrade` has let commits continue without a member whose host seems lost. It must not return after the loss of
+ * the primary, and be elected without those commits. Spec: SYNC-10
+ */
+function isLeftBehind(ctx: StepContext, name: MemberName): boolean {
+  const pausedAt = ctx.live.syncPauses[name]?.at ?? -1;
+  return pausedAt >= (ctx.live.hosts[name]?.handledAt ?? 0) && !isReporting(ctx, name);
 }
 
 function setElectorate(ctx: StepContext, members: MemberName[], how: "at-once" | "to-be-confirmed"): void {

@@ -15,6 +15,7 @@ import { bootstrapFacts } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
+import { getAckWaitMs, isDegrading, isPaused, mayJoinSet, reportsAckWaits } from "../durability/degrade.ts";
 import { matchesSyncSite } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
@@ -118,6 +119,7 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     (name) =>
       name !== primary && isStreaming(name) && !matchesSyncSite(state, primary, name) && !members[name]?.neverPrimary,
   );
+  const left = Object.keys(members).filter((name) => name !== primary && !set.members.includes(name));
   const opposite = state.durable.settings.syncSite === "remote" ? "local" : "remote";
   const facts = {
     k: set.k,
@@ -127,11 +129,20 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     streaming: set.members.filter(isStreaming),
     missing,
     hanging: isHanging(state, primary) ? primary : null,
+    degradeMs: isDegrading(state) ? state.durable.settings.degradeMs : null,
+    paused: left.filter((name) => isPaused(state, name)),
+    behind: left.filter((name) => !mayJoinSet(state, name)),
   };
   // Report nothing if the primary's server hangs because it waits for disk space. Replicas cannot connect to it then,
   // but the remedy given here would be a restart, which would only stop its reads too.
   if (facts.hanging !== null && isOutOfSpace(state, primary)) return null;
-  if (facts.streaming.length < set.k) return buildProblem(PRIMARY_PROBLEMS, "commits-wait", facts);
+  // A replica whose agent is silent may still acknowledge. With `degrade` the primary's report decides, because a wait
+  // that it misses is a short one.
+  const isMeasured = reportsAckWaits(state, primary) && isReporting(state, primary);
+  const silent = isMeasured && isDegrading(state) ? set.members.filter((name) => !isReporting(state, name)) : [];
+  const isWaiting = isMeasured && set.k > 0 && getAckWaitMs(state, primary) > 0;
+  if (isWaiting || facts.streaming.length + silent.length < set.k)
+    return buildProblem(PRIMARY_PROBLEMS, "commits-wait", facts);
   return set.k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
 }
 

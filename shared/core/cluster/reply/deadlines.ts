@@ -1,6 +1,7 @@
 /** Computes when the coordinator must act even if no poll or command arrives. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { durabilityDeadline } from "../durability/change.ts";
+import { degradeDeadline } from "../durability/degrade.ts";
 import { isDeciding } from "../identity/installation.ts";
 import { recoveryDeadlines } from "../operations/recovery.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
@@ -26,6 +27,7 @@ export function nextDeadlineAt(state: ClusterState): number | null {
   consider(adoptionDeadline(state));
   for (const deadline of planDeadlines(state)) consider(deadline);
   consider(durabilityDeadline(state));
+  consider(degradeDeadline(state));
   consider(configDeadline(state));
   considerSilences(state, consider);
   for (const { notBefore } of Object.values(state.live.restarts)) consider(notBefore);

@@ -44,6 +44,7 @@ import { barredFor, isBarred } from "../identity/barred-hosts.ts";
 import { reachOrdersFor } from "../reach.ts";
 import { reachableForMs, isNoMemberReporting, isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
+import { buildDegradeLimit } from "../durability/degrade.ts";
 import { syncSetForReply } from "../durability/sync-sets.ts";
 import { member, newContext, setHost, type StepContext } from "../context.ts";
 import { jobOrders } from "../jobs/jobs.ts";
@@ -142,6 +143,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && ownDatasource(ctx, poll)),
     ...(decides && longPromisesFor(ctx, poll)),
     ...(decides && buildDivergence(ctx, poll)),
+    ...(decides && buildDegradeLimit(ctx, poll.host)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
     routes,

@@ -44,7 +44,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, logRequ
   if (durability === "sync") {
     return refused(
       "wrong-state",
-      `commits in '${dataservice}' would wait for replicas that are still to be provisioned: \`set durability async\` first`,
+      `'${dataservice}' is synchronous, and its replicas are still to be provisioned: \`set durability async\` first`,
     );
   }
   logRequest();

@@ -54,6 +54,7 @@ function toldOf({ state }: Cluster): number[] {
 
 test("a change says what it drops, and its remedy brings that back", () => {
   const cluster = synchronous({ k: 2, onLoss: "degrade" });
+  round(cluster);
   const linesOf = (sync: SyncPolicy | null) =>
     renderTranscript(
       set(cluster, sync).events.filter(({ kind }) => kind === "durability-changing"),

@@ -26,7 +26,7 @@ import { listen, reasonsOf, routeOf } from "../listening.ts";
 import { failing, type Fault, killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 import { endStreams, round, synchronous, talk } from "../synchronous.ts";
 
-const STAYS_DOWN: Fault = { obey: (host) => (host === "db1" ? {} : undefined) };
+const STAYS_DOWN: Fault = { obey: (host, command) => (host === "db1" ? failing(command) : undefined) };
 
 function settled(): Cluster {
   const cluster = synchronous();

@@ -23,12 +23,13 @@ import { endStreams, round, synchronous } from "../synchronous.ts";
 const { maxLossBytes, budgetWindowMs } = MEDIUM_SETTINGS;
 const AT = "0/3000000";
 
-/** db1 had written so many bytes more than anybody received when it died. */
+/** db1 had written so many bytes more than anybody received when it died. Nothing is done to save them. */
 function lacking(
   bytes: number,
   cluster = runningCluster(),
   padding: Padding = { paddingBytes: 0 },
 ): { cluster: Cluster; told: Told } {
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, salvageMs: 0 } });
   const server = { position: position(further(AT, bytes)), health: { ...UNKNOWN_HEALTH, ...padding } };
   poll(cluster, "db1", { ...openPatch(1), server: { ...openPatch(1).server, ...server } });
   const told = listen(cluster);

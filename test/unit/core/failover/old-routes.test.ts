@@ -152,7 +152,7 @@ test("the old primary also stays stopped when its successor has died", () => {
   killServer(cluster, "db1");
   liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
   for (const name of REPLICAS) killServer(cluster, name);
-  live(cluster, 100, ROUTER_SILENT);
+  live(cluster, 100, { ...ROUTER_SILENT, obey: (_, { kind }) => (kind === "start" ? {} : undefined) });
   expect(phaseOf(cluster).kind).not.toBe("reigning");
   expect(mustStayStopped(newContext(cluster.state), "db1")).toBe(true);
 });

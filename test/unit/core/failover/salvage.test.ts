@@ -28,7 +28,10 @@ const PEER = { host: "db2.example", port: 7_432 };
 const ENDED = { receiver: { state: "ended", upstream: "db2" } } as const;
 const TAIL_BYTES = 0x700;
 
-/** db2 has died with a tail of `TAIL_BYTES` that nobody has, and everybody's stream has ended; db4 speaks last. */
+/**
+ * db2 has died with a tail of `TAIL_BYTES` that nobody has, and everybody's stream has ended; db4 speaks last. Its host
+ * keeps the server stopped, so only a fetch can save the tail. more-log.test.ts has the servers that can be started.
+ */
 function dead({ salvage = salvageMs, peer = PEER, tail = true } = {}): Cluster {
   const cluster = phases["reigning-opened"]();
   const { durable } = cluster.state;
@@ -37,7 +40,7 @@ function dead({ salvage = salvageMs, peer = PEER, tail = true } = {}): Cluster {
   const { until, beyond } = tailOf(cluster);
   const released = releasedPatch(2);
   const server = { ...released.server, report: STOPPED, position: beyond, tail: tail ? until : null };
-  poll(cluster, "db2", { ...released, peer, server });
+  poll(cluster, "db2", { ...released, peer, server, hostOrder: "stop" });
   poll(cluster, "db3", { server: ENDED });
   poll(cluster, "db4", { server: ENDED });
   return cluster;
@@ -232,7 +235,7 @@ describe("the tail of a dead primary's log", () => {
     const starting = { ...stopped, report: { state: "starting" } } as const;
     poll(startsAgain, "db2", { ...released, peer: PEER, server: starting });
     for (const host of ["db4", "db3"]) poll(startsAgain, host, { server: ENDED });
-    expect(startsAgain.state.durable.reigns.at(-1)).toMatchObject({ epoch: 3, member: "db3", proof: "released" });
+    expect(startsAgain.state.durable.phase).toMatchObject({ kind: "vacant", code: "members-awaited" });
     expect(givenIn(startsAgain)).not.toContain("fetch-tail");
 
     const silent = phases["reigning-opened"]();

@@ -88,12 +88,14 @@ describe("a fresh incarnation that inherits a search", () => {
     cluster.atMs = 0;
     poll(cluster, "db4", { server: { receiver: { state: "ended", upstream: "db2" } } });
     expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
+    poll(cluster, "db2");
+    expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
     const ahead = position("0/4000000", 2, [[1, "0/3000000"]]);
     poll(cluster, "db3", { server: { position: ahead, receiver: { state: "ended", upstream: "db2" } } });
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db3" });
   });
 
-  test("does not wait for a member that is FAILED", () => {
+  test("does not wait for a replica that is FAILED, but for the old primary, which may have more log", () => {
     const cluster = phases["reigning-opened"]();
     passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
     expect(cluster.state.durable.members["db3"]?.state).toBe("failed");
@@ -101,6 +103,8 @@ describe("a fresh incarnation that inherits a search", () => {
     cluster.state = { ...cluster.state, live: newLiveState(2, 0) };
     cluster.atMs = 0;
     poll(cluster, "db4", { server: { receiver: { state: "ended", upstream: "db2" } } });
+    expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
+    poll(cluster, "db2");
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db4" });
   });
 });

@@ -1,0 +1,104 @@
+/**
+ * With `degrade`, decides when commits stop waiting for a replica, and when they wait for it again.
+ *
+ * A replica's own reports cannot decide that. It may stream and acknowledge nothing, or acknowledge while its agent is
+ * silent. So the primary's agent measures how long its commits have waited (`ackWaitMs`). Spec: SYNC-10, SYNC-11
+ */
+import type { Reply } from "../../../domain/messages.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import { KNOWS_ACK_WAITS } from "../../../domain/protocol-history.ts";
+import { emit, type StepContext } from "../context.ts";
+import { activePrimary, isRejoinPlanned, streamsFrom } from "../datasources.ts";
+import { hasReceivedAll, isCloseBehind } from "../replication.ts";
+import type { ClusterState, OpenSyncSet, SyncPause } from "../state.ts";
+
+/** A lowered sync set gets this long to release the waiting commits, before it is lowered again. */
+const RELEASE_MS = 2_000;
+/** Each new trial of a replica may block commits for `degradeMs`, so the pauses between trials double. */
+const PAUSE_MS = { first: 30_000, longest: 3_600_000 };
+/** A replica that acknowledges for this long after its pause has recovered. */
+const PROBATION_MS = 60_000;
+
+export function isDegrading({ durable }: Pick<ClusterState, "durable">): boolean {
+  return durable.durability === "sync" && durable.syncPolicy.onLoss === "degrade";
+}
+
+/** For how long the primary's commits had waited for an acknowledgement at its last poll. */
+export function getAckWaitMs({ live }: Pick<ClusterState, "live">, primary: MemberName): number {
+  return live.hosts[primary]?.poll.server?.health.ackWaitMs ?? 0;
+}
+
+/** Whether the primary's agent would report it if its commits waited. Those of earlier versions do not. */
+export function reportsAckWaits({ durable }: Pick<ClusterState, "durable">, primary: MemberName): boolean {
+  return (durable.identities[primary]?.protocol ?? 0) >= KNOWS_ACK_WAITS;
+}
+
+/** When the primary's commits will have waited for `degradeMs`, on the coordinator's clock; null if none waits. */
+export function degradeDeadline(state: ClusterState): number | null {
+  const primary = activePrimary(state);
+  const waitMs = primary === null ? 0 : getAckWaitMs(state, primary);
+  if (primary === null || waitMs === 0 || !isDegrading(state)) return null;
+  const dueAt = (state.live.hosts[primary]?.handledAt ?? 0) - waitMs + state.durable.settings.degradeMs;
+  return Math.max(dueAt, ...Object.values(state.live.syncPauses).map(({ at }) => at + RELEASE_MS));
+}
+
+/**
+ * Once commits have waited for `degradeMs`, takes the replicas that they wait for out of service as acknowledgers.
+ * Returns whether it did. The caller then lowers the sync set. Spec: SYNC-10
+ */
+export function pauseSilentAcknowledgers(ctx: StepContext, { primary, k, members }: OpenSyncSet): boolean {
+  const { at, hosts } = ctx.live;
+  // Only the poll being handled says that commits still wait.
+  if (k === 0 || hosts[primary]?.handledAt !== at || at < (degradeDeadline(ctx) ?? Infinity)) return false;
+  const waitMs = getAckWaitMs(ctx, primary);
+  const names = members.map(({ name }) => name);
+  const looksHealthy = (name: MemberName): boolean =>
+    (hosts[name]?.handledAt ?? 0) > at - waitMs && streamsFrom(ctx, name, primary) && hasReceivedAll(ctx, name);
+  // If enough replicas look healthy, nothing shows which of them fails to acknowledge.
+  const paused = names.filter(looksHealthy).length >= k ? names : names.filter((name) => !looksHealthy(name));
+  const pauses = paused.map((name) => [name, nextPause(ctx, name, looksHealthy(name))] as const);
+  ctx.live = { ...ctx.live, syncPauses: { ...ctx.live.syncPauses, ...Object.fromEntries(pauses) } };
+  emit(ctx, { kind: "acknowledgements-missed", member: primary, members: paused, forMs: waitMs });
+  return true;
+}
+
+/** A replica whose reports show its fault needs no pause the first time, because they also show when it is over. */
+function nextPause({ durable, live }: StepContext, name: MemberName, looksHealthy: boolean): SyncPause {
+  const last = live.syncPauses[name];
+  const isRepeated = last !== undefined && live.at - last.at - last.forMs < PROBATION_MS + durable.settings.degradeMs;
+  const forMs = Math.min(Math.max(PAUSE_MS.first, isRepeated ? 2 * last.forMs : 0), PAUSE_MS.longest);
+  return { at: live.at, forMs: looksHealthy || isRepeated ? forMs : 0 };
+}
+
+/** Whether a replica has acknowledged nothing, and has not polled since the end of its pause. Spec: SYNC-11 */
+export function isPaused(state: ClusterState, name: MemberName): boolean {
+  const pause = state.live.syncPauses[name];
+  if (!pause || !isDegrading(state)) return false;
+  return (state.live.hosts[name]?.handledAt ?? 0) <= pause.at + pause.forMs;
+}
+
+/**
+ * Whether a replica may join the sync set. One that is still catching up would make every commit wait until it is done.
+ * Spec: SYNC-11
+ */
+export function mayJoinSet(state: ClusterState, name: MemberName): boolean {
+  return !isDegrading(state) || isCloseBehind(state, name);
+}
+
+/**
+ * Whether a member is out of service only because a timeout has passed: its agent is silent, or its position stands
+ * still. Its server may be acknowledging all the same.
+ */
+export function isOnlyTimedOut(state: ClusterState, name: MemberName): boolean {
+  const record = state.durable.members[name];
+  if (record?.role !== "replica" || record.neverPrimary || record.replicator !== undefined) return false;
+  const { kind } = record.reason;
+  const isTimedOut = record.state === "online" || kind === "manager-stopped" || kind === "not-replicating";
+  return isTimedOut && !isRejoinPlanned(state, name);
+}
+
+/** Tells the primary's agent for how long its commits may wait, so that it terminates none that would soon succeed. */
+export function buildDegradeLimit(state: ClusterState, host: MemberName): Pick<Reply, "degradeMs"> {
+  const isTold = isDegrading(state) && host === activePrimary(state) && reportsAckWaits(state, host);
+  return isTold ? { degradeMs: state.durable.settings.degradeMs } : {};
+}

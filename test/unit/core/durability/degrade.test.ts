@@ -1,0 +1,255 @@
+/** With `degrade`, the primary's acknowledgements decide when commits stop waiting for a replica. */
+import { describe, expect, test } from "vitest";
+import type { SyncPolicy } from "#shared/core/cluster/state.ts";
+import { durabilityProblem } from "#shared/core/cluster/problems/dataservice.ts";
+import { nextDeadline } from "#shared/core/cluster/step.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { ask, type Cluster, MEMBERS, pass, poll, type PollPatch, send, setDurable } from "../builders.ts";
+import { endOf, listen, reasonsOf, refusalOf } from "../listening.ts";
+import { restartCoordinator, say } from "../living.ts";
+import { round, synchronous, talk } from "../synchronous.ts";
+import { at } from "../writing.ts";
+
+const { degradeMs } = DEFAULT_SETTINGS;
+const START = 0x3000000;
+
+/** db1 and these replicas, with agents of this version, and a sync set that has worked. */
+function dataservice(replicas: string[], policy: Partial<SyncPolicy> = {}): Cluster {
+  const cluster = synchronous({ onLoss: "degrade", ...policy });
+  for (const name of MEMBERS) say(cluster, name, { protocol: PROTOCOL_VERSION });
+  for (const name of MEMBERS.filter((each) => each !== "db1" && !replicas.includes(each)))
+    ask(cluster, { kind: "datasource-shun", member: name });
+  round(cluster);
+  round(cluster);
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, silentMs: 22_000 } });
+  expect(cluster.state.durable.syncSets).toHaveLength(1);
+  return cluster;
+}
+
+const pair = (policy: Partial<SyncPolicy> = {}) => dataservice(["db2"], policy);
+
+function primarySet({ state }: Cluster) {
+  const { k, members } = state.durable.syncTold["db1"] ?? {};
+  return { k, members };
+}
+const PROTECTED = { k: 1, members: ["db2"] };
+const UNPROTECTED = { k: 0, members: [] };
+
+/** Each second the primary polls, and then every member that is not null in `says`. */
+function seconds(cluster: Cluster, count: number, says: (second: number) => Record<string, PollPatch | null>): void {
+  for (let second = 1; second <= count; second += 1) {
+    pass(cluster, 1_000);
+    const patches = says(second);
+    for (const name of MEMBERS) if (patches[name] !== null) talk(cluster, name, patches[name]);
+  }
+}
+
+const waiting = (ms?: number): PollPatch => ({ server: { health: { ...UNKNOWN_HEALTH, ackWaitMs: ms } } });
+
+/** Commits wait for this many seconds, while the replicas say `others`. */
+function block(cluster: Cluster, count: number, others: Record<string, PollPatch | null> = {}): void {
+  seconds(cluster, count, (second) => ({ ...others, db1: waiting(second * 1_000) }));
+  say(cluster, "db1", waiting());
+}
+
+// Spec: SYNC-10
+describe("commits stop waiting after degrade_ms", () => {
+  test.each<[string, PollPatch | null]>([
+    ["is lost", null],
+    ["streams and has all the log", {}],
+    ["streams and receives nothing", at(START - 0x100)],
+  ])("for a replica that %s", (_, db2) => {
+    const [early, due] = [pair(), pair()];
+    block(early, degradeMs / 1_000 - 1, { db2 });
+    expect(primarySet(early)).toEqual(PROTECTED);
+    block(due, degradeMs / 1_000, { db2 });
+    expect(primarySet(due)).toEqual(UNPROTECTED);
+  });
+
+  test("in MAINTENANCE, where a lost replica stays ONLINE", () => {
+    const cluster = pair();
+    ask(cluster, { kind: "set-policy", policy: "maintenance" });
+    block(cluster, 12, { db2: null });
+    seconds(cluster, 30, () => ({ db2: null }));
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+
+  test("during a switch", () => {
+    const cluster = pair();
+    expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("accepted");
+    block(cluster, 12);
+    expect(cluster.state.durable.plan?.kind).toBe("switch");
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+
+  test("at the first poll that a restarted coordinator gets", () => {
+    const cluster = pair();
+    restartCoordinator(cluster);
+    poll(cluster, "db1", waiting(degradeMs));
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+
+  test("for the replica at fault only, if another one has everything", () => {
+    const cluster = dataservice(["db2", "db3"], { k: 2 });
+    block(cluster, 12, { db3: null });
+    poll(cluster, "db1", waiting(degradeMs + 100));
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+  });
+
+  test("only on a report of the primary, which is asked to poll at that time", () => {
+    const cluster = pair();
+    poll(cluster, "db1", waiting(degradeMs - 300));
+    expect(nextDeadline(cluster.state)).toBe(cluster.atMs + 300);
+    pass(cluster, 400);
+    send(cluster, { kind: "tick" });
+    poll(cluster, "db2");
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+  });
+
+  test("and ls says so meanwhile, without advising a change of the durability", () => {
+    const cluster = pair();
+    block(cluster, 3);
+    expect(durabilityProblem(cluster.state)).toMatchObject({
+      code: "commits-wait",
+      detail: "Each commit waits for 1 of db2, and too few acknowledgements arrive.",
+      remedy: expect.stringContaining("Commits continue by themselves after 12 s."),
+    });
+    expect(durabilityProblem(cluster.state)?.remedy).not.toContain("set durability");
+  });
+
+  test("but never with block", () => {
+    const cluster = pair({ onLoss: "block" });
+    const told = listen(cluster);
+    block(cluster, 60, { db2: null });
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+    expect(reasonsOf(told, "acknowledgements-missed")).toEqual([]);
+  });
+
+  test("and a lost replica can then no longer be elected", () => {
+    const cluster = pair();
+    block(cluster, 13, { db2: null });
+    expect(cluster.state.durable.electorate.members).toEqual(["db1"]);
+  });
+
+  test("and the primary's agent is told that time, unless it is too old to read it", () => {
+    const cluster = pair();
+    expect(poll(cluster, "db1").answer).toMatchObject({ reply: { degradeMs } });
+    expect(poll(cluster, "db1", { protocol: 6 }).answer).not.toHaveProperty("reply.degradeMs");
+  });
+});
+
+describe("set durability sync 1 degrade", () => {
+  const command = { kind: "set-durability", sync: { k: 1, onLoss: "degrade" } } as const;
+
+  test("succeeds while the replica is lost, as soon as commits continue", () => {
+    const cluster = pair({ onLoss: "block" });
+    const told = listen(cluster);
+    seconds(cluster, 30, (second) => ({ db1: waiting(second * 1_000), db2: null }));
+    ask(cluster, command);
+    seconds(cluster, 3, () => ({ db2: null }));
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+    expect(endOf(told, "set-durability")).toBe("succeeded");
+  });
+
+  test("from async is given up after degrade_ms if the replica acknowledges nothing", () => {
+    const cluster = pair();
+    ask(cluster, { kind: "set-durability", sync: null });
+    round(cluster);
+    const told = listen(cluster);
+    ask(cluster, command);
+    say(cluster, "db1", at(START + 0x100));
+    block(cluster, 12);
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+    expect(endOf(told, "set-durability")).toBe("too-few-replicas");
+  });
+});
+
+test("block is refused while commits continue unprotected, because they would go on doing so", () => {
+  const command = { kind: "set-durability", sync: { k: 1, onLoss: "block" } } as const;
+  const cluster = pair();
+  block(cluster, 12, { db2: null });
+  expect(refusalOf(ask(cluster, command))).toBe("target-not-eligible");
+  seconds(cluster, 5, () => ({}));
+  expect(refusalOf(ask(cluster, command))).toBe("accepted");
+});
+
+// Spec: SYNC-10
+describe("a replica whose agent is silent", () => {
+  test("keeps protecting commits while it acknowledges them", () => {
+    const cluster = pair();
+    const told = listen(cluster);
+    seconds(cluster, 60, () => ({ db2: null }));
+    restartCoordinator(cluster);
+    seconds(cluster, 60, () => ({ db2: null }));
+    expect(cluster.state.durable.members["db2"]?.state).toBe("failed");
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+    expect(reasonsOf(told, "sync-degraded")).toEqual([]);
+    expect(durabilityProblem(cluster.state)).toBeNull();
+    block(cluster, 12, { db2: null });
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+
+  test("leaves the set after silent_ms if the primary's agent is too old to measure the wait", () => {
+    const cluster = pair();
+    seconds(cluster, 23, () => ({ db1: { protocol: 6 }, db2: null }));
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+});
+
+// Spec: SYNC-11
+describe("a replica returns to the sync set", () => {
+  test("only when it has caught up", () => {
+    const cluster = pair();
+    say(cluster, "db1", at(START + 100_000));
+    block(cluster, 12, { db2: null });
+    seconds(cluster, 60, (second) => ({ db2: at(START + second * 1_000) }));
+    expect(cluster.state.durable.members["db2"]?.state).toBe("online");
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+    seconds(cluster, 2, () => ({ db2: at(START + 100_000) }));
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+  });
+
+  test("if it stays just behind a primary that keeps writing", () => {
+    const cluster = pair();
+    block(cluster, 12, { db2: null });
+    seconds(cluster, 4, (second) => ({ db1: at(START + second * 1_000), db2: at(START + second * 1_000 - 200) }));
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+  });
+
+  test("after pauses that double, if it looks healthy and acknowledges nothing", () => {
+    const cluster = pair();
+    for (const pause of [30, 60, 120]) {
+      block(cluster, 12);
+      seconds(cluster, pause, () => ({}));
+      expect(primarySet(cluster)).toEqual(UNPROTECTED);
+      seconds(cluster, 1, () => ({}));
+      expect(primarySet(cluster)).toEqual(PROTECTED);
+    }
+  });
+
+  test("at once if the operator sets the durability again", () => {
+    const cluster = pair();
+    block(cluster, 12);
+    seconds(cluster, 2, () => ({}));
+    expect(durabilityProblem(cluster.state)).toMatchObject({ commands: ["set durability sync 1 degrade"] });
+    ask(cluster, { kind: "set-durability", sync: { k: 1, onLoss: "degrade" } });
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+  });
+});
+
+describe.each([
+  { kind: "datasource-provision", member: "db2", from: null },
+  { kind: "replicator-offline", member: "db2" },
+] as const)("$kind of the only replica", (command) => {
+  test("is refused with block", () => {
+    expect(refusalOf(ask(pair({ onLoss: "block" }), command))).toBe("wrong-state");
+  });
+
+  test("is allowed with degrade, and commits do not wait for it", () => {
+    const cluster = pair();
+    expect(ask(cluster, command).answer.kind).not.toBe("refused");
+    expect(primarySet(cluster)).toEqual(UNPROTECTED);
+  });
+});
