@@ -28,7 +28,8 @@ const OBSERVATION = { freshMs: 20, timeoutMs: 50 };
 const OBSERVATION_AFTER_NUDGE = { freshMs: 60, timeoutMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
-const RECENT_MS = 30_000;
+/** For how long the interval at rest is remembered. That outlasts the quick polls of any one wait. */
+const RECENT_MS = 90_000;
 /** A poll through the peers is several requests. Once that has not helped for `afterMs`, only one poll in `oneIn` is. */
 const RARE_DETOURS = { afterMs: 600_000, oneIn: 4 };
 /** After a late reply, the next one is awaited for this multiple of its delay, before the poll counts as lost. */
