@@ -1,6 +1,7 @@
 /** Failovers and switches whose reports are hard to get right. The checker compares every report with the client's history. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import { DATASERVICE } from "../../../support/harness/cluster.ts";
 import { type Case, type Fault, Finding } from "../case.ts";
 import type { Testbed } from "../testbed.ts";
@@ -76,8 +77,10 @@ async function killWithoutCoordinator(testbed: Testbed): Promise<Fault> {
   const verify = async (): Promise<void> => {
     const { fromWallMs = 0 } = (await lastIncident(testbed, primary)) ?? {};
     const later = historyOf(writer).filter(({ wallMs }) => wallMs > fromWallMs && wallMs < killedWallMs);
-    // The client writes five times a second.
-    if (later.length > 15) throw new Finding(`the old primary acknowledged ${later.length} writes during the incident`);
+    // The client writes five times a second, and the coordinator knows the time only to one poll.
+    const { pollMs } = TIMINGS[testbed.shape.isPair ? "economy" : "default"];
+    if (later.length > (pollMs + 2_000) / 200)
+      throw new Finding(`the old primary acknowledged ${later.length} writes during the incident`);
   };
   return { verify };
 }
