@@ -74,7 +74,8 @@ export function successionProblem(state: ClusterState): Problem | null {
   if (!wait) return problem;
   const waitLeftMs = wait.leftMs === null ? null : Math.max(1, Math.ceil(wait.leftMs / 1_000)) * 1_000;
   const facts = { ...problem.facts, waitingFor: wait.what, waitLeftMs };
-  return { ...problem, detail: `${problem.detail} ${describeWait(wait.what, waitLeftMs)}`, facts };
+  const renewal = wait.isForPromise ? " A primary that still runs keeps renewing it." : "";
+  return { ...problem, detail: `${problem.detail} ${describeWait(wait.what, waitLeftMs)}${renewal}`, facts };
 }
 
 function findPhaseProblem(state: ClusterState): Problem | null {
