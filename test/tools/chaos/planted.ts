@@ -123,7 +123,11 @@ const ANY_PROBLEM_IS_AN_OUTAGE = {
 
 const ECONOMY_POLLS_OFTEN = { file: "shared/domain/timing.ts", search: "pollMs: 6_000,", replace: "pollMs: 1_000," };
 
-const DEGRADES_LATE = { file: "shared/domain/timing.ts", search: "silentMs: 22_000,", replace: "silentMs: 28_000," };
+const DEGRADES_LATE = {
+  file: "shared/domain/settings.ts",
+  search: 'degradeMs: {\n    type: "duration",\n    default: 12_000,',
+  replace: 'degradeMs: {\n    type: "duration",\n    default: 25_000,',
+};
 
 const onPair = (patch: Omit<Patch, "id">, episode: string): Planted => ({
   patches: [patch],
