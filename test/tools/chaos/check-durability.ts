@@ -7,6 +7,9 @@ const MAX_DEGRADE_MS = 12_000 + 3_000;
 /** These leave every disk intact, and every host running and reachable. */
 const OF_SERVERS_ONLY = new Set(["kill-server", "slow-crash", "sigterm", "switch", "backup", "verify", "evict"]);
 
+const isDegraded = ({ problems }: { problems: string[] }): boolean =>
+  problems.some((problem) => problem.startsWith("sync-degraded:"));
+
 /** With `degrade`, whatever keeps the replica from acknowledging, while nothing is wrong with the primary or the coordinator. */
 export function longCommitWaits(history: readonly Entry[]): string[] {
   const [start] = entriesOf(history, "start");
@@ -38,10 +41,21 @@ export function needlessLosses(history: readonly Entry[], lost: readonly Write[]
     );
 }
 
+/** With `degrade` a commit may be lost only if the page has shown it as unprotected, and its server's host has then failed. */
+export function isUnprotectedLoss(history: readonly Entry[], { server, atMs }: Write): boolean {
+  const shown = entriesOf(history, "headline").findLast((headline) => headline.atMs <= atMs);
+  const endMs = entriesOf(history, "well").find((well) => well.atMs > atMs)?.atMs ?? Infinity;
+  const isAway = listEpisodeFaults(history, atMs, endMs).some(
+    ({ fault, host, role, toMs }) =>
+      role === "primary" && [host, UNKNOWN_SERVER].includes(server) && toMs > atMs && !OF_SERVERS_ONLY.has(fault),
+  );
+  return isAway && shown !== undefined && isDegraded(shown);
+}
+
 /** A replica that replicates protects the commits, also while it cannot reach the coordinator itself. */
 export function needlessDegrades(history: readonly Entry[]): string[] {
   return entriesOf(history, "headline")
-    .filter(({ problems }) => problems.some((problem) => problem.startsWith("sync-degraded:")))
+    .filter(isDegraded)
     .filter(({ atMs }) => {
       const faults = listEpisodeFaults(history, atMs);
       return (

@@ -29,12 +29,12 @@ function page(at: number, tone: string, headline = "", problems: string[] = []):
 }
 
 /** Returns the details of one check's violations. The rows `lost` are on no member in the end. */
-function judge(check: Check, parts: (Entry | Entry[])[], lost: number[] = []): string {
+function judge(check: Check, parts: (Entry | Entry[])[], lost: number[] = [], mayLose = true): string {
   const entries = parts.flat();
   const ids = entries.flatMap((entry) => (entry.kind === "write" && !lost.includes(entry.id) ? entry.id : []));
   const pair = { pollMs: 6_000, silentMs: 22_000 };
   const history: Entry[] = [
-    { kind: "start", engine: "postgres", seed: 1, time: "", members: MEMBERS, boundMs: 60_000, mayLose: true, pair },
+    { kind: "start", engine: "postgres", seed: 1, time: "", members: MEMBERS, boundMs: 60_000, mayLose, pair },
     ...entries,
     { kind: "end", atMs: END * 1_000, online: MEMBERS },
     ...MEMBERS.map((server): Entry => ({ kind: "rows", server, ids, checksums: {} })),
@@ -158,6 +158,16 @@ describe("with no writes from second 50 to 70", () => {
     ],
   ])("an asynchronous row is lost %s", (_, verdict, parts) => {
     expect(judge("lost-write", [...OUTAGE, ...parts], [49_500])).toMatch(verdict);
+  });
+
+  const degraded = page(49, "good", "", ["sync-degraded: "]);
+
+  test.each<Case>([
+    ["while degraded, with its host", PASSES, [degraded, fault("power-off", "primary", 50, 90)]],
+    ["while degraded, with its disk intact", /1 acknowledged rows/, [degraded, fault("slow-crash", "primary", 50, 60)]],
+    ["while protected", /1 acknowledged rows/, [page(49, "good"), fault("power-off", "primary", 50, 90)]],
+  ])("a synchronous row is lost %s", (_, verdict, parts) => {
+    expect(judge("lost-write", [...OUTAGE, ...parts], [49_500], false)).toMatch(verdict);
   });
 });
 

@@ -1,4 +1,5 @@
 /** Judges the reads through the connector's writers' port. */
+import { isUnprotectedLoss } from "./check-durability.ts";
 import { clockOf, entriesOf, type Entry, type Miss, type Write } from "./history.ts";
 
 interface StaleRead {
@@ -20,7 +21,7 @@ export function staleReads(history: readonly Entry[]): StaleRead[] {
   return entriesOf(history, "miss").flatMap((miss) => {
     const write = writes.get(miss.id);
     if (!write || write.atMs > miss.sentMs) return [];
-    return mayLose && !survivors.has(miss.id) ? [] : { miss, write };
+    return (mayLose || isUnprotectedLoss(history, write)) && !survivors.has(miss.id) ? [] : { miss, write };
   });
 }
 

@@ -2,7 +2,7 @@
 import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
-import { longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
+import { isUnprotectedLoss, longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
 import { wrongForecasts } from "./check-forecasts.ts";
 import { wrongReports } from "./check-incidents.ts";
 import { falseAlarms, wrongHeadlines } from "./check-page.ts";
@@ -15,8 +15,8 @@ import { listAbsences } from "./spans.ts";
 /**
  * When each check fails:
  *
- * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2). Asynchronous replication may lose one
- *   only if its disk was away
+ * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2). A row that was asynchronous or
+ *   degraded may be lost only if its disk was away
  * - `two-writers`: a server acknowledges a write that was sent after its successor had acknowledged one (G1)
  * - `stale-read`: a read through the writers' port misses a row that was acknowledged before it was sent, unless
  *   asynchronous replication has lost that row (G9)
@@ -82,13 +82,14 @@ const LONGEST_DELAY_MS = 60_000;
 export function violationsOf(history: readonly Entry[]): Violation[] {
   const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
   const lost = lostWrites(history);
-  const first = lost
-    .slice(0, entriesOf(history, "start")[0]?.mayLose ? 0 : 1)
-    .map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
+  const forbidden = entriesOf(history, "start")[0]?.mayLose
+    ? []
+    : lost.filter((write) => !isUnprotectedLoss(history, write));
+  const first = forbidden.slice(0, 1).map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
   return [
     ...as(
       "lost-write",
-      first.map((row) => `${lost.length} acknowledged rows are missing; the first is ${row}`),
+      first.map((row) => `${forbidden.length} acknowledged rows are missing; the first is ${row}`),
     ),
     ...as("lost-write", entriesOf(history, "start")[0]?.mayLose ? needlessLosses(history, lost) : []),
     ...as("two-writers", twoWriters(history)),
