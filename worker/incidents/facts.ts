@@ -7,6 +7,7 @@ import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { isLogReset } from "#shared/core/cluster/identity/lost-log.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { hasReached } from "#shared/domain/position.ts";
 import { eventText } from "../object/events.ts";
 import { hasFilters, recordSuccessor } from "./doubts.ts";
 import { computeCoarsenessMs } from "./log-activity.ts";
@@ -61,11 +62,11 @@ export function beginRecord(
   last: ClusterState,
   now: ClusterState,
 ): IncidentRecord {
-  const { reigns, settings } = last.durable;
+  const { reigns } = last.durable;
   const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
+  const { place, startedWallMs = 0 } = last.durable.identities[member] ?? {};
   const hosts = Object.values(last.live.hosts);
-  // The position in a poll comes from the probe before it, so it can be older than the poll.
-  const marginMs = settings.pollMs + settings.pollTimeoutMs;
+  const marginMs = computeReportAgeMs(last);
   const fresh = hosts.flatMap(({ poll, replay }) =>
     replay?.epoch === epoch && replay.freshAt !== null
       ? [[poll.host, toWallTime(replay.freshAt, last) - marginMs] as const]
@@ -87,11 +88,29 @@ export function beginRecord(
     safeWallMs: mintedWallMs,
     assurance: null,
     doubts: [],
-    bootId: parseBootId(last.durable.identities[member]?.place),
+    bootId: parseBootId(place),
+    ...(startedWallMs > toWallTime(sinceAt, now) && { isBootUnknown: true }),
     ...(hasFilters(last, member) && { filteredOn: member }),
     sessions: { open: targets.reduce((sum, { active }) => sum + active, 0) },
     timeline: [],
   };
+}
+
+/** The position in a poll comes from the probe before it, so it can be older than the poll by this much. */
+function computeReportAgeMs({ durable: { settings } }: ClusterState): number {
+  return settings.pollMs + settings.pollTimeoutMs;
+}
+
+/**
+ * Records which replicas have the position that was stored with the primary's lease. A restarted coordinator knows
+ * nothing else about how current they were, and would put all writes of the epoch in doubt.
+ */
+export function recordLeasedPosition(record: IncidentRecord, state: ClusterState): void {
+  const { lease, live } = state;
+  if (lease?.epoch !== record.epoch || !lease.position || lease.grantedWallMs === 0) return;
+  for (const [name, { poll }] of Object.entries(live.hosts))
+    if (name !== record.member && poll.server?.position && hasReached(poll.server.position, lease.position))
+      record.freshWallMs[name] ??= lease.grantedWallMs - computeReportAgeMs(state);
 }
 
 /** Adds the events of this step to the incident that is in progress. */

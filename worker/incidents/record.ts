@@ -83,6 +83,8 @@ export interface IncidentRecord {
   /** The boot id of the old primary's host, to detect a reboot. It becomes null once its agent has reported again. */
   bootId: string | null;
   hasRebooted?: boolean;
+  /** Its agent had been started again before the incident was noticed, so `bootId` may be that of a later boot. */
+  isBootUnknown?: boolean;
   /** Another host has taken over the member's name, so polls under that name are no evidence about this incident. */
   wasReplaced?: boolean;
   hasAgentRestarted?: boolean;

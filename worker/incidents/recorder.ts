@@ -15,6 +15,7 @@ import {
   recordEvents,
   recordEvidence,
   recordLastWrite,
+  recordLeasedPosition,
   toWallTime,
   widenRecord,
 } from "./facts.ts";
@@ -163,6 +164,7 @@ export class IncidentRecorder {
     const open = newest?.toWallMs === null ? newest : undefined;
     this.#update(open, (record) => {
       recordLastWrite(record, state);
+      recordLeasedPosition(record, { ...before, live: state.live });
       recordEvents(record, step);
       const mayHaveWritten = this.#mayHaveWritten(record, before, state);
       // After a long pause between polls, the end may have come earlier than it was seen.

@@ -189,7 +189,7 @@ function listUnknowns(record: IncidentRecord, unobservedMs: number): string[] {
   const { member, cause, isAtMost, bootId, fencedWallMs, hasAgentRestarted } = record;
   const isUnexplained = listEvidence(record).length === 0;
   const suspects =
-    bootId === null && fencedWallMs !== null
+    bootId === null && fencedWallMs !== null && !record.isBootUnknown
       ? `${hasAgentRestarted ? "its agent was started again, and its log may say why" : "a pause, its network or its agent"}; its host was not rebooted`
       : "its host, its network or its agent";
   const found = [

@@ -189,6 +189,18 @@ it("a loss begins with the incident's window, and its remedy retrieves before it
   expect(problem?.commands).toEqual(["datasource db1 recover", "datasource db1 acknowledge"]);
 });
 
+it("a restarted coordinator does not put the whole epoch's writes in doubt", async () => {
+  const pair = await foundPair({});
+  await rest(pair, 10);
+  const lostMs = Date.now();
+  await evictDurableObject(stub());
+  endStream(pair.members.db2);
+  await roundsUntil(pair, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 1_000 });
+  const { fromWallMs = 0 } = (await report(1)).loss.window ?? {};
+  expect(fromWallMs).toBeLessThan(lostMs - 6_000);
+  expect(fromWallMs).toBeGreaterThan(lostMs - 15_000);
+});
+
 it("a loss stays listed while no member reports, and during a takeover", async () => {
   await loseWrites();
   pass(60_000);
