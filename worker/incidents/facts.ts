@@ -152,13 +152,15 @@ export function recordLastWrite(record: IncidentRecord, state: ClusterState): vo
   const { durable, live } = state;
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};
   if (poll?.logGrewMsAgo === undefined || !record.isAtMost || poll.epochSeen > record.epoch) return;
+  // Agents before protocol version 7 date the growth by the probe that saw it, which can be a poll interval later.
+  const wallMs = toWallTime(sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state), state);
+  if (poll.host === record.member) record.logEndWallMs = wallMs;
   // A synchronous primary's log also grows from commits that still wait for acknowledgement, so its growth does not
   // prove that clients could write.
   if (poll.host === record.member && durable.durability === "sync") return;
   // A replica that was away receives old log when it returns.
-  if ((durable.identities[poll.host]?.startedWallMs ?? 0) > record.fromWallMs) return;
-  // The agent sees the growth only at its next probe.
-  const wallMs = toWallTime(sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state), state);
+  const hasRestarted = (durable.identities[poll.host]?.startedWallMs ?? 0) > record.fromWallMs;
+  if (hasRestarted || wallMs > (record.logEndWallMs ?? Infinity) + TIMING_MARGIN_MS) return;
   if (wallMs > record.fromWallMs) moveStart(record, wallMs);
 }
 

@@ -57,6 +57,8 @@ export interface IncidentRecord {
   epoch: number;
   engine?: EngineName;
   successor: string | null;
+  /** When the old primary's log last grew, if its agent has said so. */
+  logEndWallMs?: number;
   /** When a reign last ended during the incident, or null if none did. */
   fencedWallMs: number | null;
   /** For each replica, a time before which it had all of the primary's commits. */

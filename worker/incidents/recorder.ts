@@ -105,10 +105,20 @@ export class IncidentRecorder {
     const stall = writability.log.takeStall();
     if (stall && records[0]?.toWallMs !== null) this.#recordStall(records, stall, state);
     if (doubtedAt === undefined) return;
-    // A doubt that ends without an incident leaves a gap, as when only the replicas have reported.
     const fromAt = doubtedAt + before.live.originAt - state.live.originAt;
-    const gap = this.#findGap(state, fromAt, writability.suspected?.sinceAt ?? state.live.at);
+    this.#recordRedating(records, state, [fromAt, writability.suspected?.sinceAt ?? state.live.at]);
+  }
+
+  /**
+   * Records that writes were in doubt since `oldAt`, and now are since `newAt`, which is the present if the doubt is
+   * over. A later symptom can show that an incident began earlier. A doubt that ends without an incident leaves a gap.
+   */
+  #recordRedating([newest, previous]: IncidentRecord[], state: ClusterState, [oldAt, newAt]: [number, number]): void {
+    const gap = this.#findGap(state, oldAt, newAt);
     if (gap) this.#addGap(gap);
+    if (newAt >= oldAt || newest?.toWallMs !== null) return;
+    const fromWallMs = Math.max(toWallTime(newAt, state), previous?.toWallMs ?? 0);
+    this.#update(newest, (record) => widenRecord(record, { fromWallMs, toWallMs: state.live.wallMs }));
   }
 
   /**

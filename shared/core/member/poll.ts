@@ -1,6 +1,6 @@
 /** Builds the poll in which a host reports its state to the coordinator. */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
-import { type Clocks, smallestElapsedMs } from "../../domain/clocks.ts";
+import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
 import type { JobRuns } from "../../domain/jobs.ts";
 import {
   type ConnectorReport,
@@ -146,7 +146,7 @@ function buildCommonFields(
     ...(durable.waived && { waived: durable.waived }),
     ...(durable.localReigns && { localReigns: durable.localReigns }),
     ...(unansweredMs !== undefined && { unansweredMs }),
-    ...(unansweredMs !== undefined && logGrew && { logGrewMsAgo: Math.ceil(smallestElapsedMs(logGrew, clocks)) }),
+    ...(unansweredMs !== undefined && logGrew && { logGrewMsAgo: Math.ceil(largestElapsedMs(logGrew, clocks)) }),
     ...(coordinatorsId !== undefined && { coordinatorsId }),
     ...(agentKeys && { agentKeys }),
     ...(jobs && { jobs: unansweredMs === undefined ? jobs : withoutCheck(jobs) }),

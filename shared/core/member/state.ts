@@ -378,6 +378,8 @@ export interface MemberLive {
    * this tells it when.
    */
   logGrew?: Clocks;
+  /** When `view` arrived. */
+  observedAt?: Clocks;
   /** When this process found its server stopped; null once it has decided whether to start it. */
   stoppedSince: Clocks | null;
   /** When promises were last requested. */

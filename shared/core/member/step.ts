@@ -301,7 +301,9 @@ function recordObservation(ctx: StepContext, view: ServerView): void {
   const before = ctx.live.view;
   const isInUse = ctx.phase.kind === "open" || before.receiver.streaming;
   const hasGrown = isInUse && before.position && view.position && before.position.lsn !== view.position.lsn;
-  ctx.live = { ...ctx.live, view, ...(hasGrown && { logGrew: ctx.clocks }) };
+  // The log may have grown right after the previous observation, and the host may have been paused since.
+  const logGrew = ctx.live.observedAt ?? ctx.clocks;
+  ctx.live = { ...ctx.live, view, observedAt: ctx.clocks, ...(hasGrown && { logGrew }) };
   recordSystemId(ctx);
   // A server that is shutting down refuses new sessions. That is reported at once, so that connectors make new clients
   // wait instead.

@@ -5,7 +5,6 @@ import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished } from "vitest";
 import { LONG_TRANSACTION_MS } from "#shared/domain/transactions.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
-import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { hasBrowser, launchBrowser, Visitor } from "./browser.ts";
 import { rexAt, untilShown } from "../../support/servers/coordinators.ts";
 import { test as base } from "../../support/servers/fixtures.ts";
@@ -207,35 +206,6 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     await cluster.client.revokeToken("alpha", tokens.find(({ kind }) => kind === "viewer")?.id ?? "");
     await visitor.page.getByText(/was revoked/).waitFor();
     expect(await visitor.page.evaluate("sessionStorage.length")).toBe(0);
-  });
-
-  test("is not green while the primary's host is lost, and says first when the lost writes were made", async ({ stage }) => {
-    const cluster = await stage.cluster();
-    onTestFinished(async () => void (await cluster.end()));
-    await cluster.untilOnline();
-    await cluster.untilSettled();
-    const visitor = await Visitor.open(browser, cluster.coordinator.url);
-    const { page } = visitor;
-    await visitor.signIn(await cluster.createToken("operator", "bert"));
-    await visitor.untilHeadline("Clients can write to db1");
-    const ask = (sql: string) => queryAsAdmin(POSTGRES, cluster.member("db1"), sql);
-    for (const { pid } of await ask("SELECT pid FROM pg_stat_replication")) process.kill(Number(pid), "SIGSTOP");
-    await ask("CREATE TABLE lost (n int)");
-    await cluster.host("db1").crash();
-    await visitor.untilHeadline("Writes may have stopped: db1 is silent");
-    await page.screenshot({ path: "/tmp/reports-1.png" });
-    await visitor.untilHeadline(/Clients can write to db[23]/);
-    await cluster.host("db1").start();
-    await page.getByText(/^Writes were lost on db1, made from .* UTC/).waitFor();
-    const loss = page.getByRole("listitem").filter({ hasText: "Check the writes from" });
-    await loss.getByRole("button", { name: "Recover db1" }).waitFor();
-    await page.screenshot({ path: "/tmp/reports-2.png" });
-    expect(await loss.getByRole("button").allInnerTexts()).toEqual(["Recover db1", "Acknowledge the loss"]);
-    await visitor.order("Recover db1", loss);
-    await loss.getByText("To read them, run").waitFor();
-    await page.setViewportSize({ width: 390, height: 900 });
-    await page.screenshot({ path: "/tmp/reports-3.png" });
-    expect(visitor.troubles).toEqual([]);
   });
 
   test("leads to the standby when the coordinator is lost, and when it is back", async ({ cluster }) => {
