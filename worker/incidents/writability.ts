@@ -1,7 +1,7 @@
 /**
  * Determines whether clients can write, as far as the coordinator can tell, and since when they cannot. A late poll
  * alone proves nothing. But if the WAL or binary log was growing steadily and stops at the same moment, writes have
- * stopped too.
+ * stopped too. A wait for replicas is timed by the primary's agent, because waiting commits make the log grow too.
  *
  * An incident is dated back to its first symptom, or to the last write that a member has seen, and is called an upper
  * bound if clients may have written meanwhile. Time of which the coordinator can tell nothing is stated apart.
@@ -28,6 +28,8 @@ interface Symptom {
   sinceAt: number;
   /** Whether this symptom alone proves that nobody can write. */
   isProof: boolean;
+  /** The primary's agent has timed it, so the log is not needed to date it. */
+  isMeasured?: boolean;
   /** Some clients may still be able to write. */
   isAtMost?: boolean;
 }
@@ -69,8 +71,12 @@ export class Writability {
     // A synchronous primary's log also grows from commits that still wait for acknowledgement. Only its replicas' logs
     // show what was acknowledged.
     const trustsPrimary =
-      durability !== "sync" || polled?.poll.server?.sync?.k === 0 || symptom?.cause === "commits-wait";
-    if (polled && (polled.poll.host === primary ? trustsPrimary : isFollowing(polled, primary)))
+      durability !== "sync" ||
+      polled?.poll.server?.sync?.k === 0 ||
+      (symptom?.cause === "commits-wait" && !symptom.isMeasured);
+    // A primary that has closed can be ahead of a replica that reported first, which is no growth.
+    const isOpen = polled?.poll.server?.phase === "open";
+    if (polled && (polled.poll.host === primary ? trustsPrimary && isOpen : isFollowing(polled, primary)))
       this.log.recordPoll(state, polled);
     const disturbance = closed ?? symptom?.cause ?? (polled && isDisturbed(before, state, polled) ? "disturbed" : null);
     if (disturbance !== null) this.log.recordDisturbance(at, disturbance);
@@ -81,6 +87,8 @@ export class Writability {
     const since = { sinceAt: at, isAtMost: false, ...this.#suspected };
     if (closed !== null) return { ...since, cause: closed };
     if (!isAnyReporting) return "unknown";
+    if (symptom?.isMeasured)
+      return (this.#suspected = { cause: symptom.cause, sinceAt: symptom.sinceAt, isAtMost: false });
     if (symptom) return this.#evaluateSymptom(state, symptom, since);
     this.#suspected = null;
     this.#confirmedAt = hosts[primary ?? ""]?.handledAt ?? at;
@@ -154,7 +162,7 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
   const server = host?.poll.server;
   if (!host || !server || !isOnTime(state, host))
     return { cause: "agent-silent", sinceAt: host?.handledAt ?? at, isProof: false };
-  const { commitWaitMs, acceptWaitMs, noSpaceMs } = server.health;
+  const { commitWaitMs, acceptWaitMs, ackWaitMs, noSpaceMs } = server.health;
   if (server.report.state === "stopped") return { cause: "server-died", sinceAt: host.handledAt, isProof: true };
   // A coordinator that is taking over ends no reign, so it can hear of a primary that has already closed.
   if (server.phase === "fencing" || server.phase === "closed")
@@ -168,6 +176,14 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
   ] as const;
   const [cause, ms] = waits.find(([, each]) => each) ?? [];
   if (cause && ms) return { cause, sinceAt: host.handledAt - ms, isProof: (commitWaitMs ?? 0) >= COMMIT_HANG_MS };
+  // The agent's timer starts at the first probe that sees the wait.
+  if (ackWaitMs)
+    return {
+      cause: "commits-wait",
+      sinceAt: host.handledAt - ackWaitMs - LATE_POLL_MS,
+      isProof: true,
+      isMeasured: true,
+    };
   return server.report.state === "running"
     ? null
     : { cause: "unresponsive", sinceAt: host.unanswered?.from ?? at, isProof: false };
