@@ -143,7 +143,11 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   const isWaiting = isMeasured && set.k > 0 && getAckWaitMs(state, primary) > 0;
   if (isWaiting || facts.streaming.length + silent.length < set.k)
     return buildProblem(PRIMARY_PROBLEMS, "commits-wait", facts);
-  return set.k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
+  // Protection is back only when the replicas have the commits that were acknowledged under the lowered set. Spec: SYNC-1
+  const stored = isDegrading(state) ? state.durable.syncSets : [];
+  const k = Math.min(set.k, ...stored.map((each) => each.k));
+  const behind = k < set.k ? set.members : facts.behind;
+  return k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", { ...facts, k, behind }) : null;
 }
 
 /** A replica with several GTID domains has no position, but still acknowledges commits. */

@@ -211,6 +211,16 @@ describe("a replica returns to the sync set", () => {
     expect(primarySet(cluster)).toEqual(PROTECTED);
   });
 
+  test("and ls reports the lost protection until the primary uses that set", () => {
+    const cluster = pair();
+    block(cluster, 12, { db2: null });
+    for (let second = 0; second < 5 && primarySet(cluster).k === 0; second += 1) seconds(cluster, 1, () => ({}));
+    expect(primarySet(cluster)).toEqual(PROTECTED);
+    expect(durabilityProblem(cluster.state)).toMatchObject({ code: "sync-degraded", facts: { k: 0 } });
+    seconds(cluster, 3, () => ({}));
+    expect(durabilityProblem(cluster.state)).toBeNull();
+  });
+
   test("if it stays just behind a primary that keeps writing", () => {
     const cluster = pair();
     block(cluster, 12, { db2: null });
