@@ -1,6 +1,6 @@
 /**
  * Measures for how long a primary's commits have had to wait for replicas, while none was acknowledged. With `degrade`
- * the coordinator ends that wait. Spec: SYNC-10
+ * the coordinator ends that wait. Spec: SYNC-13
  */
 import { MIN_ACK_WAIT_MS, type ServerHealth } from "#shared/domain/messages.ts";
 import { awakeMs } from "../os/awake-clock.ts";

@@ -15,6 +15,7 @@ import {
 } from "#shared/core/cluster/state.ts";
 import { NO_FAILOVERS } from "#shared/domain/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
+import { SETTINGS } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
 
@@ -23,10 +24,11 @@ export type StoredState = Omit<DurableState, "reigns">;
 
 /** Formats 1 and 2 stored `autoRejoin` outside of the settings. */
 export function upgradeState({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
+  // Before version 0.7.0, `silentMs` also limited how long commits waited with `degrade`.
+  const degradeMs = Math.max(settingsAfter(MEDIUM_SETTINGS, stored.settings).silentMs, SETTINGS.degradeMs.min ?? 0);
   return {
     ...stored,
-    // Before version 0.7.0, `silentMs` also limited how long commits waited with `degrade`.
-    settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin, degradeMs: stored.settings.silentMs }, stored.settings),
+    settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin, degradeMs }, stored.settings),
     members: mapValues(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
     identities: mapValues(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
     phase: upgradePhase(stored.phase),

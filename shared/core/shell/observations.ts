@@ -6,7 +6,7 @@ import type { ShellHandle, ShellPorts } from "./ports.ts";
 /**
  * A primary whose commits wait for replicas is observed at least this often, however rarely its agent polls. A wait is
  * measured only from the first observation that sees it. This is a little longer than the default poll interval, so that
- * it adds no observation there. Spec: SYNC-10
+ * it adds no observation there. Spec: SYNC-13
  */
 const SYNC_PRIMARY_EVERY_MS = 1_200;
 

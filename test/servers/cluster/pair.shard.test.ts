@@ -34,7 +34,7 @@ async function eventsOf(cluster: RealCluster, kind: string) {
 }
 
 describe.each(ALL_DATABASES)("a pair of $title", (database) => {
-  // Spec: SYNC-10, SYNC-11
+  // Spec: SYNC-13, SYNC-14
   test("stays protected while only the replica's agent is away, and degrades when its server stops acknowledging", async () => {
     const { cluster, writer } = await startPair(database);
     const replica = cluster.host("db2");

@@ -108,7 +108,7 @@ export function catchUpSlowly({ world, random }: FaultPorts, host: Host): void {
 
 /**
  * With `degrade`, fails if a primary completes no commit for much longer than `degradeMs`, although it works and the
- * coordinator hears it. Spec: SYNC-10
+ * coordinator hears it. Spec: SYNC-13
  */
 export function watchDegrade(ports: Omit<FaultPorts, "random">): void {
   const { world, network, coordinator, hosts, checkers, scenario } = ports;

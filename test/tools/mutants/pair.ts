@@ -37,7 +37,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
   },
   {
     id: "degrade-without-report",
-    rule: "SYNC-10",
+    rule: "SYNC-13",
     what: "the sync set is lowered by the coordinator's clock, although the wait may have ended",
     file: DEGRADE,
     search: "k === 0 || hosts[primary]?.handledAt !== at ||",
@@ -46,7 +46,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
   },
   {
     id: "block-degrades",
-    rule: "SYNC-10",
+    rule: "SYNC-13",
     what: "replicas are taken out of the sync set with block too",
     file: DEGRADE,
     search: 'durable.durability === "sync" && durable.syncPolicy.onLoss === "degrade"',
@@ -55,7 +55,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
   },
   {
     id: "silent-agent-degrades",
-    rule: "SYNC-10",
+    rule: "SYNC-13",
     what: "a replica that acknowledges leaves the sync set because its agent is silent",
     file: SYNC,
     search: "if (desired && newest && !isOverdue && mayKeepProtection(ctx, newest, desired)) return;",
@@ -64,7 +64,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
   },
   {
     id: "left-behind-stays-electable",
-    rule: "SYNC-10",
+    rule: "SYNC-13",
     what: "a lost replica stays in the electorate while commits continue without it",
     file: "shared/core/cluster/lease/electorate.ts",
     search: " || isLeftBehind(ctx, name);",
@@ -73,7 +73,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
   },
   {
     id: "joins-while-catching-up",
-    rule: "SYNC-11",
+    rule: "SYNC-14",
     what: "commits wait for a replica that is still catching up",
     file: DEGRADE,
     search: "return !isDegrading(state) || isCloseBehind(state, name);",

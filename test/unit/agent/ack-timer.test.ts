@@ -1,4 +1,4 @@
-// Spec: SYNC-10
+// Spec: SYNC-13
 import { expect, test } from "vitest";
 import { AckTimer } from "../../../agent/engine/ack-timer.ts";
 

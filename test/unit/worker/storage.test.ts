@@ -314,8 +314,10 @@ describe("a state that an earlier version stored", () => {
     expect(upgradeState(old(vacant))).toMatchObject({
       phase: { ...vacant, cause: "retry", welcomed: null },
       commands: { db1: { ...fence, patienceMs: 0 } },
-      settings: MEDIUM_SETTINGS,
+      settings: { ...MEDIUM_SETTINGS, degradeMs: MEDIUM_SETTINGS.silentMs },
     });
+    const economy = { ...(old(vacant) as object), settings: { silentMs: 22_000 } } as never;
+    expect(upgradeState(economy).settings.degradeMs).toBe(22_000);
     const whole = upgradeState(old(collecting));
     expect(whole.phase).toEqual({
       ...collecting,

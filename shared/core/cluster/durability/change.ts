@@ -72,7 +72,7 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequ
   if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
   const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
   setStep(ctx, { op, step: { kind: step } });
-  // This is also how an operator has a paused replica tried again at once. Spec: SYNC-11
+  // This is also how an operator has a paused replica tried again at once. Spec: SYNC-14
   ctx.live = { ...ctx.live, planAt: ctx.live.at, syncPauses: {} };
   return { kind: "accepted", op };
 }

@@ -2,7 +2,7 @@
  * With `degrade`, decides when commits stop waiting for a replica, and when they wait for it again.
  *
  * A replica's own reports cannot decide that. It may stream and acknowledge nothing, or acknowledge while its agent is
- * silent. So the primary's agent measures how long its commits have waited (`ackWaitMs`). Spec: SYNC-10, SYNC-11
+ * silent. So the primary's agent measures how long its commits have waited (`ackWaitMs`). Spec: SYNC-13, SYNC-14
  */
 import type { Reply } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -44,7 +44,7 @@ export function degradeDeadline(state: ClusterState): number | null {
 
 /**
  * Once commits have waited for `degradeMs`, takes the replicas that they wait for out of service as acknowledgers.
- * Returns whether it did. The caller then lowers the sync set. Spec: SYNC-10
+ * Returns whether it did. The caller then lowers the sync set. Spec: SYNC-13
  */
 export function pauseSilentAcknowledgers(ctx: StepContext, { primary, k, members }: OpenSyncSet): boolean {
   const { at, hosts } = ctx.live;
@@ -70,7 +70,7 @@ function nextPause({ durable, live }: StepContext, name: MemberName, looksHealth
   return { at: live.at, forMs: looksHealthy || isRepeated ? forMs : 0 };
 }
 
-/** Whether a replica has acknowledged nothing, and has not polled since the end of its pause. Spec: SYNC-11 */
+/** Whether a replica has acknowledged nothing, and has not polled since the end of its pause. Spec: SYNC-14 */
 export function isPaused(state: ClusterState, name: MemberName): boolean {
   const pause = state.live.syncPauses[name];
   if (!pause || !isDegrading(state)) return false;
@@ -79,7 +79,7 @@ export function isPaused(state: ClusterState, name: MemberName): boolean {
 
 /**
  * Whether a replica may join the sync set. One that is still catching up would make every commit wait until it is done.
- * Spec: SYNC-11
+ * Spec: SYNC-14
  */
 export function mayJoinSet(state: ClusterState, name: MemberName): boolean {
   return !isDegrading(state) || isCloseBehind(state, name);

@@ -504,7 +504,7 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
 /**
  * Whether `degrade` keeps a set that it would have to lower, because the missing replicas may still be acknowledging. If
  * they are not, the primary's agent reports that. Only a set that has worked is kept: the first one of a reign names
- * replicas that were lost long ago. Spec: SYNC-10
+ * replicas that were lost long ago. Spec: SYNC-13
  */
 function mayKeepProtection(ctx: StepContext, present: OpenSyncSet, desired: DesiredSet): boolean {
   if (desired.k >= present.k || present.k > ctx.durable.syncPolicy.k) return false;

@@ -162,7 +162,7 @@ function mustLeave(ctx: StepContext, name: MemberName): boolean {
 
 /**
  * Whether `degrade` has let commits continue without a member whose host seems lost. It must not return after the loss of
- * the primary, and be elected without those commits. Spec: SYNC-10
+ * the primary, and be elected without those commits. Spec: SYNC-13
  */
 function isLeftBehind(ctx: StepContext, name: MemberName): boolean {
   const pausedAt = ctx.live.syncPauses[name]?.at ?? -1;

@@ -54,7 +54,7 @@ function block(cluster: Cluster, count: number, others: Record<string, PollPatch
   say(cluster, "db1", waiting());
 }
 
-// Spec: SYNC-10
+// Spec: SYNC-13
 describe("commits stop waiting after degrade_ms", () => {
   test.each<[string, PollPatch | null]>([
     ["is lost", null],
@@ -175,7 +175,7 @@ test("block is refused while commits continue unprotected, because they would go
   expect(refusalOf(ask(cluster, command))).toBe("accepted");
 });
 
-// Spec: SYNC-10
+// Spec: SYNC-13
 describe("a replica whose agent is silent", () => {
   test("keeps protecting commits while it acknowledges them", () => {
     const cluster = pair();
@@ -198,7 +198,7 @@ describe("a replica whose agent is silent", () => {
   });
 });
 
-// Spec: SYNC-11
+// Spec: SYNC-14
 describe("a replica returns to the sync set", () => {
   test("only when it has caught up", () => {
     const cluster = pair();
