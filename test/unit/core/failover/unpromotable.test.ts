@@ -129,8 +129,10 @@ test("log that only it has is given up only by an operator, and reported", () =>
   killServer(cluster, "db1");
   untilVacant(cluster);
   expect(listProblems(cluster.state)[0]?.commands).toEqual(["failover", "datasource db2 shun"]);
+  // While the old primary's agent reports, its longer log would be awaited too.
+  passWithout(cluster, 11_000, ["db1"]);
   ask(cluster, { kind: "datasource-shun", member: "db2" });
-  liveUntil(cluster, () => activePrimary(cluster.state) === "db3", DB1_STAYS_DOWN);
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db3", { silent: ["db1"] });
   expect(listProblems(cluster.state).map(({ code }) => code)).toContain("writes-lost");
 });
 
