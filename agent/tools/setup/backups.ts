@@ -28,7 +28,8 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
   const configured = readConfigured(host);
   const isJoining = options.join !== undefined;
   const found = configured || isJoining ? await findServer(host, options, configured) : null;
-  if (!found || found.facts.role === "down" || !(isJoining || (configured && readState(configured)?.founded === true)))
+  const isBootstrapped = configured !== null && readState(configured)?.founded === true;
+  if (!found || found.facts.role === "down" || !(isJoining || isBootstrapped))
     throw new SetupError([
       "--backups is for a member that `rex ls` shows ONLINE: run it there, or together with `--join`",
     ]);
@@ -56,7 +57,7 @@ export async function planBackups(host: Host, options: SetupOptions, storage: st
     ? { backup_stanza: name }
     : { ...location, backup_retention_ms: before["backup_retention_ms"] ?? `${RETENTION_DAYS}d` };
   const planRestart = async (): Promise<ChangesAndTasks> =>
-    isPostgres ? archiveRestart(host, found) : { changes: [], tasks: [] };
+    isPostgres ? archiveRestart(host, found, isBootstrapped) : { changes: [], tasks: [] };
   // A joining server is restarted before its agent starts. Later, that would break a replica's copy or move the primary.
   const early = configured ? null : await planRestart();
   const changes = [

@@ -39,7 +39,7 @@ export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): 
 
 export function buildRestartTask(unit: string | null): Task {
   const why =
-    "The server needs one restart before other hosts can replicate from it. Do that when it suits its clients, then run this command again. It needs no join line then";
+    "The server needs one restart for its new settings. Do that when it suits its clients, then run this command again. It needs no join line then";
   return { why, lines: unit === null ? [] : [`systemctl restart ${unit}`], requirement: RESTART };
 }
 

@@ -11,7 +11,7 @@ export interface Task {
   requirement?: string;
 }
 
-/** Marks the task to restart a server so that others can replicate from it. */
+/** Marks the task to restart a server, which puts all of setup's settings into effect. */
 export const RESTART = "restart";
 /** The requirements that such a restart meets, because setup has written their settings. */
 const MET_BY_RESTART = new Set([RESTART, "server-reachable", "archive-mode"]);

@@ -17,6 +17,11 @@ const page = "install/cloudflare.md";
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
 const INSERT = `PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -c 'CREATE TABLE IF NOT EXISTS u (); INSERT INTO u DEFAULT VALUES'`;
 const ECONOMY = { ...DEFAULT_SETTINGS, ...computeTimingChange("economy", DEFAULT_SETTINGS) };
+/** A server that other hosts can reach already, with data and a client. Only its archive needs the restart. */
+const IN_USE = `apt-get install postgresql; cd /
+echo "listen_addresses = '*'" > /etc/postgresql/17/main/conf.d/network.conf; systemctl restart postgresql@17-main
+runuser -u postgres -- psql -c 'CREATE TABLE earlier AS SELECT 42 AS n'
+systemd-run --uid=postgres psql -c 'SELECT pg_sleep(3600)'`;
 const LOCAL_URL = `http://${DESK_ADDRESS}:8787`;
 
 /** `wrangler dev` takes the place of the deployed Worker, and the desk has no ssh. */
@@ -74,6 +79,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     stopReceiver = startReceiver(two);
     await Promise.all([two.desk.checkOut(), two.powerOn()]);
     await two.startS3();
+    await two.at.db1.type(IN_USE);
   }, 1_200_000);
 
   afterAll(async () => {
@@ -82,13 +88,16 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two?.remove();
   });
 
-  test("are ready for production after 14 commands", async () => {
+  test("are ready for production after 16 commands, with one restart", async () => {
     await two.typePage("1.");
     expect(await two.typePage("2.", { only: "desk" })).toContain("--production --timing economy");
-    expect(await two.typePage("3.")).not.toContain("Left to you");
+    const tasks = (await two.typePage("3.")).split("Left to you:\n")[1];
+    expect(tasks).toMatch(/^ +The server needs one restart.*\n +systemctl restart postgresql@17-main.service\n(\n|$)/);
+    expect(await two.typePage("4.")).not.toContain("Left to you");
     expect(await two.typePage("5.")).not.toContain("Left to you");
     await two.typePage("7.");
-    expect(two.commandCount).toBe(14);
+    expect(await two.at.db2.type("cd /; runuser -u postgres -- psql -Atc 'TABLE earlier'")).toBe("42\n");
+    expect(two.commandCount).toBe(16);
     expect(await two.typePage("Check it", { page })).toMatch(/From this host the coordinator (fits|does NOT fit)/);
     expect((await two.settled()).primary.name).toBe("db1");
     expect(await two.typePage("Connect")).toContain(two.at.db1.address);

@@ -11,7 +11,10 @@ const KEEPALIVE = { keepAlive: true, keepAliveInitialDelayMillis: 1_000 };
 
 async function connect(): Promise<{ query: (sql: string) => Promise<unknown>; end: () => Promise<void> }> {
   if (engine !== "postgres")
-    return (await createConnection({ ...login, connectTimeout: CONNECT_MS })).on("error", () => {});
+    return (await createConnection({ ...login, connectTimeout: CONNECT_MS, allowPublicKeyRetrieval: true })).on(
+      "error",
+      () => {},
+    );
   const client = new Client({ ...login, connectionTimeoutMillis: CONNECT_MS, ...KEEPALIVE }).on("error", () => {});
   await client.connect();
   return client;

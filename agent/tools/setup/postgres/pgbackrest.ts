@@ -120,10 +120,16 @@ const STATE_SQL = `
  * Plans the restart that `archive_mode` needs. A restart of the server's unit goes through the agent, which first
  * switches the primary to another member.
  */
-export async function archiveRestart(host: Host, found: FoundServer): Promise<{ changes: Change[]; tasks: Task[] }> {
+export async function archiveRestart(
+  host: Host,
+  found: FoundServer,
+  isBootstrapped: boolean,
+): Promise<{ changes: Change[]; tasks: Task[] }> {
   const [row] = await connectionTo(found.facts).queryOnce(STATE_SQL, QUERY_TIMEOUT_MS);
   if (row?.["is_on"] === true) return { changes: [], tasks: [] };
-  const { changes } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
+  const { changes, tasks } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
+  // The clients of a server that is still alone use no connector yet, so a switch would leave them on a replica.
+  if (!isBootstrapped && found.facts.role === "primary" && found.facts.replicas.length === 0) return { changes, tasks };
   const details =
     found.facts.role === "primary" ? ["Another member becomes the primary first: `rex ls` shows which."] : [];
   const why =
