@@ -7,6 +7,12 @@ const MAX_FORECAST_AGE_MS = 6_000;
 /** From when a silent primary is given up, for the election and a slow promotion. */
 const TAKEOVER_MS = 32_000;
 
+/** A forecast may announce a wait, and is then held to it. */
+function parseWaitMs(detail: string): number {
+  const [, minutes = 0, seconds = 0] = /for up to (?:(\d+) min )?(?:(\d+) s )?more/.exec(detail) ?? [];
+  return (Number(minutes) * 60 + Number(seconds)) * 1_000;
+}
+
 /**
  * Judges the last forecast before each failure, and those that still name a successor while the host is off. A forecast is not judged
  * if something else changes before the outcome, or has changed too recently for the coordinator to know.
@@ -30,7 +36,7 @@ export function wrongForecasts(history: readonly Entry[], heldBackMs: (atMs: num
     // A killed server may be started again, and a host that returns ends the wait by itself.
     const backMs = failure.fault === "power-off" ? toMs : Infinity;
     const judge = ({ atMs, successor, detail }: (typeof forecasts)[number]): string[] => {
-      const dueMs = Math.max(atMs, fromMs) + pair.silentMs + TAKEOVER_MS + heldBackMs(fromMs);
+      const dueMs = Math.max(atMs, fromMs) + pair.silentMs + TAKEOVER_MS + heldBackMs(fromMs) + parseWaitMs(detail);
       const sinceMs = Math.max(startMs, atMs - pair.silentMs);
       if (changes.some((changeMs) => sinceMs <= changeMs && changeMs <= Math.min(nextMs, dueMs))) return [];
       const said = `at ${clockOf(atMs)} \`why\` said "${detail}" ${host} failed at ${clockOf(fromMs)}, and`;

@@ -49,11 +49,11 @@ const BEFORE = writes("db1", 0, 50);
 type Case = [title: string, verdict: RegExp, parts: (Entry | Entry[])[]];
 
 describe("a forecast", () => {
-  const why = (at: number, successor: string | null): Entry => ({
+  const why = (at: number, successor: string | null, detail = ""): Entry => ({
     kind: "forecast",
     atMs: at * 1_000,
     successor,
-    detail: "",
+    detail,
   });
   const [lost, tookOver, returned] = [
     fault("power-off", "primary", 50, 170),
@@ -78,6 +78,8 @@ describe("a forecast", () => {
       /at 1:30/,
       [fault("absent", "coordinator", 20, 60), lost, why(90, "db2"), returned],
     ],
+    ["that announces the wait", PASSES, [lost, why(90, "db2", "Waiting for up to 1 min 30 s more."), returned]],
+    ["that announces too short a wait", /at 1:30/, [lost, why(90, "db2", "Waiting for up to 5 s more."), returned]],
     ["whose primary returns in time", PASSES, [why(49, "db2"), fault("power-off", "primary", 50, 55), returned]],
   ])("%s", (_, verdict, parts) => expect(judge("wrong-forecast", [BEFORE, ...parts])).toMatch(verdict));
 });
