@@ -137,7 +137,7 @@ export function duplicateAgentRemedy(member: string) {
 }
 
 const START_AGENT =
-  "If its host and its agent run, they cannot reach the coordinator, and `rex agent --check` there says why. Otherwise start them.";
+  "Start the agent or its host if it is down. If it runs, it cannot reach the coordinator, and `rex agent --check` there says why.";
 const TWO_AGENTS = (host: string) =>
   `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`;
 
