@@ -1,6 +1,6 @@
 /** Stores the address and the keys of an S3 bucket for the backup tool. They come from the variables that AWS's tools read. */
 import { chmodSync, existsSync, rmSync, statSync } from "node:fs";
-import { basename, dirname } from "node:path";
+import { dirname } from "node:path";
 import { type Change, hostPath, putFile, SetupError, writeFile } from "../../os/file-changes.ts";
 import { type Host, rcloneFile, runAs } from "./host.ts";
 import type { FoundServer } from "./server.ts";
@@ -101,10 +101,12 @@ function planKeys(
   const file = { path, content: `${lines.join("\n")}\n`, mode: 0o600, owner: account };
   const candidate = `${path}.new`;
   const apply = async (): Promise<void> => {
+    // Root's umask may close new directories to the server's account. One that an administrator has closed stays so.
+    const own = [dirname(dirname(path)), dirname(path)].filter(
+      (each) => each === host.configuration || !existsSync(each),
+    );
     putFile({ ...file, path: candidate });
-    // Root's umask may have closed these directories to the server's account.
-    for (let directory = dirname(path); !["etc", ""].includes(basename(directory)); directory = dirname(directory))
-      chmodSync(directory, statSync(directory).mode | 0o055);
+    for (const directory of own) chmodSync(directory, statSync(directory).mode | 0o055);
     try {
       for (const argv of trial(candidate)) {
         const { status, stdout, stderr } = await runAs(host, account.name, argv);
