@@ -7,6 +7,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { Agent, createServer, request as send } from "node:https";
+import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 import { pipeline } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
@@ -34,7 +35,10 @@ const REDIRECT = `table ip relay {
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
 /** The coordinator is on this host, and the hosts verify the relay's certificate, which is the same. */
 const agent = new Agent({ keepAlive: true, timeout: 2_000, rejectUnauthorized: false });
-let pem = readFileSync(pemFile, "utf8");
+/** A joining host takes the CA's certificate from the chain. */
+const readPem = (): string =>
+  [pemFile, join(dirname(pemFile), "ca.pem")].map((file) => readFileSync(file, "utf8")).join("\n");
+let pem = readPem();
 let isLimited = false;
 let count = 0;
 
@@ -63,7 +67,7 @@ const server = createServer({ key: pem, cert: pem, keepAliveTimeout: 400_000 }, 
 
 function followRotation(): void {
   try {
-    const latest = readFileSync(pemFile, "utf8");
+    const latest = readPem();
     if (latest !== pem) server.setSecureContext({ key: latest, cert: latest });
     pem = latest;
   } catch {
