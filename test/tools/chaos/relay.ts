@@ -55,7 +55,9 @@ async function forward(request: IncomingMessage, response: ServerResponse): Prom
   const onward = send({ host, port: COORDINATOR_PORT, method, path, headers, agent }, (answer) => {
     answer.on("error", () => response.destroy());
     setTimeout(() => {
-      pipeline(answer, response.writeHead(answer.statusCode ?? 502, answer.headers), () => {});
+      // An agent may have given up meanwhile.
+      if (response.destroyed) answer.destroy();
+      else pipeline(answer, response.writeHead(answer.statusCode ?? 502, answer.headers), () => {});
     }, roundTripMs / 2);
   });
   request.on("error", () => onward.destroy()).pipe(onward.on("error", () => refuse(503, "Service Unavailable")));
