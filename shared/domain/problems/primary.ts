@@ -186,7 +186,7 @@ export const OUTAGE_PROBLEMS = {
     note: "A member has failed or reported since you accepted the loss. Repeat `failover` to see the new loss.",
   }),
   "members-awaited": siteOutageRow({
-    detail: ({ awaited }) => `${joinWithAnd(awaited)} may hold writes that no running server has.`,
+    detail: ({ awaited }) => `${joinWithAnd(awaited)} may hold writes that no other member has.`,
     remedy: ({ awaited }) =>
       advise`Start ${joinWithAnd(awaited)} if the host is down: its agent starts the server. To stop waiting, and lose those writes, run ${FAILOVER}.`,
     note: "After a power failure or several crashes, the first server that is back may lack the last commits. The wait is `boot_wait_ms`, and longer while a crash recovery advances.",

@@ -124,7 +124,8 @@ test("after a power failure the first to boot does not succeed while another hol
     const { stdout, stderr } = await cluster.rex(["ls"]);
     const screen = (stdout + stderr).replaceAll(/\s+/g, " ");
     expect(screen).toContain("db1 and db3 may hold writes that no other member has");
-    expect(screen).toContain("Start db1 and db3. To stop waiting, run `failover`.");
+    expect(screen).toContain("Start db1 and db3 if the host is down");
+    expect(screen).toContain("To stop waiting, and lose those writes, run `failover`.");
     await Promise.all([db1.startAgent(), db3.startAgent()]);
     await cluster.untilPrimary({ afterEpoch: 1 });
     expect(await ask(cluster.connectorPort, "select n from kept")).toEqual([{ n: 1 }]);
