@@ -575,7 +575,9 @@ function follow(
   const until = step.until ?? getLogEnd(ctx, primary);
   if (until === null) return;
   if (step.until === null) return setStep(ctx, { ...plan, step: { ...step, until } });
-  if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until) && !mustFailForReplay(ctx, name)) {
+  // `until` comes from the primary's last poll, which can be older than the transaction at which replay has stopped.
+  const isStuck = plan.restart ? mustFailForReplay(ctx, name) : hasReplayFailed(ctx, name);
+  if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until) && !isStuck) {
     setState(ctx, name, "online", { kind: "none" });
     emit(ctx, { kind: "recovery-completed", op, member: name }, op);
     return continueWithNextMember(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");

@@ -79,3 +79,10 @@ test("after a refused recovery, ls prints the command that works, and the settin
   expect(new Set(problems.flatMap(({ commands }) => commands))).toEqual(new Set(["datasource db2 provision"]));
   expect(problems.at(-1)?.remedy).toContain('rebuild = "clone" in /etc/interrex/agent.toml on db2');
 });
+
+test("a recovery does not succeed while replay has stopped at a transaction that the primary has not reported yet", () => {
+  const cluster = clusterWith("refuse", DUPLICATE);
+  ask(cluster, { kind: "datasource-recover", member: "db2" });
+  liveUntil(cluster, () => cluster.state.durable.operation === null);
+  expect(cluster.state.durable.members["db2"]?.state).toBe("failed");
+});
