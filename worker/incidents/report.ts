@@ -24,7 +24,7 @@ const CAUSES: Record<IncidentCause, string> = {
   "commit-stalled": "Commits on % hung",
   "commits-wait": "Commits on % waited for a synchronous replica",
   "writes-refused": "% refused writes",
-  disturbed: "Writes on % paused while members were slow or out of reach",
+  disturbed: "Writes on % paused while hosts were slow or out of reach",
   "not-accepting": "% answered no new connection",
   "cut-off": "No replica could reach %",
   "disk-full": "The disk of % was full",

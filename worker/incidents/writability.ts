@@ -51,6 +51,10 @@ export class Writability {
     return this.#suspected;
   }
 
+  get confirmedAt(): number {
+    return this.#confirmedAt;
+  }
+
   /** Records that reports are missing, so that writes may have stopped at any time since they were last confirmed. */
   recordGap(): void {
     this.#suspected ??= { cause: "agent-silent", sinceAt: this.#confirmedAt, isAtMost: true };
@@ -78,7 +82,8 @@ export class Writability {
     const isOpen = polled?.poll.server?.phase === "open";
     if (polled && (polled.poll.host === primary ? trustsPrimary && isOpen : isFollowing(polled, primary)))
       this.log.recordPoll(state, polled);
-    const disturbance = closed ?? symptom?.cause ?? (polled && isDisturbed(before, state, polled) ? "disturbed" : null);
+    const isLate = (polled && isDisturbed(before, state, polled)) || isRouterLate(state);
+    const disturbance = closed ?? symptom?.cause ?? (isLate ? "disturbed" : null);
     if (disturbance !== null) this.log.recordDisturbance(at, disturbance);
 
     // An agent polls at once when its server dies, but a refusal of writes waits for its next poll.
@@ -156,6 +161,14 @@ function isDisturbed(before: ClusterState, state: ClusterState, { poll, handledA
   return isLate || poll.unansweredMs !== undefined || poll.server?.health.upstreamWaitMs !== undefined;
 }
 
+/** Whether a router has just fallen silent. If the log stops growing then, its clients were the ones that wrote. */
+function isRouterLate(state: ClusterState): boolean {
+  const { at, hosts } = state.live;
+  return Object.values(hosts).some(
+    (host) => !host.poll.server && !isOnTime(state, host) && at - host.handledAt < state.durable.settings.silentMs,
+  );
+}
+
 function findPrimarySymptom(state: ClusterState, primary: string): Symptom | null {
   const { at, hosts } = state.live;
   const host = hosts[primary];
@@ -224,8 +237,11 @@ function listMemberHosts({ live }: ClusterState): LiveHost[] {
   return Object.values(live.hosts).filter(({ poll }) => poll.server);
 }
 
-function isOnTime(state: ClusterState, { handledAt, reply }: LiveHost): boolean {
-  return state.live.at - handledAt <= Math.max(maxPollGapMs(state), (reply?.nextPollMs ?? 0) + LATE_POLL_MS);
+function isOnTime(state: ClusterState, { handledAt, reply, poll }: LiveHost): boolean {
+  // An agent that hears no replies waits for each one to time out before it polls again.
+  const timeoutMs = poll.unansweredMs === undefined ? 0 : state.durable.settings.pollTimeoutMs;
+  const gapMs = Math.max(maxPollGapMs(state), (reply?.nextPollMs ?? 0) + LATE_POLL_MS);
+  return state.live.at - handledAt <= gapMs + timeoutMs;
 }
 
 export function maxPollGapMs({ durable }: ClusterState): number {
