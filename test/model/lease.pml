@@ -16,7 +16,7 @@
 #include "common.pml"
 
 /* The bounds of a search. Times are in ticks. */
-byte epochs = 2, listChanges = 0, hasConnector = 0, hasRevocation = 0, hasClockJumps = 0;
+byte epochs = 2, listChanges = 0, hasConnector = 0, hasRevocation = 0, hasClockJumps = 0, hasFirewall = 0, hasReboots = 0;
 byte ttl = 1, fenceBound = 1, margin = 1, longExtra = 0;
 byte seekFailover, seekWriteOnPromises, seekAddedWinner, seekLongPromise, seekReadOnPromises;
 
@@ -31,6 +31,10 @@ bool leaseCountsFromSending = true; /* POLL-1: The holder counts a lease from se
 bool opensOnlyWithLease = true; /* OPEN-1: A promotion is refused if its lease has run out. */
 bool releasesAfterStop = true; /* PROOF-2: An epoch is released only when the server has stopped. */
 bool staysReleased = true; /* PROOF-3: A member never opens in an epoch that it has released. */
+
+bool needsReportedFirewall = true; /* KERNEL-4: The wait omits the fence only if the holder reports a firewall. */
+bool firewallEndsWithLease = true; /* KERNEL-4: That firewall closes the port no later than the lease ends. */
+bool needsSameMachine = true; /* ID-16: A new boot ends a reign without the wait only on the machine that held it. */
 
 bool needsAllPromises = true; /* ALONE-4: The whole electorate must promise. A majority is not enough. */
 bool promiseCountsFromAsking = true; /* ALONE-4: The primary counts a promise from sending its request. */
@@ -61,7 +65,7 @@ bool shutsFormerPrimary = true; /* READ-5: A former primary takes no connections
  * earlier or later, as it may anyway. Spec: LEASE-2, LEASE-4. Code: leaseRemainingMs, expiryWaitMs.
  */
 #define HELD (ttl + margin)
-#define FENCE_WAIT (waitsForFence * fenceBound)
+#define FENCE_WAIT (waitsForFence * needsReportedFirewall * (1 - hasFirewall) * fenceBound)
 #define WAIT (ttl + waitsForMargin * margin + FENCE_WAIT)
 
 typedef Member {
@@ -357,6 +361,12 @@ proctype coordinator() {
   :: d_step { !isEnded && epoch < epochs && HAS_COUNTED(0) ->
        printf("the coordinator ends epoch %d: expired\n", epoch); isEnded = 1; isByTimeout = 1 }
   /*
+   * The primary's agent reports from a new boot, which has ended its server. A copy on another machine looks the same,
+   * except for the machine's id. Spec: ID-16. Code: hasRebooted.
+   */
+  :: d_step { hasReboots && !isEnded && epoch < epochs && (db[PRIMARY].released >= epoch || !needsSameMachine) ->
+       printf("the coordinator ends epoch %d: its host has rebooted\n", epoch); isEnded = 1; isByTimeout = 1 }
+  /*
    * With synchronous durability the coordinator freezes the replicas, and needs no fence.
    * Spec: SYNC-6, READ-4. Code: isRevoked, haveProofsEnded.
    */
@@ -387,14 +397,15 @@ proctype connector() {
 
 /*
  * Time passes. A server is stopped within the fence bound after its lease, by the agent, or by the guardian if the agent
- * hangs. That is an assumption of the specification. Spec: LEASE-1, GUARD-1. Code: enforceDeadlines.
+ * hangs. That is an assumption of the specification. A firewall needs no time. Spec: LEASE-1, GUARD-1, KERNEL-4. Code: enforceDeadlines.
  */
 inline tickMember(m) {
   COUNT_DOWN(db[m].promise);
   EACH_MEMBER { COUNT_DOWN(db[m].heard[i]); COUNT_DOWN(db[m].heardLong[i]) }
   IF(db[m].open && !db[m].lease && fencesAtLeaseEnd, db[m].fencing++);
   COUNT_DOWN(db[m].lease);
-  IF(db[m].open && !db[m].lease && fencesAtLeaseEnd && db[m].fencing >= fenceBound, stopServer(m))
+  IF(db[m].open && !db[m].lease && fencesAtLeaseEnd &&
+    (db[m].fencing >= fenceBound || (hasFirewall && firewallEndsWithLease)), stopServer(m))
 }
 
 #define COUNTS_IN_TRANSIT (slow.kind == PROMISE -> promiseCountsFromAsking : \
