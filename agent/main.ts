@@ -23,6 +23,7 @@ import { waitForStateLock, LockError, lockData } from "./os/lock.ts";
 import { buildLoggerOptions, LogStream, createStderrStream, skipRepeats } from "./process/log.ts";
 import { keysToPassOn } from "./member/inherited-config.ts";
 import { findFirewall } from "./member/firewall/find.ts";
+import { OrderFiles } from "./member/service/order.ts";
 import { recordLoaded } from "./member/state/loaded.ts";
 import { readMachine } from "./member/state/machine-id.ts";
 import { StateFile, StateFileError } from "./member/state/state-file.ts";
@@ -31,7 +32,7 @@ import { detectPauses } from "./os/awake-clock.ts";
 import { crash } from "./process/faults.ts";
 import { managedServer, serve } from "./member/serve.ts";
 
-export { continueMain } from "./member/service/continue.ts";
+export { continueMain, statusMain } from "./member/service/operator.ts";
 
 const STOP_SIGNALS = ["SIGTERM", "SIGINT"] as const;
 const READ_ONLY_NEXT_MS = 1_000;
@@ -85,7 +86,11 @@ async function runLogged(config: AgentConfig, { path: configPath, text }: Config
   const firewall = managed ? await findFirewall(config, managed, { lease: durable.lease, log }) : null;
   const view = engine ? await engine.observe() : UNOBSERVED_SERVER;
   if (engine && durable.founded) await startReadOnlyNext(engine, view, log);
-  const live = { ...buildLiveState(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
+  const { order: hostOrder } = new OrderFiles(config.state_directory);
+  const live = {
+    ...buildLiveState(config, engine, { ...view, hostOrder }),
+    leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL,
+  };
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
   const check = checkWork({ config, configPath, isAhead: hasRaisedPriority });

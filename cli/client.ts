@@ -445,7 +445,7 @@ export function noResponseFailure(
   });
 }
 
-const OUTAGE_HINT = "If a member is down too, run `rex agent continue` on the primary's host";
+const OUTAGE_HINT = "On a member or router, `rex agent status` works without it";
 
 /** Explains a proxy or certificate error, or returns null for any other. These occur before the request is sent. */
 function explainConnectError(

@@ -12,7 +12,7 @@ import {
   type SyncSet,
 } from "#shared/domain/messages.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
-import { usesNewestSyncSet } from "#shared/core/member/sync.ts";
+import { getEffectiveSyncSet, usesNewestSyncSet } from "#shared/core/member/sync.ts";
 import type { ServerView as Observation } from "#shared/core/member/state.ts";
 import { type RequirementInfo, toEngineCheck, passing, type EngineCheck } from "./requirements.ts";
 
@@ -341,7 +341,7 @@ export function computeDesiredState(state: MemberState): DesiredState | null {
     role: isReplica ? "replica" : "primary",
     isFrozen: isReplica && durable.frozenOp !== null && live.frozenOp !== null,
     upstream: isReplica && durable.frozenOp === null ? durable.upstream : null,
-    sync: hasSet ? durable.syncSet : null,
+    sync: hasSet ? getEffectiveSyncSet(durable) : null,
     isMaintenance: durable.policy === "maintenance",
   };
 }

@@ -20,14 +20,13 @@ import type {
   Observation,
   ObserveOptions,
   TailRange,
+  PromotionDetails,
 } from "./engine.ts";
 
-export interface TaskContext {
+export interface TaskContext extends PromotionDetails {
   deadline: Deadline;
   /** Aborted by a fence, even after the task has returned. During a copy, `cancelCopy` aborts it too. */
   signal: AbortSignal;
-  /** If set, a promotion appends the sessions of readers that it has terminated. */
-  terminated?: Transaction[] | undefined;
 }
 
 export interface SyncTask extends TaskContext {

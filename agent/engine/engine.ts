@@ -91,6 +91,13 @@ export interface BlockTask {
  */
 export type MayOpen = () => Promise<EngineOutcome>;
 
+export interface PromotionDetails {
+  /** If set, a promotion appends the sessions of readers that it has terminated. */
+  terminated?: Transaction[] | undefined;
+  /** A replica that is configured to follow this server may have more log. */
+  mayLackLog?: true | undefined;
+}
+
 /** Always gives permission. For an engine that runs without an agent that could refuse. */
 export const alwaysAllow: MayOpen = async () => ({ ok: true });
 
@@ -200,9 +207,9 @@ export interface Engine {
    * accepts writes and its next start would be read-only again.
    *
    * `mayOpen` is checked last; if it refuses, the server stays read-only. Reader sessions that the promotion terminates
-   * are added to `terminated`.
+   * are added to `details.terminated`.
    */
-  promote(timeline: number, deadlineMs: number, mayOpen?: MayOpen, terminated?: Transaction[]): Promise<EngineOutcome>;
+  promote(timeline: number, deadlineMs: number, mayOpen?: MayOpen, details?: PromotionDetails): Promise<EngineOutcome>;
   /**
    * Makes the server stream from `upstream`, including after a restart. Succeeds once the server is configured and told
    * to start; it may not be streaming yet.

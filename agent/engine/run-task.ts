@@ -50,7 +50,10 @@ export async function runEngineTask(engine: Engine, task: Task, deps: TaskDeps):
     }
     case "promote": {
       const terminated: Transaction[] = [];
-      const outcome = await engine.promote(task.timeline, task.deadlineMs, mayOpen, terminated);
+      const outcome = await engine.promote(task.timeline, task.deadlineMs, mayOpen, {
+        terminated,
+        mayLackLog: task.mayLackLog,
+      });
       return { ...outcome, ...buildTransactionsReport(terminated) };
     }
     case "freeze":

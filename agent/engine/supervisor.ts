@@ -22,6 +22,7 @@ import {
   type BlockTask,
   type CopyOptions,
   type Engine,
+  type PromotionDetails,
   type EngineHint,
   type EngineOutcome,
   type MayOpen,
@@ -131,10 +132,10 @@ export class Supervisor implements Engine, Supervision {
     timeline: number,
     deadlineMs: number,
     mayOpen: MayOpen = alwaysAllow,
-    terminated?: Transaction[],
+    details: PromotionDetails = {},
   ): Promise<EngineOutcome> {
     this.config.cancel();
-    return this.run(deadlineMs, (task) => this.#driver.promote({ ...task, terminated }, timeline, mayOpen));
+    return this.run(deadlineMs, (task) => this.#driver.promote({ ...task, ...details }, timeline, mayOpen));
   }
 
   follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {

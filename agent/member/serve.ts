@@ -2,7 +2,7 @@
 import type { Logger } from "pino";
 import type { begin } from "#shared/core/member/step.ts";
 import type { AgentKeys } from "#shared/domain/host-replacement.ts";
-import type { AgentShell } from "#shared/core/shell/shell.ts";
+import type { AgentShell, PromiseResponse } from "#shared/core/shell/shell.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { BackupHost } from "./backup/host.ts";
@@ -40,7 +40,7 @@ import { HostProcesses } from "./processes.ts";
 import { breakDown } from "./break-down.ts";
 import { pause } from "../os/wait.ts";
 import { logEvent, throttleRenewals } from "../process/log.ts";
-import { listenToOperator } from "./service/continue.ts";
+import { listenToOperator } from "./service/operator.ts";
 import { limitMemoryUse } from "../process/memory.ts";
 import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
@@ -128,8 +128,11 @@ export async function serve(deps: {
     onNudge: () => shell?.pollForPeer(),
     handlers: {
       onPromise: async (request) => {
-        if (!shell) throw new Error("not ready");
-        return shell.promise(request);
+        const response = await new Promise<PromiseResponse | null>((then) =>
+          shell ? shell.promise(request, then) : then(null),
+        );
+        if (response === null) throw new Error("the promise could not be kept");
+        return response;
       },
       giveTail: async (wanted) => (engine && shell ? readTailIfAllowed(engine, shell.state, wanted) : null),
       route: (asker) => shell?.route(asker) ?? null,
@@ -228,7 +231,8 @@ export async function serve(deps: {
     first,
   );
   void monitoring?.open(shell);
-  if (server) listenToOperator(config.state_directory, shell, log);
+  const describeHost = () => ({ hasServer: engine !== null, routedPrimary: peers.channel?.writers ?? null });
+  listenToOperator(config.state_directory, { shell, describeHost }, log);
   const terminate = async (running: AgentShell): Promise<void> => {
     const job = connector || running.state.phase.kind === "open" ? await unitJob() : null;
     // The lease is prolonged only for a restart. After a stop no agent returns, and a long lease would only delay the

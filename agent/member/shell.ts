@@ -101,7 +101,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
             divergedFrom: diverged?.primary,
           })
           .then((view) => managers?.withTrouble(view, shell.state) ?? view)
-          .then((view) => then(hook?.withFailure(view) ?? view))
+          .then((view) => then({ ...(hook?.withFailure(view) ?? view), hostOrder: service?.order }))
           .catch(crash),
       run: (task, { mayOpen, mayReplace, onProgress }, then) => {
         const count = Number(task.kind === "start" || task.kind === "restart");
@@ -266,6 +266,7 @@ function createRoutes(host: RouteHost, shell: AgentShell): Routes {
     clocks: readClocks,
     hasConnector: () => host.connectorReport() !== null,
     storedPrimary: () => host.peers?.writers ?? null,
+    storedReaders: () => host.peers?.readers,
     askRoute: (member, then) => void Promise.resolve(host.peers?.askRoute(member) ?? null).then(then),
     askReader: (member, question, then) =>
       void Promise.resolve(host.peers?.askReader(member, question) ?? null).then(then),

@@ -52,6 +52,21 @@ export function describeMemberEvent(event: MemberLogEvent): LogMessage {
       ];
     case "waiver-ended":
       return ["info", `the operator's order to continue without ${event.of.join(", ")} has ended`];
+    case "starting-alone":
+      return ["warn", "the coordinator does not answer, so the agent starts its stopped server, read-only"];
+    case "resumed":
+      return [
+        "warn",
+        `the last primary resumes in epoch ${event.epoch} without the coordinator: all members have agreed`,
+      ];
+    case "not-resumed": {
+      const reasons = event.objections.map(({ member, code }) => `${member} (code=${code})`).join(", ");
+      return ["warn", `the last primary cannot resume because of ${reasons}: \`rex agent status\` says what to do`];
+    }
+    case "sync-lowered":
+      return event.without.length === 0
+        ? ["info", "commits wait for the whole sync set again"]
+        : ["warn", `commits do not wait for ${event.without.join(", ")}, by an operator's order`];
     case "promise-given":
       return ["info", `promised ${event.holder}, the primary of epoch ${event.epoch}, not to replace it meanwhile`];
     case "promise-refused":
@@ -92,6 +107,6 @@ function formatPosition({ timeline, lsn }: Position): string {
 
 function describeMissingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
   const [verb, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
-  const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
+  const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until all members or the coordinator answer`;
   return `${when}: ${of.join(", ")} ${verb} not promised; start ${agents} in time, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`;
 }

@@ -15,6 +15,11 @@ export const WITHOUT_OPTION: OptionSpec = {
   summary: "continue: the members that you know to be down, comma-separated",
 };
 
+export const CONFIG_OPTION: OptionSpec = {
+  flags: "--config <file>",
+  summary: "the agent's configuration, if it is not /etc/interrex/agent.toml",
+};
+
 export const CONTINUE_HELP: Partial<CommandSpec> = {
   operands: "continue",
   summary: "let the primary write while the coordinator and a member are both gone",
@@ -22,15 +27,13 @@ export const CONTINUE_HELP: Partial<CommandSpec> = {
     "",
     "Run it on the primary's host, before or after its server has stopped writing. Without --without it names the members",
     "that are missing, and lets the primary write if none is. The order ends when they or the coordinator answer again.",
+    "With `degrade`, commits stop waiting for the named members once the coordinator has been silent for two minutes.",
     "",
     "You guarantee that no member which you name has been promoted, or can be: its host is down, or the coordinator is down",
     "for everybody. If only this host is cut off from them, the command causes a split brain.",
   ],
   example: formatContinueCommand(["db2"]),
-  options: [
-    WITHOUT_OPTION,
-    { flags: "--config <file>", summary: "the agent's configuration, if it is not /etc/interrex/agent.toml" },
-  ],
+  options: [WITHOUT_OPTION, CONFIG_OPTION],
 };
 
 const USAGE = "agent continue [--without MEMBER,MEMBER] [--config FILE]";
@@ -39,7 +42,7 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
   "coordinator-answers": () => ["the coordinator answers this agent, and decides", "see `rex ls`"],
   "not-the-primary": () => [
     "this host is a replica or a router, or a former primary that may lack data",
-    "run it on the primary's host. Only a coordinator can promote another member",
+    "run it on the primary's host, which `rex agent status` names. Only a coordinator can promote another member",
   ],
   "in-maintenance": () => [
     "in MAINTENANCE a primary needs no promises, and only the coordinator opens one",
@@ -47,7 +50,7 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
   ],
   "server-not-ready": () => [
     "an earlier order is under way, or the server is stopped or starting",
-    "try again in a few seconds. If the server stays stopped, start its service",
+    "try again in a few seconds. `rex agent status` says what the agent is waiting for",
   ],
   "too-many-epochs": () => ["the server was opened too often without a coordinator", "bring the coordinator back"],
   "unknown-member": (members) => [
@@ -61,6 +64,10 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
   "reign-superseded": (members) => [
     `according to ${members.join(", ")}, the coordinator has begun to replace this primary`,
     "do not open this server: look for the new primary, or bring the coordinator back",
+  ],
+  "member-has-more": (members) => [
+    `this server lacks log that ${members.join(", ")} ${members.length === 1 ? "has" : "have"}, so its disk may be an older image`,
+    "do not open this server: bring the coordinator back, which promotes the member with the most log",
   ],
   "promotion-failed": () => ["the server could not be opened", "see the agent's log, and run the command again"],
 };
@@ -77,18 +84,22 @@ export function parseContinue(call: CommandCall): string[] {
 
 export async function runContinue(session: Session, sendOrder: () => Promise<ContinueResult>): Promise<number> {
   if (!session.json) session.screen.write("Asking the other members ...\n");
-  const response = await sendOrder().catch((error: NodeJS.ErrnoException) => {
-    const remedy = "run the command as root on the primary's host, while its agent runs";
-    throw failure("unreachable", `this host's agent cannot be asked: ${error.code ?? error.message}`, remedy);
-  });
+  const response = await sendOrder().catch(rethrowAsUnreachable);
   if (!response.ok) throw failure(response.code, ...REFUSALS[response.code](response.members));
   const { ok: _, ...result } = response;
   session.screen.write(`${session.json ? JSON.stringify(result) : formatResult(response).join("\n")}\n`);
   return 0;
 }
 
-function formatResult({ epoch, without, isReopened, commitsWait }: ContinueResult & { ok: true }): string[] {
+export function rethrowAsUnreachable(error: NodeJS.ErrnoException): never {
+  const remedy = "run the command as root, while the agent runs: see `systemctl status interrex-agent`";
+  throw failure("unreachable", `this host's agent cannot be asked: ${error.code ?? error.message}`, remedy);
+}
+
+function formatResult(result: ContinueResult & { ok: true }): string[] {
+  const { epoch, without, isReopened, commitsWait, releaseInMs, uncompared } = result;
   const names = without.join(", ");
+  const when = releaseInMs ? `wait for another ${Math.ceil(releaseInMs / 1_000)} s, and then go on` : "go on";
   return [
     isReopened
       ? `The server is the primary again, in epoch ${epoch}.`
@@ -96,8 +107,10 @@ function formatResult({ epoch, without, isReopened, commitsWait }: ContinueResul
     names === ""
       ? "No promise is missing: all members that could replace it have given theirs."
       : `It needs no promise of ${names} for now. Do not let ${names} reach the coordinator while this host cannot.`,
-    ...(commitsWait
-      ? [`WARNING: commits wait for a synchronous replica. Bring ${names} or the coordinator back.`]
-      : []),
-  ];
+    uncompared &&
+      `WARNING: its log could not be compared with that of ${uncompared.join(", ")}. If this disk is an older image, commits are missing.`,
+    releaseInMs === undefined
+      ? commitsWait && `WARNING: commits wait for a synchronous replica. Bring ${names} or the coordinator back.`
+      : `WARNING: commits ${when} without ${names}. They are lost if this host is lost before a replica has caught up.`,
+  ].filter((line) => typeof line === "string");
 }

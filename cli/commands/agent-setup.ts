@@ -11,6 +11,7 @@ export const SETUP_DETAILS = [
   "setup   finds this host's database server and shows what its agent needs; with --apply it does that: configuration,",
   "        service units, and the server's start left to the agent. Sessions continue. You can run it again at any time.",
   "remove  shows how setup is undone, and undoes it with --apply: the server continues, and its package controls it again.",
+  "status  shows what this host's agent knows, and what to type. It needs no coordinator.",
   "continue lets the primary write while the coordinator and a member are both gone: `help agent continue`.",
   "rehearse-upgrade runs pg_upgrade on a copy of the schema, to a VERSION such as 18 or the directory of its programs.",
   "        The server continues. It names what would fail, and the logical slots that would vanish.",

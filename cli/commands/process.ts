@@ -12,6 +12,7 @@ import { failure, usageFailure } from "../failure.ts";
 import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
 import { CONTINUE_HELP, type ContinueMain, parseContinue, runContinue, WITHOUT_OPTION } from "./agent-continue.ts";
+import { parseStatus, runStatus, STATUS_HELP, type StatusMain } from "./agent-status.ts";
 import {
   parseContainerCall,
   parseSetupAction,
@@ -96,19 +97,21 @@ const AGENT_RUN: CommandSpec = {
 /** Sets up, runs or removes this host's agent. */
 export const AGENT: CommandSpec = {
   ...AGENT_RUN,
-  operands: "[setup | remove | continue | rehearse-upgrade VERSION]",
+  operands: "[setup | remove | status | continue | rehearse-upgrade VERSION]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
   example: "rex agent setup --join --apply",
   options: [...AGENT_RUN.options, ...SETUP_OPTIONS, WITHOUT_OPTION],
-  complete: (before) => (before.length === 0 ? ["setup", "remove", "continue", "rehearse-upgrade"] : []),
+  complete: (before) => (before.length === 0 ? ["setup", "remove", "status", "continue", "rehearse-upgrade"] : []),
   findSubcommand: (word) => {
+    if (word === "status") return { ...AGENT, ...STATUS_HELP };
     if (word === "continue") return { ...AGENT, ...CONTINUE_HELP };
     return word === "setup" || word === "remove"
       ? { ...AGENT, operands: word, options: listActionOptions(word) }
       : null;
   },
   run: (call, session) => {
+    if (call.operands[0] === "status") return runStatusCommand(call, session);
     if (call.operands[0] === "continue") return runContinueCommand(call, session);
     const verb = parseServiceVerb(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
@@ -129,6 +132,13 @@ export function resolveConfigPath(call: CommandCall, defaultPath = DEFAULT_CONFI
   if (named !== undefined) return named;
   if (existsSync(defaultPath)) return defaultPath;
   throw usageFailure(`--config is missing, and there is no ${defaultPath}`, formatUsage(AGENT_RUN));
+}
+
+async function runStatusCommand(call: CommandCall, session: Session): Promise<number> {
+  parseStatus(call);
+  const config = resolveConfigPath(call);
+  const main = await load<StatusMain>(AGENT_MODULE, "statusMain");
+  return runStatus(session, () => main(config));
 }
 
 async function runContinueCommand(call: CommandCall, session: Session): Promise<number> {

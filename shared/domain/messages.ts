@@ -27,6 +27,7 @@ import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 import type { SecretsOrder, SecretsReport } from "./secrets.ts";
 import type { WatchReport } from "./watch.ts";
 import type { ProcessProblems } from "./processes.ts";
+import type { JournalEntry } from "./local-events.ts";
 import type { ServerExit } from "./server-exit.ts";
 
 /** Where clients and replicas reach a server. */
@@ -164,6 +165,17 @@ export interface LocalReign {
   epoch: Epoch;
   timeline: number;
   fork: Position;
+  /** Every other member's log was compared with `fork`, and none had more. Protocol version 7. */
+  isCompared?: true | undefined;
+}
+
+/**
+ * The local epochs of another member, as its requests for promises have listed them. Its replicas follow it into these
+ * epochs, so the coordinator must learn of them even if that member is lost.
+ */
+export interface WitnessedReigns {
+  holder: MemberName;
+  reigns: LocalReign[];
 }
 
 /** How many epochs in a row a primary can start without a coordinator. */
@@ -198,6 +210,31 @@ export interface PromiseRequest {
    * started. Protocol version 5.
    */
   continues?: Epoch | undefined;
+  /**
+   * With a purpose, the response describes the giver's log. `resume` is for an epoch that the holder starts by itself,
+   * and `trial` only asks whether that promise would be given. `continue` is for one that an operator has ordered. With
+   * `catch-up` an open primary wants to know whether its commits can wait for the giver again. Protocol version 7.
+   */
+  purpose?: "trial" | "resume" | "continue" | "catch-up" | undefined;
+  /** The holder's local epochs. With `resume` the last is the one that it is about to start. Protocol version 7. */
+  localReigns?: LocalReign[] | undefined;
+}
+
+/** What a member says about its own log, in response to a request with a `purpose`. */
+export interface PeerLog {
+  /** The present end of the log, and the furthest that it has reached, as far as they are known. */
+  ends: Position[];
+  applied: number | null;
+  /** The server runs and has read all of its log, so it has nothing beyond `ends`. */
+  isWhole: boolean;
+  /** It streams from the member that asks. */
+  isStreaming: boolean;
+}
+
+/** What comes with a promise. `extraMs` is set if it lasts longer than requested. */
+export interface PromiseTerms {
+  extraMs?: number | undefined;
+  log?: PeerLog | undefined;
 }
 
 /** A problem that an agent has found with its server. The message texts are in `problems/servers.ts`. */
@@ -471,6 +508,12 @@ export interface Poll {
    * replied. Protocol version 5.
    */
   localReigns?: LocalReign[] | undefined;
+  /** With `unansweredMs`: for how long at most this primary has completed no writes. Protocol version 7. */
+  outageMs?: number | undefined;
+  /** Sent until a coordinator has replied. Protocol version 7. */
+  witnessed?: WitnessedReigns | undefined;
+  /** What happened while no coordinator replied, oldest first. Protocol version 7. */
+  journal?: JournalEntry[] | undefined;
   /**
    * The highest coordinator number that this host has seen, and the members that may be elected, as far as the host
    * knows. Protocol version 3.
@@ -765,6 +808,10 @@ export interface Reply {
   returnPromises?: LongPromiseId[] | undefined;
   /** The `id` of the long promise that this host gave, once the primary has given it back. Protocol version 5. */
   promiseReturned?: string | undefined;
+  /** All members of the dataservice. The last primary needs the promise of each to resume. Protocol version 7. */
+  members?: MemberName[] | undefined;
+  /** The local epoch for which this host has given a promise, once the coordinator has recorded it. Protocol version 7. */
+  knownLocalEpoch?: Epoch | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
   /**

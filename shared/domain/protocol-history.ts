@@ -146,6 +146,11 @@ export const KNOWS_OWN_WRITES = 6;
 //
 // - Polls say how long the primary's commits have waited for an acknowledgement (`ackWaitMs`), and replies say when
 //   that wait will be ended (`degradeMs`).
+// - Replies list all members (`members`), and confirm a local epoch to those that have promised for it
+//   (`knownLocalEpoch`). Polls list another member's local epochs (`WitnessedReigns`), and say what happened without the
+//   coordinator (`JournalEntry`).
 
+/** The last primary resumes by itself, and an operator can release its commits without the coordinator. */
+export const KNOWS_RESUMING = 7;
 /** A primary's agent measures how long commits wait for replicas (`ackWaitMs`), and is told the limit (`degradeMs`). */
 export const KNOWS_ACK_WAITS = 7;

@@ -23,6 +23,7 @@ import {
   type ReaderRequest,
   type Reply,
 } from "../domain/messages.ts";
+import { MAX_JOURNAL_ENTRIES, OUTAGE_CAUSES } from "../domain/local-events.ts";
 import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
 import { NAME_PATTERN, NAME_RULE } from "../domain/names.ts";
 import { MAX_FENCE_MS, MAX_PROMISE_MS } from "../domain/settings.ts";
@@ -235,8 +236,25 @@ export const zHealth = z.strictObject({
 const zMark = z.string().max(200);
 const zLongPromiseIds = z.array(z.strictObject({ by: zName, id: zMark })).max(100);
 export const zLocalReigns = z
-  .array(z.strictObject({ epoch: zCount, timeline: zCount, fork: zPosition }))
+  .array(z.strictObject({ epoch: zCount, timeline: zCount, fork: zPosition, isCompared: z.literal(true).optional() }))
   .max(MAX_LOCAL_REIGNS);
+export const zWitnessedReigns = z.strictObject({ holder: zName, reigns: zLocalReigns });
+const zLocalEvent = z.discriminatedUnion("kind", [
+  z.strictObject({
+    kind: z.literal("outage"),
+    epoch: zCount,
+    cause: z.enum(OUTAGE_CAUSES),
+    forMs: zCount.nullable(),
+    isAtMost: z.boolean(),
+  }),
+  z.strictObject({ kind: z.literal("server-started") }),
+  z.strictObject({ kind: z.literal("resumed"), epoch: zCount }),
+  z.strictObject({ kind: z.literal("continued"), epoch: zCount, without: z.array(zName).max(100) }),
+  z.strictObject({ kind: z.literal("commits-released"), without: z.array(zName).max(100) }),
+]);
+export const zJournal = z
+  .array(z.strictObject({ id: zCount, wallMs: z.number(), event: zLocalEvent }))
+  .max(MAX_JOURNAL_ENTRIES);
 
 /** A promise that this member has given and that still binds it. */
 export const zPromise = z.strictObject({
@@ -444,6 +462,10 @@ export const zPoll = z.strictObject({
   machine: zMark.optional(),
   waived: z.array(zName).max(100).optional(),
   localReigns: zLocalReigns.optional(),
+  /** Another member's local epochs, and what happened here while no coordinator replied; protocol version 7. */
+  witnessed: zWitnessedReigns.optional(),
+  journal: zJournal.optional(),
+  outageMs: zCount.optional(),
   /**
    * The highest number of any coordinator that has replied to this host, and the electable members as the host knows
    * them; protocol version 3.
@@ -690,6 +712,9 @@ export const zReply = z.strictObject({
    */
   returnPromises: zLongPromiseIds.optional(),
   promiseReturned: zMark.optional(),
+  /** All members, and the local epoch of this host's promise if the coordinator has recorded it; protocol version 7. */
+  members: z.array(zName).max(100).optional(),
+  knownLocalEpoch: zCount.optional(),
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred: z.array(zName).max(200).optional(),
   /**
@@ -716,10 +741,23 @@ export const zPromiseRequest = z.strictObject({
   bindsMs: z.int().min(1).max(MAX_PROMISE_MS),
   asker: zMark.optional(),
   continues: z.int().min(1).optional(),
+  purpose: z.enum(["trial", "resume", "continue", "catch-up"]).optional(),
+  localReigns: zLocalReigns.optional(),
 });
 
-/** The response body for a refusal or a long promise. An ordinary promise needs none. */
-export const zPromiseResponse = z.object({ refusal: zMark.optional(), extraMs: zCount.max(MAX_PROMISE_MS).optional() });
+/** The response body for a refusal, or the terms of a promise. An ordinary promise needs none. */
+export const zPromiseResponse = z.object({
+  refusal: zMark.optional(),
+  extraMs: zCount.max(MAX_PROMISE_MS).optional(),
+  log: z
+    .object({
+      ends: z.array(zPosition).max(2),
+      applied: z.number().nullable(),
+      isWhole: z.boolean(),
+      isStreaming: z.boolean(),
+    })
+    .optional(),
+});
 
 /** A connector's request to a replica's agent, over the peer channel: may this replica serve readers? */
 export const zReaderQuestion = z.strictObject({ primary: zName, epoch: z.int().min(1), maxLatencyMs: zCount });

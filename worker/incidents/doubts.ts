@@ -24,10 +24,11 @@ export function recordSuccessor(
   { state, events }: Pick<ClusterStep, "state" | "events">,
 ): void {
   const hasEvent = (kind: string): boolean => events.some((event) => event.kind === kind);
-  const { isLossless, proof } = state.durable.reigns.find((reign) => reign.epoch === epoch) ?? {};
-  const reason = record.cause === "switch" ? "switch" : "synchronous";
+  const { isLossless, isLocal, proof } = state.durable.reigns.find((reign) => reign.epoch === epoch) ?? {};
+  const reason = record.cause === "switch" ? "switch" : isLocal ? "whole-log" : "synchronous";
   record.assurance = isLossless ? reason : hasEvent("candidate-chosen") ? "whole-log" : null;
-  if (proof === "asserted" || hasEvent("read-quorum-overridden")) record.risk = "forced";
+  if (isLocal) record.risk = "uncompared";
+  else if (proof === "asserted" || hasEvent("read-quorum-overridden")) record.risk = "forced";
   else if (state.durable.durability !== "sync") record.risk = "asynchronous";
   else record.risk = hasEvent("durability-unobserved") ? "unobserved" : "unprotected";
   if (hasFilters(state, member)) record.filteredOn = member;

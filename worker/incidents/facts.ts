@@ -151,7 +151,10 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
 export function recordLastWrite(record: IncidentRecord, state: ClusterState): void {
   const { durable, live } = state;
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};
-  if (poll?.logGrewMsAgo === undefined || !record.isAtMost || poll.epochSeen > record.epoch) return;
+  if (!poll || !record.isAtMost) return;
+  const stoppedWallMs = toWallTime(live.at - (poll.outageMs ?? Infinity), state);
+  if (poll.host === record.member && stoppedWallMs > record.fromWallMs) moveStart(record, stoppedWallMs);
+  if (poll.logGrewMsAgo === undefined || poll.epochSeen > record.epoch) return;
   // Agents before protocol version 7 date the growth by the probe that saw it, which can be a poll interval later.
   const wallMs = toWallTime(sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state), state);
   if (poll.host === record.member) record.logEndWallMs = wallMs;
@@ -180,12 +183,12 @@ export function widenRecord(record: IncidentRecord, { fromWallMs, toWallMs }: Sp
   [record.toWallMs, record.isAtMost] = [toWallMs, true];
 }
 
-function moveStart(record: IncidentRecord, wallMs: number): void {
+export function moveStart(record: IncidentRecord, wallMs: number): void {
   for (const step of record.timeline) step.atMs = Math.max(0, step.atMs + record.fromWallMs - wallMs);
   record.fromWallMs = wallMs;
 }
 
-function addStep({ timeline, fromWallMs }: IncidentRecord, wallMs: number, text: string): void {
+export function addStep({ timeline, fromWallMs }: IncidentRecord, wallMs: number, text: string): void {
   if (timeline.at(-1)?.text === text) return;
   timeline.push({ atMs: Math.max(timeline.at(-1)?.atMs ?? 0, wallMs - fromWallMs), text });
   if (timeline.length > MAX_TIMELINE_STEPS)

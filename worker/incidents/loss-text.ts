@@ -26,6 +26,7 @@ const RISKS: Record<NonNullable<IncidentRecord["risk"]>, string> = {
   unprotected: "some commits may not have waited for a replica",
   unobserved: "% did not answer its agent, so nobody saw whether its commits waited for a replica",
   forced: "an operator forced the failover",
+  uncompared: "% was opened without the coordinator, and its log was not compared with that of every member",
 };
 
 export function describeLoss(record: IncidentRecord): LossReport {

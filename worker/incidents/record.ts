@@ -71,7 +71,7 @@ export interface IncidentRecord {
    */
   assurance: "switch" | "synchronous" | "whole-log" | null;
   /** Why the successor may be missing acknowledged commits. */
-  risk?: "asynchronous" | "unprotected" | "unobserved" | "forced";
+  risk?: "asynchronous" | "unprotected" | "unobserved" | "forced" | "uncompared";
   doubts: Doubt[];
   /** The old or the new primary, if it has replication filters. */
   filteredOn?: string;

@@ -19,6 +19,7 @@ import {
   toWallTime,
   widenRecord,
 } from "./facts.ts";
+import { recordLocalOutages } from "./local-outages.ts";
 import type { Stall } from "./log-activity.ts";
 import { describeLoss } from "./loss-text.ts";
 import type { IncidentCause, IncidentRecord, Span } from "./record.ts";
@@ -94,6 +95,7 @@ export class IncidentRecorder {
     const records = this.#records;
     const writability = (this.#writability ??= new Writability(findLeaseRenewalAt(before)));
     if (this.#recordSilence(before, state)) writability.recordGap();
+    if (this.#gapEndWallMs !== null) this.#recordLocalOutages(records, step, writability.confirmedAt);
     const doubtedAt = writability.suspected?.sinceAt;
     const verdict = writability.evaluate(before, state);
     this.#isWritable = verdict === "writable";
@@ -107,6 +109,14 @@ export class IncidentRecorder {
     if (doubtedAt === undefined) return;
     const fromAt = doubtedAt + before.live.originAt - state.live.originAt;
     this.#recordRedating(records, state, [fromAt, writability.suspected?.sinceAt ?? state.live.at]);
+  }
+
+  #recordLocalOutages(records: IncidentRecord[], { state, events }: ClusterStep, confirmedAt: number): void {
+    const confirmedWallMs = toWallTime(confirmedAt, state);
+    for (const record of recordLocalOutages(records[0], { state, events, confirmedWallMs })) {
+      if (record.id === records[0]?.id) records.shift();
+      this.#add(records, record);
+    }
   }
 
   /**

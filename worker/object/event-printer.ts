@@ -26,6 +26,7 @@ const WARNING_KINDS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "read-quorum-awaited",
   "read-quorum-overridden",
   "promise-missing",
+  "acted-alone",
   "primary-suspected",
   "lease-without-end",
   "electorate-empty",

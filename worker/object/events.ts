@@ -24,6 +24,8 @@ import { SEVERITY_LABELS, type WebhookEvent, describeStateChange } from "../webh
 import { pickSiteFields } from "#shared/core/cluster/requests/site-failover.ts";
 import { formatDifference } from "#shared/domain/differences.ts";
 import { describeWatchedLoss } from "#shared/domain/watch.ts";
+import type { LocalEvent } from "#shared/domain/local-events.ts";
+import { formatUtcDateTime } from "#shared/domain/utc.ts";
 import { pluralize } from "#shared/domain/plural.ts";
 
 type CommandFields = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
@@ -55,6 +57,30 @@ const STANDBY_TEXTS = { current: "has a current copy", missing: "has no current 
 const amount = ({ bytes, unit }: LogAmount): string => `${bytes} ${unit ?? "bytes"}`;
 const humanize = (code: string): string => code.replaceAll("-", " ");
 const who = ({ by }: { by: string }): string => formatRequester(by);
+
+const OUTAGE_TEXTS = {
+  "server-died": "its server had stopped",
+  "lease-lost": "its lease had ended",
+  "commits-wait": "its commits had waited for a replica",
+};
+
+function describeLocalEvent(member: string, event: LocalEvent): string {
+  switch (event.kind) {
+    case "server-started":
+      return `the agent of ${member} started its server read-only`;
+    case "resumed":
+      return `${member} resumed as the primary in epoch ${event.epoch}, with the consent of all members`;
+    case "continued":
+      return `an operator let ${member} continue in epoch ${event.epoch}${event.without.length > 0 ? `, without ${joinWithAnd(event.without)}` : ""}`;
+    case "commits-released":
+      return `commits on ${member} stopped waiting for ${joinWithAnd(event.without)}`;
+    case "outage": {
+      const length =
+        event.forMs === null ? "" : ` after ${event.isAtMost ? "up to " : ""}${formatSecondsToTenths(event.forMs)}`;
+      return `clients could write on ${member} again${length}; ${OUTAGE_TEXTS[event.cause]}`;
+    }
+  }
+}
 
 /** Formats the command as it is typed in the console, without its values. */
 function formatCommand({ command, member, force, site, acceptLoss }: CommandFields): string {
@@ -130,6 +156,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
     INTERNAL,
   ],
   "promise-missing": ["primary", (e) => `${e.member} had to stop writing: ${e.detail}.`],
+  "acted-alone": [
+    "primary",
+    (e) =>
+      `At ${formatUtcDateTime(e.atWallMs)} UTC, without the coordinator: ${describeLocalEvent(e.member, e.event)}.`,
+  ],
   "failover-started": ["primary", (e) => `${describePrimaryLoss(e)}. A successor is being chosen.`],
   "site-failover": [
     "primary",

@@ -90,7 +90,7 @@ import { startServer } from "./server/start.ts";
 import { assertStartable, StartWatch } from "./server/start-refusal.ts";
 import { checkpointUntilShort } from "./server/stop.ts";
 import { assertOk, Refusal } from "../refusal.ts";
-import { waitUntilResponding, type Control } from "./connection/control.ts";
+import { queryOne, waitUntilResponding, type Control } from "./connection/control.ts";
 import { adopt, follow, freeze, streamWithoutSlot, restoreFixedSettings, useSlot } from "./replication/follow.ts";
 import { findBlockingReaders, mayWaitForReader, terminateReaders } from "./replication/blocking-readers.ts";
 import { promote } from "./replication/promote.ts";
@@ -440,6 +440,9 @@ class PostgresDriver implements Driver {
       this.#checkpoint.discard();
       throw error;
     }
+    // A standby that has more WAL in the segment of the fork may still stream the old timeline. It reports its position
+    // there, which would acknowledge every commit before it. Spec: ALONE-12
+    if (task.mayLackLog) await queryOne(control, "SELECT pg_switch_wal()");
     removeRecoverySignal(control.options.dataDirectory);
     this.#watchUpstream(null);
     if (mayArchive) void this.#archive.afterPromotion(task.signal);

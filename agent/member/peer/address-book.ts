@@ -10,7 +10,7 @@ import { join } from "node:path";
 import * as z from "zod";
 import type { Peer } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { zEndpoint, zName } from "#shared/protocol/wire.ts";
+import { zEndpoint, zName, zRoute } from "#shared/protocol/wire.ts";
 import { writeDurably } from "../../os/files.ts";
 
 /** Beyond this number, the oldest hosts that replies no longer name are dropped. */
@@ -18,7 +18,7 @@ const MAX_PEERS = 256;
 
 const zPort = z.int().min(1).max(65_535);
 const zBook = z.strictObject({
-  format: z.literal(1),
+  format: z.union([z.literal(1), z.literal(2)]),
   /** The key with which the dataservice's agents authenticate each other. */
   key: z.string().min(1).max(128),
   /** The port on which this agent listened, and where its peers expect it. */
@@ -27,6 +27,8 @@ const zBook = z.strictObject({
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MAX_PEERS),
   /** The primary, according to the newest read-write route. */
   writers: zName.nullable(),
+  /** The newest list of replicas for readers, on a host with a connector. Format 2. */
+  readers: zRoute.optional(),
 });
 
 export type AddressBookData = Omit<z.infer<typeof zBook>, "format">;
@@ -83,7 +85,7 @@ export class AddressBook implements AddressBookPort {
 }
 
 function serialize(known: AddressBookData): string {
-  return `${JSON.stringify({ format: 1, ...known })}\n`;
+  return `${JSON.stringify({ format: known.readers ? 2 : 1, ...known })}\n`;
 }
 
 /** Returns the peers named in a reply, followed by the other known peers. */

@@ -3,7 +3,16 @@
  * that it sends them.
  */
 import type { LookupFunction, Socket } from "node:net";
-import type { Endpoint, Peer, PromiseRequest, ReaderRequest, Reply, Route, Upstream } from "#shared/domain/messages.ts";
+import type {
+  Endpoint,
+  Peer,
+  PromiseRequest,
+  PromiseTerms,
+  ReaderRequest,
+  Reply,
+  Route,
+  Upstream,
+} from "#shared/domain/messages.ts";
 import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
 import { zPromiseResponse } from "#shared/protocol/wire.ts";
 import { readJson } from "../../os/json.ts";
@@ -86,6 +95,7 @@ interface PeerDirectory {
   key: string | null;
   /** The primary, according to the newest read-write route. */
   writers: string | null;
+  readers: Route | undefined;
 }
 
 /** Opens a tunnel to the coordinator through a peer. */
@@ -138,6 +148,7 @@ export class PeerChannel {
       known: stored?.peers ?? [],
       key: stored?.key ?? null,
       writers: stored?.writers ?? null,
+      readers: stored?.readers,
     };
     const nudged = new ThrottledSignal(NUDGE_INTERVAL_MS, onNudge);
     const handlers = { ...NO_HANDLERS, ...options.handlers, onNudge: () => nudged.raise() };
@@ -167,7 +178,7 @@ export class PeerChannel {
     return new PeerChannel(options, { endpoint, nudged, close, directory });
   }
 
-  /** Takes the peers, their shared key and the primary's name from a reply, and stores them for the next start. */
+  /** Takes the peers, their shared key, the primary's name and the replicas from a reply, and stores them for the next start. */
   learn({ peers, peerKey, routes = [] }: Pick<Reply, "peers" | "peerKey"> & Partial<Pick<Reply, "routes">>): void {
     const directory = this.#directory;
     directory.peers = peers;
@@ -175,9 +186,11 @@ export class PeerChannel {
     directory.key = peerKey === "" ? null : peerKey;
     for (const route of routes) {
       if (route.service === "read-write" && route.target) directory.writers = route.target.member;
+      if (route.service === "read-only") directory.readers = route;
     }
-    const { known, key, writers } = directory;
-    if (key !== null) this.#book?.write({ key, port: this.endpoint.port, peers: [...known], writers });
+    const { known, key, writers, readers } = directory;
+    if (key !== null)
+      this.#book?.write({ key, port: this.endpoint.port, peers: [...known], writers, ...(readers && { readers }) });
     // Deferred, so that the reply's orders are handled first.
     if (this.#staysConnectedTo) setImmediate(() => this.#stayConnected());
   }
@@ -193,6 +206,11 @@ export class PeerChannel {
     return this.#directory.writers;
   }
 
+  /** The newest list of replicas that this process or an earlier one received. */
+  get readers(): Route | undefined {
+    return this.#directory.readers;
+  }
+
   /** Sends a nudge to each of these hosts that is known. Nothing waits for it. */
   nudge(hosts: readonly string[]): void {
     const targets = this.#directory.peers.filter(({ host }) => hosts.includes(host));
@@ -203,14 +221,15 @@ export class PeerChannel {
   askPromises(
     of: readonly string[],
     request: PromiseRequest,
-    onPromise: (by: string, extraMs?: number) => void,
+    onPromise: (by: string, terms: PromiseTerms) => void,
     onRefusal?: (by: string, refusal: string) => void,
   ): void {
     for (const to of of) {
       this.#askPromise(to, request).then(
         ({ status, body }) => {
-          const { extraMs, refusal } = readJson(body, zPromiseResponse) ?? {};
-          if (status === 200) return onPromise(to, extraMs);
+          const { refusal = status === 400 ? "agent-too-old" : undefined, ...terms } =
+            readJson(body, zPromiseResponse) ?? {};
+          if (status === 200) return onPromise(to, terms);
           if (refusal !== undefined) onRefusal?.(to, refusal);
           return this.#onFailure(to, new Error(`no promise: ${body}`));
         },
@@ -220,13 +239,16 @@ export class PeerChannel {
   }
 
   /**
-   * Requests one promise. An agent older than protocol version 5 rejects the field `asker`, so the request is then
-   * repeated without it.
+   * Requests one promise. An older agent rejects the fields that it does not know, so the request is then repeated
+   * without them: `purpose` and `localReigns` are from protocol version 7, and `asker` from 5. A primary resumes by itself only with members
+   * that know what is asked of them. Spec: ALONE-11
    */
   async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
     const response = await this.#request(to, { ...PROMISE, body: JSON.stringify(request) }, PROMISE_TIMEOUT_MS);
-    const { asker, ...ordinary } = request;
-    return response.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : response;
+    const { purpose, localReigns, asker, ...ordinary } = request;
+    if (response.status !== 400 || purpose === "trial" || purpose === "resume") return response;
+    if (purpose ?? localReigns) return this.#askPromise(to, { ...ordinary, ...(asker !== undefined && { asker }) });
+    return asker === undefined ? response : this.#askPromise(to, ordinary);
   }
 
   /**

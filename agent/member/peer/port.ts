@@ -13,6 +13,8 @@ export interface PeerPort {
    * route named one.
    */
   readonly writers?: string | null;
+  /** Likewise the newest list of replicas. */
+  readonly readers?: Route | undefined;
   /** Sends a nudge to these hosts, without waiting for it to be sent. */
   nudge: (hosts: readonly string[]) => void;
   askPromises: AskPromises;

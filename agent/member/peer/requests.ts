@@ -1,6 +1,6 @@
 /** The requests that agents may send each other. */
 import { setImmediate } from "node:timers/promises";
-import type { PromiseRequest, ReaderRequest, Route, Upstream } from "#shared/domain/messages.ts";
+import type { PromiseRequest, PromiseTerms, ReaderRequest, Route, Upstream } from "#shared/domain/messages.ts";
 import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
 import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
@@ -24,7 +24,7 @@ export interface PeerHandlers {
   /** Poll at once: something may have happened. */
   onNudge: () => void;
   /** Resolves once the promise is stored or refused. Rejects if it cannot be stored. */
-  onPromise: (request: PromiseRequest) => Promise<string | { extraMs: number } | null>;
+  onPromise: (request: PromiseRequest) => Promise<string | PromiseTerms | null>;
   /**
    * Returns the route for writing to this host's server, with how long it is guaranteed. Null if the server may not be
    * written to.
@@ -77,7 +77,8 @@ export async function handlePromise({ from, body }: PeerRequest, { onPromise }: 
   if (!request || request.holder !== from) return { status: 400 };
   const result = await onPromise(request);
   if (typeof result === "string") return { status: 409, body: JSON.stringify({ refusal: result }) };
-  return { status: 200, ...(result && { body: JSON.stringify(result) }) };
+  const isOrdinary = result?.extraMs === undefined && result?.log === undefined;
+  return { status: 200, ...(!isOrdinary && { body: JSON.stringify(result) }) };
 }
 
 export const READER = { method: "POST", path: "/reader" } as const;

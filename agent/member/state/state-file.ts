@@ -1,11 +1,11 @@
 /**
- * The agent's durable state, in two files. `state.json` is replaced atomically, with fsync. `lease.json` holds what may
+ * The agent's durable state. `state.json` and `members.json` are replaced atomically, with fsync. `lease.json` holds what may
  * safely be lost in a kernel crash: the current lease, and the coordinator's state version if nothing else changed with
  * it. So extending the lease needs no fsync, and can never damage `state.json`.
  */
 import { randomBytes } from "node:crypto";
 import { constants, existsSync, fsyncSync, rmSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
 import { isLeaseExtension } from "#shared/core/member/lease.ts";
@@ -17,11 +17,13 @@ import { readJson } from "../../os/json.ts";
 import {
   zClocks,
   zInstallation,
+  zJournal,
   zLocalReigns,
   zName,
   zPosition,
   zReleaseCause,
   zUpstream,
+  zWitnessedReigns,
 } from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
@@ -33,11 +35,11 @@ const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
 /**
  * 1: the first release. 2: adds `wroteOutsideReign`. 3: adds `installation`, the number of the coordinator that took
- * over last. 4: adds long promises, and the state of `rex agent continue`.
+ * over last. 4: adds long promises, and the state of `rex agent continue`. 5: adds what `usesFormat5` looks for.
  */
-const FORMAT = 4;
+const FORMAT = 5;
 const zState = z.strictObject({
-  format: z.union([z.literal(1), z.literal(2), z.literal(3), z.literal(FORMAT)]),
+  format: z.int().min(1).max(FORMAT),
   dataservice: zName,
   host: zName,
   startCount: zCount,
@@ -73,11 +75,15 @@ const zState = z.strictObject({
       base: zClocks,
       bootId: z.string(),
       long: z.strictObject({ asker: z.string(), firmMs: zCount }).optional(),
+      isLocal: z.literal(true).optional(),
     })
     .nullable()
     .default(null),
   waived: z.array(zName).optional(),
   localReigns: zLocalReigns.optional(),
+  witnessed: zWitnessedReigns.optional(),
+  unawaited: z.array(zName).optional(),
+  journal: zJournal.optional(),
   upstream: zUpstream.nullable(),
   version: zCount,
   mac: z.string(),
@@ -106,6 +112,18 @@ const zLease = z.strictObject({
   furthest: zPosition.nullable().default(null),
 });
 
+/**
+ * The list of members has a file of its own, because every member stores it and earlier releases would reject it in
+ * `state.json`. They do not update it either, so it counts only if the last start of the agent has written it.
+ */
+const zMembers = z.strictObject({ format: z.literal(1), startCount: zCount, members: z.array(zName) });
+
+function usesFormat5({ promise, localReigns = [], witnessed, unawaited, journal }: MemberDurable): boolean {
+  return (
+    Boolean(promise?.isLocal ?? witnessed ?? unawaited ?? journal) || localReigns.some(({ isCompared }) => isCompared)
+  );
+}
+
 /** Checks the invariant that a member never attempts or releases an epoch that it has not seen. */
 function isConsistent({ attempted, ownEpoch, released, epochSeen }: z.infer<typeof zState>): boolean {
   return attempted <= epochSeen && released <= epochSeen && (ownEpoch ?? 0) <= attempted;
@@ -118,6 +136,8 @@ export class StateFile {
   readonly #directory: string;
   readonly #stateJson: string;
   readonly #leaseJson: string;
+  readonly #membersJson: string;
+  #membersText = "";
   /**
    * Files that reserve disk space. When the disk is full, they are deleted one at a time to make room for the state.
    */
@@ -135,6 +155,7 @@ export class StateFile {
     this.#directory = directory;
     this.#stateJson = join(directory, "state.json");
     this.#leaseJson = join(directory, "lease.json");
+    this.#membersJson = join(directory, "members.json");
     this.#reserves = Array.from({ length: RESERVES }, (_, index) => join(directory, `reserve.${index}`));
   }
 
@@ -156,8 +177,10 @@ export class StateFile {
     const newer =
       leaseFile && leaseFile.version > durable.version ? { version: leaseFile.version, mac: leaseFile.mac } : {};
     const ownEpoch = durable.ownEpoch ?? durable.attempted;
+    const listed = readJson(readStateText(this.#membersJson) ?? "", zMembers);
     return {
       ...durable,
+      ...(listed && listed.startCount >= durable.startCount && { members: listed.members }),
       ownEpoch,
       ...newer,
       opened: Math.min(leaseFile?.opened ?? 0, durable.attempted),
@@ -172,7 +195,7 @@ export class StateFile {
    * Spec: ID-5
    */
   write(durable: MemberDurable, fsync: boolean): void {
-    const { lease, opened, wroteOutsideReign, installation, ...state } = durable;
+    const { lease, opened, wroteOutsideReign, installation, members, ...state } = durable;
     const { version, mac, incarnation, furthest: mark } = state;
     const leaseText = serialize({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
     if (!fsync && this.#newest !== null && isLeaseExtension(this.#newest, durable)) {
@@ -182,14 +205,22 @@ export class StateFile {
       // The oldest format that can hold the state is written, so that the file stays readable for earlier releases.
       const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
       const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
-      const format =
-        state.promise?.long || state.waived || state.localReigns ? { ...released, format: FORMAT } : released;
+      const fourth = state.promise?.long || state.waived || state.localReigns ? { ...released, format: 4 } : released;
+      const format = usesFormat5(durable) ? { ...released, format: FORMAT } : fourth;
+      if (fsync && members) this.#writeMembers({ format: 1, startCount: state.startCount, members });
       if (fsync) this.#replace(this.#stateJson, serialize({ ...format, ...state }), true);
       this.#replace(this.#leaseJson, leaseText, false);
       this.#extension = null;
       if (fsync) this.#keepReserves();
     }
     this.#newest = durable;
+  }
+
+  /** This comes before `state.json`, whose version tells the coordinator that the agent knows these members. */
+  #writeMembers(content: z.infer<typeof zMembers>): void {
+    const text = serialize(content);
+    if (text !== this.#membersText) this.#replace(this.#membersJson, text, true);
+    this.#membersText = text;
   }
 
   /** Resolves when all background writes have finished. */
@@ -205,7 +236,7 @@ export class StateFile {
     while (this.#extension !== null) {
       const text = this.#extension;
       try {
-        const file = await open(this.#leaseJson, constants.O_RDWR | constants.O_CREAT, 0o600);
+        const file = await this.#openLeaseFile();
         try {
           const { size } = await file.stat();
           // A single write, so that a killed agent cannot leave partial content. The padding overwrites the rest of a
@@ -220,6 +251,15 @@ export class StateFile {
       if (this.#extension === text) this.#extension = null;
     }
     this.#background = null;
+  }
+
+  /**
+   * Root's agent has the server's uid for a moment while it connects to a socket, and so has the thread that opens this
+   * file meanwhile. A second attempt comes after that moment.
+   */
+  #openLeaseFile(): Promise<FileHandle> {
+    const attempt = () => open(this.#leaseJson, constants.O_RDWR | constants.O_CREAT, 0o600);
+    return attempt().catch(attempt);
   }
 
   #replace(path: string, content: string, fsync: boolean): void {

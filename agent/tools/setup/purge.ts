@@ -8,7 +8,7 @@ import type { MemberDurable } from "#shared/core/member/state.ts";
 import { JOB_KINDS } from "#shared/domain/jobs.ts";
 import { checkCoordinatorAccess, type CoordinatorCheckResult } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
-import { AGENT_SOCKET } from "../../member/service/continue.ts";
+import { AGENT_SOCKET } from "../../member/service/operator.ts";
 import { LOADED_FILE } from "../../member/state/loaded.ts";
 import { agentFile, type Host } from "./host.ts";
 import { acceptsConnections } from "./new-address.ts";

@@ -126,7 +126,7 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
     files.withdraw();
   }
   throw new SetupError([
-    `the agent has not started ${software.title}: the coordinator does not answer, or the server does not start. \`journalctl --unit interrex-agent\` says which`,
+    `the agent has not started ${software.title}: the server does not start, or a failover has to end first. \`journalctl --unit interrex-agent\` says which`,
     `in AUTOMATIC it keeps trying; otherwise run \`rex datasource ${member} recover\` at a console`,
   ]);
 }

@@ -86,9 +86,12 @@ class Agents implements SimulatedAgents {
       letsClientsThrough: () => false,
       nudge: (hosts) => this.#deliver(hosts, (shell) => shell.pollForPeer()),
       askPromises: (of, request, onPromise) =>
-        this.#deliver(of, (shell) => {
-          if (typeof shell.promise(request) !== "string") onPromise(shell.state.durable.host);
-        }),
+        this.#deliver(of, (shell) =>
+          shell.promise(
+            request,
+            (terms) => typeof terms === "object" && terms && onPromise(shell.state.durable.host, terms),
+          ),
+        ),
       onLogEvent: (event) => {
         if (event.kind === "opened") openings.push({ member: name, epoch: event.epoch, atMs: performance.now() });
       },

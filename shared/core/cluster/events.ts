@@ -7,6 +7,7 @@ import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
 import type { DirectSessions } from "../../domain/direct-sessions.ts";
+import type { LocalEvent } from "../../domain/local-events.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
@@ -220,6 +221,8 @@ export type LogEvent =
    * member.
    */
   | { kind: "promise-missing"; epoch: Epoch; member: MemberName; detail: string }
+  /** An entry of a member's journal, from a time when the coordinator did not reply to it. */
+  | { kind: "acted-alone"; member: MemberName; atWallMs: number; event: LocalEvent }
   /** A server has begun to refuse its agent's login. */
   | { kind: "login-refused"; member: MemberName; detail: string; remedy: string }
   | {

@@ -6,7 +6,7 @@ import { isNoMemberReporting, lastMemberPollAt } from "./datasources.ts";
 import { isSameStart, newestReturnedNonce } from "./identity/duplicate-agents.ts";
 import { isDeciding } from "./identity/installation.ts";
 import { recordFurthestPosition } from "./identity/lost-log.ts";
-import { removeFromElectorate } from "./lease/electorate.ts";
+import { markAsNewcomer, recordKnownNewcomers, removeFromElectorate } from "./lease/electorate.ts";
 import { restartExpiryWait, hasNoExpiry, estimateSentAt, updateWitness } from "./lease/lease.ts";
 import { findConfirmedRoute } from "./failover/old-routes.ts";
 import { findTrustedRelease } from "./lease/relocated-agents.ts";
@@ -19,7 +19,7 @@ import { unbarHost } from "./identity/barred-hosts.ts";
 import { isFreshCopy, recordLegacy } from "./identity/replaced-hosts.ts";
 import { isVoucherAhead } from "./voucher.ts";
 import { findLastLogGrowth } from "./failover/inquiry.ts";
-import { recordLocalDecisions } from "./failover/local-reigns.ts";
+import { recordJournal, recordLocalDecisions } from "./failover/local-reigns.ts";
 import { emit, identity, setIdentity, type StepContext } from "./context.ts";
 import { recordJobReports } from "./jobs/jobs.ts";
 import { recordProfile } from "./profiles.ts";
@@ -59,9 +59,15 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
   // Record what the member did without a coordinator: epochs that it started, and members excused from promising. Skip
   // that if the poll's voucher (a signed summary of a coordinator's state) shows that this coordinator's storage is
   // outdated. The restoration then reconstructs these epochs.
-  if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isVoucherAhead(ctx.durable, voucher)))
+  if (
+    (poll.localReigns || poll.witnessed || poll.waived) &&
+    isDeciding(ctx) &&
+    !(voucher && isVoucherAhead(ctx.durable, voucher))
+  )
     recordLocalDecisions(ctx, poll);
   updateIdentity(ctx, poll);
+  recordKnownNewcomers(ctx, poll);
+  if (isDeciding(ctx)) recordJournal(ctx, poll);
   unbarHost(ctx, name);
   recordLegacy(ctx, poll);
   if (identity(ctx, name).streamTag !== poll.streamTag) setIdentity(ctx, name, { streamTag: poll.streamTag });
@@ -118,6 +124,7 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
       rebuildOp: 0,
       isStray: false,
       ...(isRebuilt && { isUnproven: false, assumedEpoch: 0 }),
+      ...(before.incarnation === null && poll.server && markAsNewcomer(ctx)),
       lost: null,
     });
   }
@@ -172,6 +179,8 @@ function readmit(ctx: StepContext, { host, startCount, incarnation, place }: Pol
     rebuildOp: 0,
     assumedEpoch,
     isUnproven: true,
+    journalId: undefined,
+    ...(host in ctx.durable.members && markAsNewcomer(ctx)),
   });
   if (host in ctx.durable.members) removeFromElectorate(ctx, host);
   emit(ctx, { kind: "agent-readmitted", host, startCount, assumedEpoch });

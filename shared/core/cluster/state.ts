@@ -334,6 +334,10 @@ export interface Identity {
    * Absent before the first.
    */
   repaired?: { startCount: number; seq: number };
+  /** The last entry of this agent's journal that is in the event log. */
+  journalId?: number | undefined;
+  /** The version at which this member's present agent state was first seen, until the primary has seen that version. */
+  joinedVersion?: number | undefined;
   site?: SiteName | undefined;
   /** The configuration that a replacement for this host takes over. Agents of earlier versions do not report it. */
   legacy?: InheritedConfig;

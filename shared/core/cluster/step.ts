@@ -37,6 +37,7 @@ import { announceRestart } from "./lease/agent-restart.ts";
 import { assertClusterInvariants, assertReplyInvariants } from "./invariants.ts";
 import { recordReplacedStart, isReplacedStart } from "./lease/relocated-agents.ts";
 import { replyTo } from "./reply/reply.ts";
+import { mustPostponeLocalEpoch } from "./failover/local-reigns.ts";
 import { restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { recordRefusedPoll } from "./identity/refused-polls.ts";
 import { isRestoring, buildVoucher } from "./voucher.ts";
@@ -74,6 +75,7 @@ function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
   const state = recordTimeline(before, event.poll);
   const refusal = findRefusal(state, event);
   if (refusal) return handleRefusedPoll(state, event, refusal);
+  if (mustPostponeLocalEpoch(state, event.poll)) return withoutEffects(state, LOCAL_EPOCH_POSTPONED);
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
@@ -235,6 +237,14 @@ const STANDBY_MAY_TAKE_OVER = {
   refusal: {
     code: "coordinator-taking-over",
     detail: "this coordinator has had no report from any member for a while, and its standby may be taking over",
+  },
+} as const;
+
+const LOCAL_EPOCH_POSTPONED = {
+  kind: "refused",
+  refusal: {
+    code: "operation-under-way",
+    detail: "a failover that began before this primary resumed has to end first",
   },
 } as const;
 

@@ -49,9 +49,9 @@ export function acceptRoute(
   sentMs: number,
 ): { state: RouteState; change: RouteChange } {
   const ignored = { state, change: "ignored" } as const;
-  if (route.epoch < state.epoch) return ignored;
+  if (route.epoch < state.epoch && !isEpochAbandoned(state, route, sentMs)) return ignored;
   if (!Number.isFinite(sentMs) || !Number.isFinite(route.validMs)) return ignored;
-  if (route.epoch > state.epoch) return { state: stateFromRoute(route, sentMs), change: "changed" };
+  if (route.epoch !== state.epoch) return { state: stateFromRoute(route, sentMs), change: "changed" };
   const isNewest = sentMs >= state.sentMs;
   if (state.proof && route.target && sameTarget(state.proof.target, route.target)) {
     const proof = extendProof(state.proof, sentMs + route.validMs);
@@ -62,6 +62,18 @@ export function acceptRoute(
   if (!isNewest) return ignored;
   if (route.target) return { state: stateFromRoute(route, sentMs), change: "changed" };
   return withAccepting({ ...state, sentMs }, false);
+}
+
+/** No reply is this late, and no lease of a replaced primary lasts this long after its successor's. */
+const ABANDONED_AFTER_MS = 60_000;
+
+/**
+ * Whether the present epoch's primary has long been gone, and this route proves another. A primary can be lost with
+ * local epochs that no coordinator ever learns of, so its successor can have a lower number. Spec: DOOR-3
+ */
+function isEpochAbandoned({ proof, sentMs: lastSentMs }: RouteState, route: ReadWriteRoute, sentMs: number): boolean {
+  if (!proof || !route.target || route.validMs <= 0) return false;
+  return sentMs - Math.max(lastSentMs, proof.validUntilMs) >= ABANDONED_AFTER_MS;
 }
 
 /** Like `acceptRoute`, but also records when the target's agent last reported. Spec: DOOR-7 */

@@ -165,7 +165,7 @@ function openWithLease(
   accept(ctx, command);
 }
 
-type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number });
+type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number; mayLackLog?: true });
 
 /**
  * Starts making the server the writable primary of the epoch of `lease`. `attempted` is on disk before the task runs,
@@ -191,10 +191,16 @@ export function beginOpening(
     upstream: null,
   });
   const { deadlineMs } = opening;
+  const common = { needsFirewall: mustWaitForFirewall, deadlineMs };
   const task =
     opening.kind === "promote"
-      ? ({ kind: "promote", timeline: opening.timeline, needsFirewall: mustWaitForFirewall, deadlineMs } as const)
-      : ({ kind: "adopt", needsFirewall: mustWaitForFirewall, deadlineMs } as const);
+      ? ({
+          kind: "promote",
+          timeline: opening.timeline,
+          ...(opening.mayLackLog && { mayLackLog: opening.mayLackLog }),
+          ...common,
+        } as const)
+      : ({ kind: "adopt", ...common } as const);
   const running = startPhaseTask(ctx, task, command);
   ctx.phase = { kind: "opening", epoch, running };
   ctx.events.push({ kind: "opening", epoch });

@@ -5,6 +5,8 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import { type CommandResult, MAX_RESULT_TEXT, type ReleaseCause } from "../../domain/messages.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { parseStoredVoucher } from "../../domain/voucher.ts";
 import type { Epoch } from "../../domain/reign.ts";
 import type {
   MemberDurable,
@@ -54,6 +56,22 @@ export function mayBeCopy({ durable, live }: Pick<StepContext, "durable" | "live
   return (
     durable.place !== null && live.place !== null && durable.place !== live.place && durable.place !== live.machine
   );
+}
+
+/**
+ * Whether this member was the last primary, as far as it knows. A later epoch, a command to follow or a freeze shows
+ * that there may be a successor. The voucher reveals one even to an old primary that gets no commands.
+ */
+export function wasLastPrimary(durable: MemberDurable): boolean {
+  const { attempted, epochSeen, ownEpoch, upstream, frozenOp, promise, mac } = durable;
+  const isNewest =
+    attempted > 0 && epochSeen === attempted && ownEpoch === attempted && (promise?.epoch ?? 0) < attempted;
+  return isNewest && upstream === null && frozenOp === null && (parseStoredVoucher(mac)?.epoch ?? 0) <= attempted;
+}
+
+/** Whether an operator has failed or shunned a member, according to the last voucher. */
+export function isExcluded({ mac }: MemberDurable, name: MemberName): boolean {
+  return parseStoredVoucher(mac)?.aside.some(({ member }) => member === name) === true;
 }
 
 /** Whether a task replaces the content of the data directory. */

@@ -8,6 +8,7 @@ import {
   type HostOrder,
   MAX_HEALTH_REPORT,
   type Poll,
+  type ProblemReport,
   type Receiver,
   type ServerHealth,
 } from "../../domain/messages.ts";
@@ -18,7 +19,7 @@ import { getPromiseId } from "./long-promises.ts";
 import { listPromisesMissingAtExpiry, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 import { isDataInDoubt, hasNoUsableData } from "./context.ts";
-import { usesNewestSyncSet } from "./sync.ts";
+import { getEffectiveSyncSet, usesNewestSyncSet } from "./sync.ts";
 import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
 
 interface PollInputs extends Pick<
@@ -81,7 +82,7 @@ export function buildMemberPoll(state: MemberState, inputs: PollInputs): Poll {
       tail: isDataInDoubt(state) ? null : live.view.tail,
       door: phase.kind === "open" && phase.sessionBlock !== null ? "shut" : "open",
       isDamaged: hasNoUsableData(state),
-      sync: usesNewestSyncSet(state) ? durable.syncSet : null,
+      sync: usesNewestSyncSet(state) ? getEffectiveSyncSet(durable) : null,
       wroteOutsideReign: durable.wroteOutsideReign,
       health: buildHealth(state),
     },
@@ -114,6 +115,8 @@ function buildCommonFields(
   { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys, processes }: PollInputs,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   const { logGrew } = live;
+  const stoppedWallMs = live.outage?.sinceWallMs ?? null;
+  const outageMs = stoppedWallMs === null ? null : Math.max(0, Math.ceil(clocks.wallMs - stoppedWallMs));
   return {
     protocol: PROTOCOL_VERSION,
     dataservice: durable.dataservice,
@@ -145,8 +148,11 @@ function buildCommonFields(
     ...(processes && { processes }),
     ...(durable.waived && { waived: durable.waived }),
     ...(durable.localReigns && { localReigns: durable.localReigns }),
+    ...(durable.witnessed && { witnessed: durable.witnessed }),
+    ...(durable.journal && { journal: durable.journal }),
     ...(unansweredMs !== undefined && { unansweredMs }),
     ...(unansweredMs !== undefined && logGrew && { logGrewMsAgo: Math.ceil(largestElapsedMs(logGrew, clocks)) }),
+    ...(unansweredMs !== undefined && outageMs !== null && { outageMs }),
     ...(coordinatorsId !== undefined && { coordinatorsId }),
     ...(agentKeys && { agentKeys }),
     ...(jobs && { jobs: unansweredMs === undefined ? jobs : withoutCheck(jobs) }),
@@ -171,17 +177,27 @@ function listGivenPromises(state: Pick<MemberState, "durable" | "live">, clocks:
   return remaining > 0 ? [{ holder: promise.holder, epoch: promise.epoch, remainingMs: remaining, ...long }] : [];
 }
 
-/**
- * The problems that the engine has found. If the server stopped writing because a promise was missing, that problem is
- * added first.
- */
+/** The problems that the engine has found, after those that only the state machine knows. */
 function buildHealth(state: MemberState): ServerHealth {
   const { health } = state.live.view;
+  const own = [...reportMissingPromises(state), ...reportReleasedCommits(state)];
+  if (own.length === 0) return health;
+  return { ...health, troubles: [...own, ...health.troubles].slice(0, MAX_HEALTH_REPORT.count) };
+}
+
+function reportMissingPromises(state: MemberState): ProblemReport[] {
   const missed = listPromisesMissingAtExpiry(state);
-  if (missed.length === 0) return health;
   const detail = `its right to write ended while the coordinator did not answer: no promise of ${missed.join(", ")}`;
-  const problem = { code: "promise-missing", detail: detail.slice(0, MAX_HEALTH_REPORT.detail) };
-  return { ...health, troubles: [problem, ...health.troubles].slice(0, MAX_HEALTH_REPORT.count) };
+  return missed.length === 0 ? [] : [{ code: "promise-missing", detail: detail.slice(0, MAX_HEALTH_REPORT.detail) }];
+}
+
+/** This is reported until a coordinator has heard it, even if commits wait again by then. Spec: ALONE-13 */
+function reportReleasedCommits({ durable: { unawaited, journal = [] } }: MemberState): ProblemReport[] {
+  const names = unawaited ?? journal.flatMap(({ event }) => (event.kind === "commits-released" ? event.without : []));
+  const detail = `an operator has let commits go on without ${[...new Set(names)].join(", ")}`;
+  return names.length === 0
+    ? []
+    : [{ code: "commits-released", detail: detail.slice(0, MAX_HEALTH_REPORT.detail), breaks: ["G2"] }];
 }
 
 /** Whether the server receives log, and from which member. Spec: FREEZE-2 */

@@ -12,14 +12,16 @@
  * A majority is not enough, because a returning coordinator may elect any member that it can reach. Spec: ALONE-4
  */
 import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/clocks.ts";
-import type { PromiseRequest, Route } from "../../domain/messages.ts";
+import { isInRecovery, type PeerLog, type PromiseRequest, type Reply, type Route } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
 import { isTolerantLease, renewalThresholdMs } from "../../domain/short-lease.ts";
+import { parseStoredVoucher } from "../../domain/voucher.ts";
+import { msUntilAlone } from "./silence.ts";
 import { holdsLease, leaseRemainingMs } from "./lease.ts";
 import type { GivenPromise, HeldLease, MemberEvent, MemberState, ReceivedPromises, PromiseRefusal } from "./state.ts";
 import { extraPromiseMs, computeLongPromiseEnd } from "./long-promises.ts";
-import { getHostIdentity, mayBeCopy, setDurable, type StepContext } from "./context.ts";
+import { getHostIdentity, isDataInDoubt, isExcluded, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 
 /**
  * A reply is overdue when it is late by this fraction of the lease. The same time passes between two requests for
@@ -63,17 +65,27 @@ function overdueAfterMs({ ttlMs }: HeldLease): number {
   return ttlMs * OVERDUE_SHARE - (isTolerantLease(ttlMs) ? TOLERANT.soonerMs : 0);
 }
 
+/**
+ * The epoch whose lease promises may extend; null if there is none. That is the epoch of a writable primary, or a local
+ * one whose promotion is under way. Spec: ALONE-2
+ */
+function findExtensibleEpoch({ phase, durable }: Pick<MemberState, "phase" | "durable">): Epoch | null {
+  return phase.kind === "open" || (phase.kind === "opening" && durable.localReigns) ? phase.epoch : null;
+}
+
 /** The time until the next request for promises; null while none are needed. */
 export function msUntilPromiseRequest(state: MemberState, clocks: Clocks): number | null {
-  const { phase, durable, live } = state;
+  const { durable, live } = state;
   const { lease, policy, promiseBindsMs } = durable;
-  // Promises only extend the running lease of a writable primary. They never make a server writable. Spec: ALONE-2
-  if (phase.kind !== "open" || lease?.epoch !== phase.epoch || live.lastAnsweredAt === null) return null;
+  const epoch = findExtensibleEpoch(state);
+  if (lease?.epoch !== epoch || live.lastAnsweredAt === null) return null;
   // No promises are needed in MAINTENANCE, where the lease does not expire. And none can be requested until a lease has
   // said whom to ask (the electorate), and how long promises must last.
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
-  const untilDue = leaseRemainingMs(lease, live.bootId, clocks) - renewalThresholdMs(lease.ttlMs);
+  // The first request of a local epoch goes out at once, because it tells the other members of that epoch.
+  const isUntold = durable.localReigns !== undefined && live.promised.epoch !== epoch;
+  const untilDue = isUntold ? 0 : leaseRemainingMs(lease, live.bootId, clocks) - renewalThresholdMs(lease.ttlMs);
   const retryMs = live.missing && isTolerantLease(lease.ttlMs) ? TOLERANT.askAgainMs : overdueAfterMs(lease);
   const untilRetry = live.promisesRequestedAt ? retryMs - largestElapsedMs(live.promisesRequestedAt, clocks) : 0;
   return Math.max(0, msUntilOverdue(state, clocks), untilDue, untilRetry);
@@ -84,27 +96,34 @@ export function msUntilPromiseRequest(state: MemberState, clocks: Clocks): numbe
  * and extends its lease by itself.
  */
 export function requestPromisesIfDue(ctx: StepContext): void {
-  if (msUntilPromiseRequest(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
-  const { epoch } = ctx.phase;
+  const epoch = findExtensibleEpoch(ctx);
+  if (epoch === null || msUntilPromiseRequest(ctx, ctx.clocks) !== 0) return;
   recordMissingPromises(ctx, epoch);
   ctx.live = { ...ctx.live, promisesRequestedAt: ctx.clocks };
-  requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs });
+  // The responses show when a replica is back, for which commits no longer wait.
+  const purpose = ctx.durable.unawaited && ({ purpose: "catch-up" } as const);
+  requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs, ...purpose });
   // Try to extend the lease now, because there may be no response to trigger that. Either no promise is needed, or
   // earlier long promises stand in for the members that are silent.
   if (listRequiredPromisers(ctx).length === 0 || ctx.live.missing) extendLeaseByPromises(ctx, epoch);
 }
 
 /**
- * Requests a promise from every other member that could be elected. That includes those that an operator has excused
- * from promising, because they may be reachable again.
+ * Requests promises, by default from every other member that could be elected. That includes those that an operator has
+ * excused from promising, because they may be reachable again.
  */
-export function requestPromises(ctx: StepContext, terms: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
+export function requestPromises(
+  ctx: StepContext,
+  terms: Pick<PromiseRequest, "epoch" | "bindsMs" | "purpose" | "localReigns">,
+  of: MemberName[] = listOtherElectors(ctx),
+): void {
   const { host: holder, localReigns = [], attempted } = ctx.durable;
-  const [of, asker] = [listOtherElectors(ctx), getHostIdentity(ctx.live)];
-  // `continues` is the last epoch that a coordinator started, not counting those from `rex agent continue`. With it, a
-  // giver can tell whether a coordinator has assigned a later epoch to another member.
+  const asker = getHostIdentity(ctx.live);
+  // `continues` is the last epoch that a coordinator started. With it, a giver can tell whether a coordinator has
+  // assigned a later epoch to another member.
   const continues = attempted - localReigns.length;
-  const request = { holder, ...terms, ...(asker !== null && { asker }), ...(continues < terms.epoch && { continues }) };
+  const local = continues < terms.epoch && { continues, ...(localReigns.length > 0 && { localReigns }) };
+  const request = { holder, ...local, ...terms, ...(asker !== null && { asker }) };
   if (of.length > 0) ctx.effects.push({ kind: "ask-promises", of, request });
 }
 
@@ -155,12 +174,14 @@ export function listPromisesMissingAtExpiry({ phase, durable, live }: MemberStat
 /** Handles a promise from another member, and extends the lease if all needed promises are there. */
 export function recordPromise(
   ctx: StepContext,
-  { sent, by, epoch, bindsMs, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
+  { sent, by, epoch, bindsMs, purpose, extraMs = 0 }: Extract<MemberEvent, { kind: "promised" }>,
 ): void {
-  const { phase, live, clocks } = ctx;
+  const { live, clocks } = ctx;
+  // The response to a trial binds nobody.
+  if (purpose === "trial") return;
   // A late promise must not revive a lease that has ended, and a promise for another epoch or from outside the
   // electorate protects nothing.
-  if (phase.kind !== "open" || phase.epoch !== epoch || !listOtherElectors(ctx).includes(by)) return;
+  if (findExtensibleEpoch(ctx) !== epoch || !listOtherElectors(ctx).includes(by)) return;
   // The lease's duration was raised after this promise was requested, so the promise would end while the primary still
   // writes. Spec: ALONE-4
   if (bindsMs < ctx.durable.promiseBindsMs) return;
@@ -255,22 +276,57 @@ export function listOtherElectors({ durable: { electorate, host } }: Pick<StepCo
  * this agent cannot break it.
  */
 export function handlePromiseRequest(ctx: StepContext, request: PromiseRequest): void {
-  const { holder, epoch } = request;
-  const refusal = findPromiseRefusal(ctx, request);
+  const { holder, epoch, purpose } = request;
+  const isResuming = purpose === "trial" || purpose === "resume";
+  const refusal = findPromiseRefusal(ctx, request) ?? (isResuming ? findResumeRefusal(ctx, request) : null);
   if (refusal !== null) {
     ctx.effects.push({ kind: "answer-promise", refusal });
     ctx.events.push({ kind: "promise-refused", holder, epoch, code: refusal });
     return;
   }
+  const log = purpose && { log: describeLog(ctx, holder) };
+  if (purpose === "trial") return void ctx.effects.push({ kind: "answer-promise", refusal, ...log });
   const promise = buildPromise(ctx, request);
   setDurable(ctx, { promise });
+  recordWitnessed(ctx, request);
   ctx.live = { ...ctx.live, promisesGiven: ctx.live.promisesGiven + 1 };
-  ctx.effects.push({
-    kind: "answer-promise",
-    refusal,
-    ...(promise.long && { extraMs: promise.bindsMs - request.bindsMs }),
-  });
+  const extra = promise.long && { extraMs: promise.bindsMs - request.bindsMs };
+  ctx.effects.push({ kind: "answer-promise", refusal, ...extra, ...log });
   ctx.events.push({ kind: "promise-given", holder, epoch });
+}
+
+/** Spec: ALONE-15 */
+function recordWitnessed(ctx: StepContext, { holder, localReigns: reigns }: PromiseRequest): void {
+  const known = ctx.durable.witnessed;
+  const witnessed = reigns && { holder, reigns };
+  if (JSON.stringify(known) === JSON.stringify(witnessed)) return;
+  setDurable(ctx, { witnessed });
+  ctx.live = { ...ctx.live, witnessedAt: ctx.clocks };
+}
+
+/** The shell has observed the server since the request arrived. Spec: ALONE-12 */
+function describeLog(ctx: StepContext, holder: MemberName): PeerLog {
+  const { position, applied, report, isWhole, isLate, receiver } = ctx.live.view;
+  return {
+    ends: [position, ctx.durable.furthest].filter((end) => end !== null),
+    applied,
+    isWhole: position !== null && isWhole && isInRecovery(report) && !isLate && !isDataInDoubt(ctx),
+    isStreaming: receiver.streaming && ctx.durable.upstream?.member === holder,
+  };
+}
+
+/**
+ * Returns why this member leaves a stopped primary to the coordinator or to an operator, or null. It may have heard of
+ * decisions that never reached that primary. Spec: ALONE-11
+ */
+function findResumeRefusal(
+  ctx: StepContext,
+  { holder, epoch, continues = epoch }: PromiseRequest,
+): PromiseRefusal | null {
+  const { durable, clocks } = ctx;
+  if ((parseStoredVoucher(durable.mac)?.epoch ?? 0) > continues) return "epoch-superseded";
+  if (durable.policy !== "automatic" || isExcluded(durable, holder)) return "operator-decides";
+  return msUntilAlone(ctx, clocks) > 0 ? "hears-coordinator" : null;
 }
 
 /** Builds the promise to store, which replaces the previous one. Spec: ALONE-8 */
@@ -279,7 +335,9 @@ function buildPromise(ctx: StepContext, { asker, ...request }: PromiseRequest): 
   const leftMs = promise ? promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) : 0;
   // A primary may still rely on the previous promise, so the new one must not end earlier.
   const bindsMs = Math.max(request.bindsMs, Math.ceil(leftMs));
-  const given = { holder: request.holder, epoch: request.epoch, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId };
+  const { holder, epoch, continues } = request;
+  const isLocal = continues !== undefined || (promise?.isLocal === true && promise.epoch === epoch);
+  const given = { holder, epoch, bindsMs, base: ctx.clocks, bootId: ctx.live.bootId, ...(isLocal && { isLocal }) };
   // A long promise is given only to an agent that identifies itself (`asker`), because only that very agent may give it
   // up early.
   if (asker === undefined) return given;
@@ -313,8 +371,8 @@ function findPromiseRefusal(
   // one. It is no such sign if this member has merely released the requester's epoch: an old primary that is fenced
   // late also releases its successor's epoch.
   if (epoch < seen || epoch <= durable.attempted || epoch < durable.released) return "epoch-superseded";
-  // The requester may have started its epoch by itself, with `rex agent continue`. If the coordinator has assigned the
-  // same number to another member, that epoch would have two primaries. Spec: ALONE-9
+  // The requester may have started its epoch by itself. If the coordinator has assigned the same number to another
+  // member, that epoch would have two primaries. Spec: ALONE-9
   const isTaken = durable.promise !== null && durable.promise.epoch > continues && durable.promise.holder !== holder;
   if (continues < durable.epochSeen || isTaken) return "epoch-superseded";
   // A member that is being promoted, or is about to be, could not keep the promise.
@@ -345,14 +403,29 @@ export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, currentBo
  *
  * After `expired` or `revoked` the old primary may still be writing on the promise. After `released` or `asserted` it
  * has stopped, so a promise for an earlier epoch no longer binds. A promise for this epoch or a later one always binds,
- * because it shows that the coordinator has forgotten that reign. Spec: ALONE-4
+ * because it shows that the coordinator has forgotten that reign. So does one for a local epoch, unless an operator
+ * overrides it: the release that the coordinator has seen is that of an earlier reign. Spec: ALONE-4, ALONE-11
  */
 export function isBoundByPromise(
-  { durable: { promise }, live, clocks }: StepContext,
+  { durable: { promise, witnessed }, live, clocks }: StepContext,
   { proof, epoch }: { proof: ProofKind; epoch: Epoch },
 ): boolean {
+  // This member's polls say that the epoch belongs to another, and the coordinator may act on that. Spec: ALONE-15
+  if (witnessed?.reigns.some((reign) => reign.epoch >= epoch)) return true;
   if (promise === null || promiseLeftMs(promise, live.bootId, clocks) <= 0) return false;
+  if (promise.isLocal && proof !== "asserted") return true;
   return proof === "expired" || proof === "revoked" || promise.epoch >= epoch;
+}
+
+/**
+ * Handles the reply to a poll that was sent at `sent`. Once the coordinator has recorded a local epoch, its proofs cover
+ * that epoch, and the promise is an ordinary one.
+ */
+export function recordKnownLocalEpoch(ctx: StepContext, sent: Clocks, { knownLocalEpoch }: Reply): void {
+  const { promise, witnessed } = ctx.durable;
+  if (witnessed && sent.monoMs > (ctx.live.witnessedAt?.monoMs ?? -Infinity)) setDurable(ctx, { witnessed: undefined });
+  if (promise?.isLocal && promise.epoch === knownLocalEpoch)
+    setDurable(ctx, { promise: { ...promise, isLocal: undefined } });
 }
 
 /** Deletes the given promise if it has expired. */

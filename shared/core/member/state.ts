@@ -5,6 +5,7 @@
  * when the agent exits. The phase says whether the server may be writable.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
+import type { Objection } from "../../domain/agent-status.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ContinueResult } from "../../domain/continuing.ts";
@@ -14,11 +15,14 @@ import {
   type Command,
   type CommandResult,
   type Endpoint,
+  type HostOrder,
   type LocalReign,
   type LogPoint,
   type LongPromiseId,
   type PromiseRequest,
+  type PromiseTerms,
   type Peer,
+  type PeerLog,
   type ReleaseCause,
   type Reply,
   type ServerHealth,
@@ -27,7 +31,9 @@ import {
   type SwitchStopOptions,
   type SyncSet,
   type Upstream,
+  type WitnessedReigns,
 } from "../../domain/messages.ts";
+import type { JournalEntry, LocalOutage } from "../../domain/local-events.ts";
 import type { DataserviceName, HostName, MemberName } from "../../domain/names.ts";
 import type { EngineName, Lsn, Position } from "../../domain/position.ts";
 import type { Epoch } from "../../domain/reign.ts";
@@ -85,6 +91,8 @@ export interface GivenPromise extends Pick<PromiseRequest, "holder" | "epoch" | 
    * for `firmMs` more.
    */
   long?: { asker: string; firmMs: number } | undefined;
+  /** Set while no coordinator is known to have recorded `epoch`, which its holder starts by itself. */
+  isLocal?: true | undefined;
 }
 
 /** The promises that the primary has received for one epoch. */
@@ -99,15 +107,25 @@ export interface ReceivedPromises {
   longUntil?: Record<MemberName, Clocks>;
 }
 
-/**
- * A pending `rex agent continue`, while promises are being collected. `without` lists the members that the operator has
- * excused from promising.
- */
-export interface ContinueOrder {
-  without: MemberName[];
+/** A member's response in a `PromiseRound`. A promise has no `refusal`. */
+export interface PromiseAnswer {
+  refusal?: string;
+  log?: PeerLog | undefined;
+}
+
+/** One request to all other members, and their responses so far. */
+export interface PromiseRound {
   epoch: Epoch;
   since: Clocks;
-  promised: MemberName[];
+  purpose: PromiseRequest["purpose"];
+  answers: Record<MemberName, PromiseAnswer>;
+}
+
+/** A pending `rex agent continue`. `without` lists the members that the operator has excused from promising. */
+export interface ContinueOrder extends PromiseRound {
+  without: MemberName[];
+  /** Once the promotion has begun: the members whose log was not compared before it. */
+  uncompared?: MemberName[];
 }
 
 export interface MemberDurable {
@@ -176,10 +194,16 @@ export interface MemberDurable {
    * again.
    */
   waived?: MemberName[] | undefined;
-  /**
-   * The epochs that this member has started by itself (`rex agent continue`), until a coordinator has learned of them.
-   */
+  /** The epochs that this member has started by itself, until a coordinator has learned of them. */
   localReigns?: LocalReign[] | undefined;
+  /** The local epochs for which this member has promised, until a coordinator has learned of them. */
+  witnessed?: WitnessedReigns | undefined;
+  /** All members of the dataservice, by the newest reply; absent until one has listed them. */
+  members?: MemberName[] | undefined;
+  /** The replicas of `syncSet` for which commits do not wait, by an operator's order (see `getEffectiveSyncSet`). */
+  unawaited?: MemberName[] | undefined;
+  /** What has happened since the last reply, until a coordinator has learned of it. */
+  journal?: JournalEntry[] | undefined;
   /** The furthest position that the log of this data directory has reached; null if unknown. */
   furthest: Position | null;
 }
@@ -220,6 +244,8 @@ export interface ServerView {
    * as diverged.
    */
   hasNoOwnWrite?: true;
+  /** What the host's service manager wants of the server. The engine does not know it: the shell adds it. */
+  hostOrder?: HostOrder | undefined;
 }
 
 export type TaskKind =
@@ -292,7 +318,8 @@ export type Task =
   | { id: number; kind: "restart"; isAlone: boolean; deadlineMs: number }
   /** Makes every process of the running server use this sync set. This task runs concurrently with any other. */
   | { id: number; kind: "sync"; set: SyncSet; deadlineMs: number }
-  | { id: number; kind: "promote"; timeline: number; needsFirewall: boolean; deadlineMs: number }
+  /** With `mayLackLog`, a replica that is configured to follow this server may have more log. */
+  | { id: number; kind: "promote"; timeline: number; mayLackLog?: true; needsFirewall: boolean; deadlineMs: number }
   | { id: number; kind: "follow"; upstream: Upstream; deadlineMs: number };
 
 /** A running task, and the command that gets its result, if any. */
@@ -380,16 +407,28 @@ export interface MemberLive {
   logGrew?: Clocks;
   /** When `view` arrived. */
   observedAt?: Clocks;
-  /** When this process found its server stopped; null once it has decided whether to start it. */
+  /** Since when the server has been stopped, with no task that could start it. */
   stoppedSince: Clocks | null;
+  /** The server was stopped when this process began, and has been since. */
+  isFoundStopped?: boolean;
+  /** How many times in quick succession this process has started its server by itself, and when it last did. */
+  localStarts?: { count: number; at: Clocks };
   /** When promises were last requested. */
   promisesRequestedAt: Clocks | null;
   promised: ReceivedPromises;
+  /** When `durable.witnessed` last changed in this process. */
+  witnessedAt?: Clocks;
   /** How many promises this process has given. */
   promisesGiven: number;
   /** The long promises that the newest reply told this primary to stop relying on. The next poll confirms them. */
   returnedPromises: LongPromiseId[];
   continuing: ContinueOrder | null;
+  /** The running attempt of the last primary to resume, and why the one before it has failed. */
+  resuming: (PromiseRound & { objections: Objection[] }) | null;
+  /** The time without writes that began after the last reply, and has not ended. `sinceWallMs` is null if unknown. */
+  outage: (Pick<LocalOutage, "epoch" | "cause" | "isAtMost"> & { sinceWallMs: number | null }) | null;
+  /** How many entries this process has added to its journal, and when it added the last. */
+  journaled?: { count: number; at: Clocks };
   /** When this process last started an epoch by itself. */
   reopenedAt: Clocks | null;
   /** The members whose promises are missing in this epoch, or were missing when the lease expired; null if none are. */
@@ -433,15 +472,15 @@ export type MemberEvent =
    * A member has answered the request sent at `sent` with a promise. It binds for the requested `bindsMs` plus
    * `extraMs`.
    */
-  | {
+  | ({
       kind: "promised";
       clocks: Clocks;
       sent: Clocks;
       by: MemberName;
       epoch: Epoch;
       bindsMs: number;
-      extraMs?: number | undefined;
-    }
+      purpose?: PromiseRequest["purpose"];
+    } & PromiseTerms)
   | { kind: "not-promised"; clocks: Clocks; by: MemberName; epoch: Epoch; refusal: string }
   /**
    * An operator guarantees that these members will not be promoted while the coordinator is unreachable. A later step
@@ -474,7 +513,7 @@ export type MemberEffect =
   /** Asks each of these members for a promise, at once. */
   | { kind: "ask-promises"; of: MemberName[]; request: PromiseRequest }
   /** The response to a request for a promise. A null `refusal` means that the promise is given. */
-  | { kind: "answer-promise"; refusal: PromiseRefusal | null; extraMs?: number }
+  | ({ kind: "answer-promise"; refusal: PromiseRefusal | null } & PromiseTerms)
   | { kind: "answer-continue"; answer: ContinueResult };
 
 /** Why something changed on the host, for its log and for tests. */
@@ -492,6 +531,11 @@ export type MemberLogEvent =
   | { kind: "promise-missing"; epoch: Epoch; of: MemberName[]; leftMs: number }
   | { kind: "continued"; epoch: Epoch; without: MemberName[] }
   | { kind: "waiver-ended"; of: MemberName[] }
+  | { kind: "starting-alone" }
+  | { kind: "resumed"; epoch: Epoch }
+  | { kind: "not-resumed"; objections: Objection[] }
+  /** Commits no longer wait for these replicas. If there are none, they wait for the whole sync set again. */
+  | { kind: "sync-lowered"; without: MemberName[] }
   | { kind: "promise-given"; holder: MemberName; epoch: Epoch }
   | { kind: "promise-refused"; holder: MemberName; epoch: Epoch; code: PromiseRefusal }
   | { kind: "fencing"; releases: Epoch; cause: ReleaseCause }
@@ -531,7 +575,11 @@ export type PromiseRefusal =
   | "token-revoked"
   | "epoch-superseded"
   | "promotion-under-way"
-  | "frozen-for-a-successor";
+  | "frozen-for-a-successor"
+  /** The last two are refusals only of an epoch that its holder starts without an operator. */
+  | "hears-coordinator"
+  /** An operator has left AUTOMATIC, or has excluded the holder. */
+  | "operator-decides";
 
 /**
  * The result of one step. If `durable` is a different object than before, the shell writes it, with fsync if `fsync` is
@@ -595,6 +643,8 @@ export function freshLive(
     promisesGiven: 0,
     returnedPromises: [],
     continuing: null,
+    resuming: null,
+    outage: null,
     reopenedAt: null,
     missing: null,
     stoppedSince: null,

@@ -9,8 +9,8 @@
  * has passed: a process that was frozen must not renew, forward or confirm anything under a lease that has run out.
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
-import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/clocks.ts";
-import { type Reply, type SignedInstallation, isInRecovery, isLeftStopped } from "../../domain/messages.ts";
+import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
+import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/messages.ts";
 import { hasReached } from "../../domain/position.ts";
 import { assertMemberInvariants } from "./invariants.ts";
 import { holdsLease, leaseRemainingMs } from "./lease.ts";
@@ -19,10 +19,14 @@ import {
   advanceContinuing,
   beginContinuing,
   endContinuing,
-  recordPromiseForContinue,
-  recordRefusalForContinue,
+  recordAnswerForContinue,
   msUntilContinueDecision,
 } from "./continuing.ts";
+import { clearJournal, presumeOutage, trackOutage } from "./journal.ts";
+import { type AnswerEvent, recordLogOfPeer, withAnswer } from "./local-epoch.ts";
+import { msUntilStart, startIfDue, startServer } from "./local-start.ts";
+import { awaitReplicaIfBack, endLoweringIfObsolete, msUntilRelease, releaseCommitsIfDue } from "./lowered-sync.ts";
+import { advanceResuming, msUntilResumeRound } from "./resuming.ts";
 import { forgetLongPromises, returnLongPromises } from "./long-promises.ts";
 import { hasLostLog, recordHighestPosition } from "./highest-position.ts";
 import {
@@ -31,6 +35,7 @@ import {
   restartPromise,
   endsLater,
   dropExpiredPromise,
+  recordKnownLocalEpoch,
   recordPromise,
   msUntilPromiseRequest,
 } from "./promises.ts";
@@ -55,17 +60,13 @@ import {
   fence,
   buildFenceTask,
   getHostIdentity,
-  hasNoUsableData,
   recordResult,
   pollNow,
   startPhaseTask,
   setDurable,
-  buildStartTask,
   type StepContext,
 } from "./context.ts";
 import { finishRebuild, recordReplacing } from "./rebuild.ts";
-
-const START_DEADLINE_MS = 60_000;
 
 type TaskOutcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 type PhaseOf<K extends MemberPhase["kind"]> = Extract<MemberPhase, { kind: K }>;
@@ -103,14 +104,8 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       handlePromiseRequest(ctx, event.request);
       break;
     case "promised":
-      recordPromiseForContinue(ctx, event);
-      recordPromise(ctx, event);
-      break;
     case "not-promised":
-      // A refusal is a reason to stop writing soon, so the member's earlier long promise is dropped. The exception is
-      // `maybe-a-copy`: a member that has rebooted answers that, but is still bound. Spec: ALONE-8
-      if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
-      recordRefusalForContinue(ctx, event);
+      recordAnswer(ctx, event);
       break;
     case "told-to-continue":
       beginContinuing(ctx, event.without);
@@ -121,9 +116,13 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
     case "tick":
       break;
   }
+  // These act only while the coordinator does not reply.
   startIfDue(ctx);
   advanceContinuing(ctx);
+  advanceResuming(ctx);
+  releaseCommitsIfDue(ctx);
   requestPromisesIfDue(ctx);
+  trackOutage(ctx, state);
   // A rule that the kernel has refused is requested again with the next event. Retrying at once would be a busy loop.
   if (event.kind !== "firewall-set") updateFirewall(ctx);
   return endStep(state, ctx);
@@ -142,6 +141,7 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
   recordSystemId(ctx);
   // Before the bootstrap the server belongs to its operator, and the agent must neither start nor fence it.
   if (durable.founded) resume(ctx);
+  presumeOutage(ctx, durable);
   recordHighestPosition(ctx);
   presumeFirewall(ctx, durable);
   updateFirewall(ctx);
@@ -153,15 +153,13 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
 /** The time until the next deadline, at which the shell must deliver a `tick`. Null if there is none. */
 export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
-  const untilContinuing = msUntilContinueDecision(state, clocks);
-  if (phase.kind !== "open" && phase.kind !== "opening") return untilContinuing ?? msUntilStart(state, clocks);
+  const waits = [msUntilContinueDecision, msUntilStart, msUntilResumeRound, msUntilRelease, msUntilPromiseRequest];
+  const deadlines = waits.map((msUntil) => msUntil(state, clocks)).filter((ms) => ms !== null);
+  if (phase.kind !== "open" && phase.kind !== "opening") return deadlines.length === 0 ? null : Math.min(...deadlines);
   const { bootId } = live;
-  const deadlines = untilContinuing === null ? [] : [untilContinuing];
   if (phase.kind === "open" && phase.sessionBlock) deadlines.push(sessionBlockLeftMs(phase.sessionBlock, clocks));
   const hasNoExpiry = durable.policy === "maintenance" && holdsLease(durable, phase.epoch, { bootId, clocks });
   if (!hasNoExpiry) deadlines.push(durable.lease ? Math.max(0, leaseRemainingMs(durable.lease, bootId, clocks)) : 0);
-  const untilPromiseRequest = msUntilPromiseRequest(state, clocks);
-  if (untilPromiseRequest !== null) deadlines.push(untilPromiseRequest);
   const firewallMs = firewallLeftMs(state, clocks);
   if (firewallMs !== null) deadlines.push(Math.max(0, firewallMs));
   return deadlines.length === 0 ? null : Math.min(...deadlines);
@@ -231,30 +229,24 @@ function resume(ctx: StepContext): void {
   }
   // This member's last reign is over, so another member may be the primary.
   if (isWritable) return fenceUnexpectedWriter(ctx);
-  ctx.live = { ...ctx.live, stoppedSince: ctx.clocks };
+  ctx.live = { ...ctx.live, stoppedSince: ctx.clocks, isFoundStopped: true };
   startIfDue(ctx);
 }
 
-/** Starts a server that this process has found stopped, unless it has run since, or a command has taken over. */
-function startIfDue(ctx: StepContext): void {
-  const { phase, live, durable } = ctx;
-  if (!live.stoppedSince) return;
-  const isIdle = phase.kind === "closed" && phase.running === null && live.view.report.state === "stopped";
-  const mayStart = isIdle && durable.policy === "automatic" && !hasNoUsableData(ctx);
-  if (mayStart && msUntilStart(ctx, ctx.clocks) !== 0) return;
-  ctx.live = { ...live, stoppedSince: null };
-  if (mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
-}
-
-/**
- * The time until the agent starts its server by itself; null if it will not. A successor may have been opened because
- * this server was to stay stopped. Then the agent waits until no connector can have a route to it, unless the
- * coordinator orders the start earlier. Spec: READ-5
- */
-function msUntilStart({ durable, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number | null {
-  if (!live.stoppedSince) return null;
-  const mayHaveRoutes = durable.upstream === null && isLeftStopped(durable.releaseCause);
-  return mayHaveRoutes ? Math.max(0, durable.promiseBindsMs - smallestElapsedMs(live.stoppedSince, clocks)) : 0;
+/** Handles a member's response to a request for a promise. */
+function recordAnswer(ctx: StepContext, event: AnswerEvent): void {
+  const { resuming } = ctx.live;
+  if (resuming) ctx.live = { ...ctx.live, resuming: withAnswer(resuming, event) };
+  recordAnswerForContinue(ctx, event);
+  if (event.kind === "promised") {
+    recordLogOfPeer(ctx, event.log);
+    awaitReplicaIfBack(ctx, event);
+    recordPromise(ctx, event);
+  } else if (event.refusal !== "maybe-a-copy") {
+    // A refusal is a reason to stop writing soon, so the member's earlier long promise is dropped. A member that has
+    // rebooted answers `maybe-a-copy`, but is still bound. Spec: ALONE-8
+    forgetLongPromises(ctx, (name) => name === event.by);
+  }
 }
 
 /**
@@ -291,10 +283,6 @@ function fenceOlderCopy(ctx: StepContext, epoch: number): void {
   if (had && has) ctx.events.push({ kind: "log-lost", had, has });
   const restart = ctx.durable.policy !== "maintenance";
   fence(ctx, { releases: epoch, cause: "log-lost", restart, command: null });
-}
-
-function startServer(ctx: StepContext) {
-  return startPhaseTask(ctx, buildStartTask(ctx, START_DEADLINE_MS), null);
 }
 
 function recordObservation(ctx: StepContext, view: ServerView): void {
@@ -435,9 +423,12 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   ctx.live = { ...ctx.live, lastAnsweredAt: sent, promisesRequestedAt: null, missing, barred: reply.barred ?? [] };
   ctx.live = { ...ctx.live, isWatched: reply.watched === true };
   endContinuing(ctx, sent, reply);
+  clearJournal(ctx, sent);
   returnLongPromises(ctx, reply);
+  recordKnownLocalEpoch(ctx, sent, reply);
   recordPolicy(ctx, reply);
   recordSyncSet(ctx, reply);
+  endLoweringIfObsolete(ctx);
   const lease = buildHeldLease(ctx, sent, reply);
   extendLease(ctx, lease);
   recordElectorate(ctx, reply, lease !== null && ctx.durable.lease === lease);
@@ -446,14 +437,16 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
 }
 
 /**
- * Stores the reply's policy, and `mac`, the coordinator's signed summary of its state. An older version is ignored, so
- * that a coordinator that was restored from a backup cannot overwrite the newer summary that reveals the restore.
- * Spec: ID-9
+ * Stores the reply's policy and members, and `mac`, the coordinator's signed summary of its state. An older version is
+ * ignored, so that a coordinator that was restored from a backup cannot overwrite the newer summary that reveals the
+ * restore. Spec: ID-9
  */
 function recordPolicy(ctx: StepContext, reply: Reply): void {
-  if (reply.version <= ctx.durable.version) return;
-  const { policy, policyVersion, version, mac } = reply;
-  setDurable(ctx, { policy, policyVersion, version, mac });
+  const { policy, policyVersion, version, mac, members } = reply;
+  // An agent that has just been upgraded may know the version, and not yet the members.
+  if (members && !ctx.durable.members && version === ctx.durable.version) setDurable(ctx, { members });
+  if (version > ctx.durable.version)
+    setDurable(ctx, { policy, policyVersion, version, mac, ...(members && { members }) });
 }
 
 /**
@@ -470,7 +463,10 @@ function recordElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): 
     // The promises received so far were given for a lease of another length, and may end too early.
     ctx.live = { ...ctx.live, promised: { epoch: lease.epoch, by: {} } };
   }
-  if (electorateVersion > ctx.durable.electorate.version) {
+  const { version, members } = ctx.durable.electorate;
+  // A local epoch has widened the list without a new version.
+  const isWidened = isHeld && electorateVersion === version && members.length > electorate.length;
+  if (electorateVersion > version || isWidened) {
     setDurable(ctx, { electorate: { version: electorateVersion, members: electorate } });
     // Drop all long promises. The list also gets a new version when a member has lost its state and is listed again,
     // and that member has forgotten its long promise. Spec: ALONE-8

@@ -6,12 +6,25 @@
  * A set is on disk before the server uses it, and the server never returns to an older one. A failover may no longer
  * consult the members of the older set, so a commit acknowledged under it could be lost. Spec: SYNC-3
  */
-import { type Reply, isInRecovery } from "../../domain/messages.ts";
-import { type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";
+import { isMemberStream } from "../../domain/host-replacement.ts";
+import { type Reply, type SyncSet, isInRecovery } from "../../domain/messages.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { type MemberDurable, type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";
 import { markBootstrapped, isDataInDoubt, pollNow, setDurable, startTask, type StepContext } from "./context.ts";
 
 /** The task includes a checkpoint, which takes long on a busy server. */
 const SYNC_DEADLINE_MS = 120_000;
+
+/** The set that the server is to use: the coordinator's, unless an operator has released its commits. Spec: ALONE-13 */
+export function getEffectiveSyncSet({ syncSet, unawaited }: MemberDurable): SyncSet {
+  return unawaited ? withoutMembers(syncSet, unawaited) : syncSet;
+}
+
+/** The set without these members, with as many acknowledgements as the others can give. */
+export function withoutMembers(set: SyncSet, names: readonly MemberName[]): SyncSet {
+  const members = set.members.filter((stream) => !names.some((name) => isMemberStream(stream, name)));
+  return { ...set, k: Math.min(set.k, members.length), members };
+}
 
 /** Whether the running server uses the newest set that this member has received. */
 export function usesNewestSyncSet({ durable, live }: Pick<MemberState, "durable" | "live">): boolean {
@@ -21,7 +34,7 @@ export function usesNewestSyncSet({ durable, live }: Pick<MemberState, "durable"
 /** Stores and applies the sync set of a reply, if it is newer than the known one. Spec: SYNC-2 */
 export function recordSyncSet(ctx: StepContext, { sync }: Reply): void {
   if (sync === null || sync.version <= ctx.durable.syncSet.version) return;
-  setDurable(ctx, { syncSet: sync });
+  setDurable(ctx, { syncSet: sync, ...(ctx.durable.unawaited && { unawaited: undefined }) });
   ctx.live = { ...ctx.live, sync: NO_SYNC };
   startSyncTaskIfNeeded(ctx);
 }
@@ -41,7 +54,7 @@ export function startSyncTaskIfNeeded(ctx: StepContext): void {
   const mayConfigure = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(ctx);
   if (!isUp || !mayConfigure || durable.syncSet.version === 0 || usesNewestSyncSet(ctx) || live.sync.taskId !== null)
     return;
-  const taskId = startTask(ctx, { kind: "sync", set: durable.syncSet, deadlineMs: SYNC_DEADLINE_MS });
+  const taskId = startTask(ctx, { kind: "sync", set: getEffectiveSyncSet(durable), deadlineMs: SYNC_DEADLINE_MS });
   ctx.live = { ...ctx.live, sync: { applied: 0, taskId } };
 }
 

@@ -4,7 +4,7 @@
  */
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
-import type { Poll, PromiseRequest, Reply, Upstream } from "../../domain/messages.ts";
+import type { Poll, PromiseRequest, PromiseTerms, Reply, Upstream } from "../../domain/messages.ts";
 import type {
   FirewallRule,
   MemberDurable,
@@ -40,7 +40,7 @@ export const LATE_REPLY_TIMEOUT_MS = 5_000;
 export type AskPromises = (
   members: readonly string[],
   request: PromiseRequest,
-  onPromise: (by: string, extraMs?: number) => void,
+  onPromise: (by: string, terms: PromiseTerms) => void,
   onRefusal: (by: string, refusal: string) => void,
 ) => void;
 

@@ -16,11 +16,20 @@ export interface RoutePorts {
   hasConnector: () => boolean;
   /** The last known primary, as stored before this process started. */
   storedPrimary: () => string | null;
+  /** Likewise the last list of replicas. */
+  storedReaders: () => Route | undefined;
   /** Requests a route from another member's agent. `then` gets null if none arrives in time. */
   askRoute: (member: string, then: (route: Route | null) => void) => void;
   askReader: (member: string, request: ReaderRequest, then: (server: Upstream | null) => void) => void;
   /** `sentBootMs` is when the poll or request was sent, on the boot clock, which includes time in suspend. */
   onRoutes: (routes: Route[], sentBootMs: number) => void;
+}
+
+/** The coordinator's newest list of replicas, when it was last renewed, and since when each has failed to confirm it. */
+interface ReplicaList {
+  route: ReadOnlyRoute;
+  sentBootMs: number;
+  missedSince: Map<string, number>;
 }
 
 export class Routes {
@@ -32,11 +41,7 @@ export class Routes {
   #primary: string | null = null;
   #isRequestingRoute = false;
   #cancelNextRequest: () => void = () => {};
-  /**
-   * The coordinator's newest list of replicas, when it was last renewed, and since when each replica has failed to
-   * confirm it.
-   */
-  #readers: { route: ReadOnlyRoute; sentBootMs: number; missedSince: Map<string, number> } | null = null;
+  #readers: ReplicaList | null = null;
   #isQueryingReplicas = false;
 
   constructor(ports: RoutePorts, shell: AgentShell) {
@@ -102,7 +107,7 @@ export class Routes {
    * the list for one more validity period. Spec: READ-2
    */
   #renewReplicaList({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
-    const known = this.#readers;
+    const known = (this.#readers ??= this.#restoreReaders());
     if (!known || !target || this.#isQueryingReplicas || known.route.epoch > epoch) return;
     if (sent.bootMs - known.sentBootMs < Math.min(RENEWAL_MS, known.route.validMs / 4)) return;
     this.#isQueryingReplicas = true;
@@ -124,6 +129,17 @@ export class Routes {
       known.sentBootMs = sent.bootMs;
       this.#ports.onRoutes([route], sent.bootMs);
     });
+  }
+
+  /** A stored list proves nothing. It only says whom to ask, so each replica counts as missing until it has confirmed. */
+  #restoreReaders(): ReplicaList | null {
+    const route = this.#ports.storedReaders();
+    if (route?.service !== "read-only") return null;
+    return {
+      route,
+      sentBootMs: -Infinity,
+      missedSince: new Map(route.targets.map(({ member }) => [member, -Infinity])),
+    };
   }
 
   /** `then` gets the replicas that confirm that they can serve readers. */

@@ -6,7 +6,7 @@
  *
  * The shell decides nothing about the cluster, and has no clock, timer, disk or network of its own.
  */
-import type { PromiseRequest, ReaderRequest, Route, Upstream } from "../../domain/messages.ts";
+import type { PromiseRequest, PromiseTerms, ReaderRequest, Route, Upstream } from "../../domain/messages.ts";
 import type { ContinueResult } from "../../domain/continuing.ts";
 import { buildPrimaryRoute } from "../member/promises.ts";
 import { findReadableEndpoint } from "../member/health-checks.ts";
@@ -24,11 +24,8 @@ const FENCE_RETRY_MS = 50;
 const STORE_RETRY_MS = 1_000;
 const CANCELLED: TaskOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
-/**
- * The response to a request for a promise: the reason for a refusal, the extra time of a long promise, or null for an
- * ordinary promise.
- */
-export type PromiseResponse = PromiseRefusal | { extraMs: number } | null;
+/** The response to a request for a promise: the reason for a refusal, or the terms of the promise. */
+export type PromiseResponse = PromiseRefusal | PromiseTerms;
 
 export class AgentShell implements ShellHandle {
   readonly #ports: ShellPorts;
@@ -40,8 +37,8 @@ export class AgentShell implements ShellHandle {
   #state: MemberState;
   #isStopped = false;
   #cancelDeadline: () => void = () => {};
-  /** The response to the request for a promise that is being handled; undefined until the step has produced it. */
-  #promiseResponse: PromiseResponse | undefined;
+  /** The response to the request for a promise that is being handled; null until the step has produced it. */
+  #promiseResponse: PromiseResponse | null = null;
   /** The callback that waits for the response to `rex agent continue`. */
   #onContinued: ((answer: ContinueResult) => void) | null = null;
 
@@ -118,13 +115,17 @@ export class AgentShell implements ShellHandle {
   }
 
   /**
-   * Handles a peer's request for a promise. Throws if the promise could not be stored, in which case it is not given.
+   * Handles a peer's request for a promise. `then` gets null if the promise could not be stored, in which case it is not
+   * given. Before an epoch that rests on its log, the server is observed anew. Spec: ALONE-12
    */
-  promise(request: PromiseRequest): PromiseResponse {
-    this.#promiseResponse = undefined;
-    this.handle({ kind: "asked-to-promise", clocks: this.#ports.clocks(), request });
-    if (this.#promiseResponse === undefined) throw new Error("the promise could not be kept");
-    return this.#promiseResponse;
+  promise(request: PromiseRequest, then: (response: PromiseResponse | null) => void): void {
+    const respond = (): void => {
+      this.#promiseResponse = null;
+      this.handle({ kind: "asked-to-promise", clocks: this.#ports.clocks(), request });
+      then(this.#promiseResponse);
+    };
+    if (request.purpose && request.purpose !== "catch-up") this.#observations.observe(respond);
+    else respond();
   }
 
   /** Carries out an operator's order to continue without these members. Spec: ALONE-9 */
@@ -207,7 +208,7 @@ export class AgentShell implements ShellHandle {
       case "ask-promises":
         return this.#requestPromises(effect);
       case "answer-promise":
-        this.#promiseResponse = effect.extraMs === undefined ? effect.refusal : { extraMs: effect.extraMs };
+        this.#promiseResponse = effect.refusal ?? { extraMs: effect.extraMs, log: effect.log };
         return;
       case "answer-continue":
         return this.#onContinued?.(effect.answer);
@@ -219,11 +220,11 @@ export class AgentShell implements ShellHandle {
   #requestPromises({ of, request }: Extract<MemberEffect, { kind: "ask-promises" }>): void {
     const { clocks, askPromises } = this.#ports;
     const sent = clocks();
-    const { epoch, bindsMs } = request;
+    const { epoch, bindsMs, purpose } = request;
     askPromises(
       of,
       request,
-      (by, extraMs) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch, bindsMs, extraMs }),
+      (by, terms) => this.handle({ kind: "promised", clocks: clocks(), sent, by, epoch, bindsMs, purpose, ...terms }),
       (by, refusal) => this.handle({ kind: "not-promised", clocks: clocks(), by, epoch, refusal }),
     );
   }

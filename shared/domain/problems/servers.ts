@@ -291,6 +291,12 @@ export const SERVER_PROBLEMS = {
     severity: "critical",
     note: "Clients cannot write. It reached neither the coordinator nor every member that could replace it.",
   }),
+  "commits-released": serverRow({
+    detail: ({ member, said }) => `${member} has commits that no replica may have: ${said}.`,
+    remedy: () => "Bring the replicas back. Commits wait for them again when they have caught up.",
+    severity: "warning",
+    note: "`rex agent continue --without` has released them while the coordinator was unreachable. The problem ends when the coordinator has lowered the sync set itself.",
+  }),
   /** `names`: the standbys in that setting. */
   "own-standby-names": serverRow({
     detail: ({ member, said }) =>

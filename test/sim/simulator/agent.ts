@@ -32,7 +32,7 @@ import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
 import { type AskPeer, Listeners } from "./listeners.ts";
-import { isUnreadable, releasedPoll, releasedRequest } from "./released-agents.ts";
+import { isUnreadable, releasedPoll, toRequestFor } from "./released-agents.ts";
 import { Connector } from "./connector.ts";
 
 /** How late a timer of a busy process may fire. */
@@ -161,7 +161,7 @@ export class Agent {
       machine: this.#host.machine,
       fenceMs: scenario.settings.fenceMs,
       endpoint: server.endpoint,
-      view: server.view(),
+      view: this.#view(),
       nextPollMs: scenario.settings.pollMs,
     });
     const stands = this.#host.leaseFirewall.mayStand ? null : NO_LEASE_FIREWALL.installed;
@@ -337,9 +337,14 @@ export class Agent {
     return true;
   }
 
+  #view(): MemberState["live"]["view"] {
+    const { server, service } = this.#host;
+    return service ? { ...server.view(), hostOrder: service.order } : server.view();
+  }
+
   #observe(then: (view: MemberState["live"]["view"]) => void): void {
     const { world, random } = this.#ports;
-    const view = this.#host.server.view();
+    const view = this.#view();
     this.#ports.checkers.commands.observed(view.report);
     const longestMs = world.chaos && random.chance(0.1) ? OBSERVATION_MS.busy : OBSERVATION_MS.asARule;
     world.after(random.between(0, longestMs), () => this.act(() => then(view)));
@@ -364,29 +369,22 @@ export class Agent {
     const { network, hosts, checkers } = this.#ports;
     const { name, releasedProtocol } = this.#host;
     for (const peer of hosts.filter((host) => of.includes(host.name))) {
-      // A released agent refuses the request for an epoch that no coordinator has started.
-      if (peer.releasedProtocol && request.continues !== undefined) continue;
-      const asked = (releasedProtocol ?? peer.releasedProtocol) ? releasedRequest(request) : request;
+      const asked = toRequestFor(request, { asker: releasedProtocol, giver: peer.releasedProtocol });
+      const respond = (answer: PromiseResponse | "agent-too-old" | null): void => {
+        if (answer === null) return;
+        if (typeof answer !== "string" && request.purpose !== "trial") checkers.promised(peer);
+        const hear = () => (typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer));
+        network.send(peer.name, name, () => this.act(hear));
+      };
       network.send(name, peer.name, () =>
-        peer.agent?.act(() => {
-          const answer = peer.agent?.promise(asked);
-          if (answer === undefined) return;
-          if (typeof answer !== "string") checkers.promised(peer);
-          const hear = () =>
-            typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer?.extraMs);
-          network.send(peer.name, name, () => this.act(hear));
-        }),
+        peer.agent?.act(() => (asked ? peer.agent?.promise(asked, respond) : respond("agent-too-old"))),
       );
     }
   }
 
-  /** This agent's answer to a peer's request; undefined if it gives none. */
-  promise(request: PromiseRequest): PromiseResponse | undefined {
-    try {
-      return this.isAlive ? this.#shell?.promise(request) : undefined;
-    } catch {
-      return undefined;
-    }
+  /** Passes this agent's answer to a peer's request to `then`, unless it dies first. */
+  promise(request: PromiseRequest, then: (answer: PromiseResponse | null) => void): void {
+    if (this.isAlive) this.#shell?.promise(request, (answer) => this.isAlive && then(answer));
   }
 
   /** An operator types `rex agent continue` on this host. */

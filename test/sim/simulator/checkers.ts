@@ -24,6 +24,7 @@ import { CommandChecker } from "./command-checker.ts";
 
 export interface Violation {
   rule:
+    | "alone"
     | "command"
     | "config"
     | "tail"
@@ -107,6 +108,9 @@ export class Checkers {
   /** The writes that were acknowledged in each epoch, until a route has claimed them for a later one. */
   readonly #acknowledgedIn = new Map<number, Write[]>();
 
+  /** The last write that was acknowledged after an operator had released the primary's commits. */
+  #released: Write | null = null;
+
   /** The server that has begun to accept writes in the highest epoch. */
   #lastOpened: { epoch: number; name: string } | null = null;
 
@@ -138,6 +142,7 @@ export class Checkers {
    */
   acknowledged(host: Host, write: Write): void {
     this.#recordForInherits(host, write);
+    if (host.disk.synced.unawaited && !write.isGuarded) this.#released = write;
     const isGuaranteed = write.isGuarded && this.#promised !== "async" && host.isManaged && !host.server.isByHand;
     if (isGuaranteed || this.#keepsEveryCommit) this.#kept.push(write);
     if (!isGuaranteed) return;
@@ -237,6 +242,11 @@ export class Checkers {
   fail(rule: Violation["rule"], what: string): void {
     this.#world.note("checker", `${rule}: ${what}`);
     this.violation ??= { rule, what, timeMs: this.#world.nowMs };
+  }
+
+  /** The writes so far need not survive. */
+  acceptLoss(): void {
+    this.#kept = [];
   }
 
   /** A member has lost its state file. Only the coordinator can still know what bound it. */
@@ -347,7 +357,10 @@ export class Checkers {
     }
     const opener = this.#openers.get(attempted) ?? name;
     const isCopied = this.#areOneCopied([opener, name]);
-    if (opener !== name && !isCopied) this.fail("G3", `${name} and ${opener} both opened in epoch ${attempted}`);
+    // A member that the operator has excused cannot know of the epoch, and neither can the coordinator.
+    const isUnknown = this.#hosts.get(opener)?.disk.synced.waived?.includes(name) === true;
+    if (opener !== name && !isCopied && !isUnknown)
+      this.fail("G3", `${name} and ${opener} both opened in epoch ${attempted}`);
     this.#openers.set(attempted, name);
   }
 
@@ -446,11 +459,20 @@ export class Checkers {
     }
     if (after.epoch > before.epoch) {
       this.#judgeStay(`epoch ${after.epoch} is started`);
+      this.#judgeLossless(after);
       const forked = Object.entries(after.identities).flatMap(([name, { isForked }]) => (isForked ? [name] : []));
       this.#forkedAtMint.set(after.epoch, new Set(forked));
     }
     for (const reason of result.events) this.#judgeSuccession(before, reason);
     for (const reason of result.events) this.#judgePolicy(before, after, reason);
+  }
+
+  /** No epoch is called lossless that lacks a commit which an operator had released. Spec: ALONE-13 */
+  #judgeLossless({ reigns }: DurableState): void {
+    const [write, { member = "", isLossless } = {}] = [this.#released, reigns.at(-1)];
+    if (!write || this.#servers.get(member)?.holds(write)) return;
+    if (isLossless) this.fail("G2", `${member} is said to lose nothing, and lacks the released write at ${write.lsn}`);
+    this.#released = null;
   }
 
   /**
@@ -466,7 +488,8 @@ export class Checkers {
       reason.kind === "epoch-minted" ? after.reigns.find(({ epoch }) => epoch === reason.parent) : undefined;
     // A restored storage does not know the holder of the last epoch, but the members do.
     const holder = before.restoration?.kind === "reporting" ? parent?.member : known;
-    if (reason.kind === "epoch-minted" && reason.member !== holder) {
+    // A member may resume before it has heard of the policy.
+    if (reason.kind === "epoch-minted" && reason.member !== holder && !after.reigns[reason.epoch - 1]?.isLocal) {
       this.fail("policy", `${reason.member} succeeds ${holder} in ${policy}, and no operator asked for it`);
     }
     if (reason.kind === "command-issued" && reason.command === "start" && policy === "maintenance") {

@@ -33,6 +33,7 @@ import { upgrade } from "./upgrade.ts";
 import type { World } from "./world.ts";
 import { cutSiteOff, leaveSiteBehind, loseSite, moveToSite } from "./sites.ts";
 import { continueWithout } from "./continuing.ts";
+import { crashAndSilence } from "./alone.ts";
 import { drawDefects } from "./defects.ts";
 import { typeConfig } from "./changing-config.ts";
 import { isolate, strandConnector } from "./reads.ts";
@@ -103,6 +104,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return crashServer(ports, host);
     case "crashes-in-turn":
       return crashInTurn(ports);
+    case "crash-and-silence":
+      return crashAndSilence(ports);
     case "acks-withheld":
       return withholdAcks(ports, host, forMs);
     case "slow-catch-up":

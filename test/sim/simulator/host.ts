@@ -1,5 +1,5 @@
 /** One machine: its clocks, disk, server and agent, and the guardian that fences if the agent cannot. */
-import type { HostOrder, Poll } from "#shared/domain/messages.ts";
+import type { HostOrder, Poll, Route } from "#shared/domain/messages.ts";
 import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
@@ -35,6 +35,7 @@ export class Host {
   otherManager: "acting" | "paused" = "acting";
   /** The member that the newest route for writers has named, as the agent's address book keeps it. */
   storedWriters: string | null = null;
+  storedReaders: Route | undefined;
   /** The route of its connector's port for writers. In worlds with readers it outlives the agent, as a real one does. */
   writers = READ_WRITE.initial;
   /** The newest poll that its agent has sent. */

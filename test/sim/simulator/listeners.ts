@@ -25,6 +25,7 @@ export class Listeners {
         clocks: () => host.clock.read(),
         hasConnector: () => true,
         storedPrimary: () => host.storedWriters,
+        storedReaders: () => host.storedReaders,
         askRoute: (member, then) =>
           ask(
             member,
@@ -54,6 +55,7 @@ export class Listeners {
     else this.routes.requestRoutesFromPeers();
     const writers = reply?.routes.find((route) => route.service === "read-write");
     if (writers?.target) this.#host.storedWriters = writers.target.member;
+    this.#host.storedReaders = reply?.routes.find((route) => route.service === "read-only") ?? this.#host.storedReaders;
   }
 
   #take(routes: Route[], sentMs: number): void {

@@ -14,7 +14,7 @@ const CHECK_EVERY_MS = 250;
 /** Beyond `degradeMs` a wait may last for one probe, one poll, and the slowest change of the server's setting. */
 const DEGRADE_SLACK_MS = 5_000;
 
-const PAIR: Partial<Scenario> = {
+export const PAIR: Partial<Scenario> = {
   members: ["db1", "db2"].map((name) => ({ name, priority: 0 })),
   settings: { ...DEFAULT_SETTINGS, ...TIMINGS.economy },
   durability: "sync",

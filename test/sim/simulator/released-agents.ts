@@ -2,23 +2,30 @@
 import type { Poll, PromiseRequest, Reply } from "#shared/domain/messages.ts";
 
 export function releasedPoll(poll: Poll, protocol: number): Poll {
-  const { routedHosts: _, ...known } = poll;
+  const { routedHosts: _, journal: _journal, outageMs: _outageMs, witnessed: _witnessed, ...known } = poll;
   const server = poll.server && { ...poll.server, health: { ...poll.server.health, ackWaitMs: undefined } };
   return { ...known, server, protocol };
 }
 
-/** Without `asker` no promise is a long one. */
-export function releasedRequest({ holder, epoch, bindsMs }: PromiseRequest): PromiseRequest {
-  return { holder, epoch, bindsMs };
+/**
+ * The request as it arrives between agents of these released protocol versions, or null if the giver rejects it. Without
+ * `asker` no promise is a long one.
+ */
+export function toRequestFor(
+  request: PromiseRequest,
+  { asker, giver }: Record<"asker" | "giver", number | null | undefined>,
+): PromiseRequest | null {
+  if (!asker && !giver) return request;
+  const { holder, epoch, bindsMs, continues } = request;
+  return giver && continues !== undefined ? null : { holder, epoch, bindsMs };
 }
 
 /** A released agent refuses a whole reply that has an unknown field. */
-export function isUnreadable({ returnPromises, promiseReturned, commands, routes, degradeMs }: Reply): boolean {
+export function isUnreadable(reply: Reply): boolean {
+  const { returnPromises, promiseReturned, commands, routes, degradeMs, members, knownLocalEpoch } = reply;
   if (routes.some((route) => "prepareFor" in route || "round" in route)) return true;
   return (
     commands.some((command) => "mayDemote" in command || "isUrgent" in command || "stallMs" in command) ||
-    degradeMs !== undefined ||
-    returnPromises !== undefined ||
-    promiseReturned !== undefined
+    [degradeMs, returnPromises, promiseReturned, members, knownLocalEpoch].some((field) => field !== undefined)
   );
 }

@@ -122,7 +122,7 @@ export const DEFECT_FAULTS = ["defects"] as const;
 export const READ_FAULTS = ["connector-stranded", "primary-isolated"] as const;
 
 /** Faults that matter most with two members. They have worlds of their own (`pair.ts`). */
-export const PAIR_FAULTS = ["crashes-in-turn", "acks-withheld", "slow-catch-up"] as const;
+export const PAIR_FAULTS = ["crashes-in-turn", "crash-and-silence", "acks-withheld", "slow-catch-up"] as const;
 
 export type FaultKind =
   | (typeof PAIR_FAULTS)[number]

@@ -10,6 +10,7 @@ import { COPIED_MACHINES } from "./copied-machines.ts";
 import { DEFECTS } from "./defects.ts";
 import { LIVING_SERVERS } from "./living-servers.ts";
 import { FAIR_WEATHER } from "./network.ts";
+import { ALONE_WORLDS } from "./alone.ts";
 import { PAIR_WORLDS } from "./pair.ts";
 import { REPLACED_HOSTS } from "./replaced-hosts.ts";
 import type { Scenario } from "./scenario.ts";
@@ -311,6 +312,7 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faultEveryMs: 12_000,
   },
   ...PAIR_WORLDS,
+  ...ALONE_WORLDS,
   ...TOLERANCE_WORLDS,
   ...READ_WORLDS,
   ...COUNTEREXAMPLE_WORLDS,

@@ -179,8 +179,8 @@ export class RealHost {
   }
 
   /**
-   * Brings the host back, and returns a description of what was done. An agent starts its server (read-only) only at
-   * its own startup, so a running agent whose server is stopped is restarted.
+   * Brings the host back, and returns a description of what was done. While the coordinator answers, an agent starts its
+   * server (read-only) only at its own startup, so a running agent whose server is stopped is restarted.
    */
   async start(): Promise<string> {
     if (this.isAgentRunning && (!this.plan.server || this.servers.length > 0)) return `${this.name} is up already`;

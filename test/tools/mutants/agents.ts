@@ -1141,7 +1141,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "NET-3",
     what: "an address book of another format is read",
     file: ADDRESS_BOOK,
-    search: "format: z.literal(1),",
+    search: "format: z.union([z.literal(1), z.literal(2)]),",
     replace: "format: z.unknown(),",
     ...BY_BOOK,
   },

@@ -19,8 +19,8 @@ export const DURABILITY_FAULTS: readonly Fault[] = [
     rule: "WATCH-4",
     what: "a failover takes no limit on its loss, though commits did not wait",
     file: SYNC,
-    search: "if (durable.syncGap) return false;",
-    replace: "",
+    search: "if (durable.syncGap || ",
+    replace: "if (",
   },
   {
     id: "gap-ends-with-repair",

@@ -8,6 +8,7 @@ import type { Fault } from "./fault.ts";
 import { INHERITS_FAULTS } from "./inherits.ts";
 import { LIVING_FAULTS } from "./living.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
+import { ALONE_FAULTS } from "./alone.ts";
 import { PAIR_FAULTS } from "./pair.ts";
 import { REACH_FAULTS } from "./reach.ts";
 import { READ_FAULTS } from "./reads.ts";
@@ -2152,6 +2153,7 @@ export const FAULTS: readonly Fault[] = [
   ...SNAPSHOT_FAULTS,
   ...LIVING_FAULTS,
   ...PAIR_FAULTS,
+  ...ALONE_FAULTS,
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,

@@ -63,9 +63,9 @@ export const READ_FAULTS: readonly Fault[] = [
     id: "agent-starts-routed-server",
     rule: "READ-5",
     what: "a restarted agent starts the former primary's server at once",
-    file: "shared/core/member/step.ts",
-    search: "return mayHaveRoutes ?",
-    replace: "return false ?",
+    file: "shared/core/member/local-start.ts",
+    search: "const routesMs = mayHaveRoutes ?",
+    replace: "const routesMs = false ?",
     world: "reads-synchronous",
   },
 ];

@@ -17,8 +17,8 @@ export const SHELL_FAULTS: readonly Fault[] = [
     rule: "ALONE-4",
     what: "a promise that could not be stored is given all the same",
     file: SHELL,
-    search: 'if (this.#promiseResponse === undefined) throw new Error("the promise could not be kept");',
-    replace: "this.#promiseResponse ??= null;",
+    search: "then(this.#promiseResponse);",
+    replace: "then(this.#promiseResponse ?? {});",
   },
   {
     id: "end-of-task-lost",

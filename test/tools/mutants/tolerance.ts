@@ -158,8 +158,8 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     rule: "ALONE-9",
     what: "a local epoch takes the place of another member's",
     file: "shared/core/cluster/failover/local-reigns.ts",
-    search: "reign.member === host && (",
-    replace: "(",
+    search: "(reign.member === holder || isRenounced(ctx, reign))",
+    replace: "true",
     tests: CONTINUING,
   },
   {

@@ -19,7 +19,7 @@ import type { Script } from "../../sim/simulator/script.ts";
 
 const SAMPLE_MS = 250;
 const TOLERANCE_MS = 2_000;
-const WATCH_MS = 100_000;
+const WATCH_MS = 120_000;
 
 type Deed = (script: Script) => void;
 
@@ -48,6 +48,25 @@ const COORDINATORS: Record<string, Deed> = {
   },
 };
 
+/** In these the fault is over before the coordinator is heard again, so only the primary's agent can tell of it. Spec: ALONE-14 */
+const LONG_OUTAGES: Record<string, Deed> = {
+  "is down": ({ coordinator }) => coordinator.crash(90_000),
+  "is not heard": ({ ports }) => ports.hosts.forEach(({ name }) => ports.network.block("coordinator", name, 90_000)),
+};
+const RESTARTS: Record<string, Deed> = {
+  "the primary's server dies twice": (script) => {
+    script.host("db1").server.kill();
+    script.ports.world.after(45_000, () => script.host("db1").server.kill());
+  },
+  "the replica's server dies": (script) => script.host("db2").server.kill(),
+  "the primary's host reboots": (script) => script.host("db1").powerOff(4_000),
+  "both hosts lose their power": (script) => script.ports.hosts.forEach((host) => host.powerOff(20_000)),
+  "the primary's server dies again as the outage ends": (script) => {
+    script.host("db1").server.kill();
+    script.ports.world.after(80_000, () => script.host("db1").server.kill());
+  },
+};
+
 function createTable(): IncidentTable {
   const [records, gaps] = [new Map<number, IncidentRecord>(), [] as Span[]];
   const table: Pick<IncidentTable, keyof IncidentTable> = {
@@ -60,7 +79,7 @@ function createTable(): IncidentTable {
 }
 
 /** Returns everything that the reports of one run get wrong. */
-function listErrors(seed: number, shape: Partial<Scenario>, deeds: Deed[]): string[] {
+function listErrors(seed: number, shape: Partial<Scenario>, deeds: Deed[], mustListAll = false): string[] {
   const errors = new Set<string>();
   const table = createTable();
   const recorder = { current: new IncidentRecorder(table, () => undefined) };
@@ -112,7 +131,8 @@ function listErrors(seed: number, shape: Partial<Scenario>, deeds: Deed[]): stri
     const endMs = coordinator.clock.read();
     if (endMs - written.wallMs > TOLERANCE_MS) pauses.push({ fromWallMs: written.wallMs, toWallMs: endMs });
     const { incidents, unobserved } = listIncidents(table, endMs, null);
-    const spans = incidents.map(({ fromWallMs, durationMs, isAtMost }) => ({
+    const spans = incidents.map(({ fromWallMs, durationMs, isAtMost, cause }) => ({
+      cause,
       fromWallMs,
       toWallMs: fromWallMs + durationMs,
       isAtMost,
@@ -122,13 +142,18 @@ function listErrors(seed: number, shape: Partial<Scenario>, deeds: Deed[]): stri
       const own = spans.filter((span) => overlapMs(span, pause) > 0);
       const isTooShortToSee = lengthOf(pause) <= (describeResolution(pollMs).resolutionMs ?? 0);
       // An incident must cover the whole pause. Without one, it is enough that the time does not count as available.
-      const covering = own.length > 0 ? own : isTooShortToSee ? [pause] : unobserved;
+      const covering = own.length > 0 ? own : isTooShortToSee ? [pause] : mustListAll ? [] : unobserved;
       if (lengthOf(pause) - covering.reduce((sum, span) => sum + overlapMs(span, pause), 0) > TOLERANCE_MS)
         errors.add(`the pause ${format(pause)} is reported too short: ${said}`);
     }
-    for (const span of spans.filter(({ isAtMost }) => !isAtMost))
-      if (lengthOf(span) - pauses.reduce((sum, pause) => sum + overlapMs(span, pause), 0) > TOLERANCE_MS + 500)
-        errors.add(`the incident ${format(span)} is too long: pauses ${pauses.map(format).join(" ")}`);
+    for (const span of spans.filter(({ isAtMost }) => !isAtMost || mustListAll))
+      if (
+        lengthOf(span) - pauses.reduce((sum, pause) => sum + overlapMs(span, pause), 0) >
+        TOLERANCE_MS + (span.isAtMost ? 12_000 : 500)
+      )
+        errors.add(
+          `the incident ${format(span)} (${span.cause.code}) is too long: pauses ${pauses.map(format).join(" ")}`,
+        );
   };
   const machines = { ...REAL_MACHINES, cluster: { ...REAL_MACHINES.cluster, step } };
   const { violation } = runSeed(seed, {
@@ -152,6 +177,13 @@ describe.each<[string, Partial<Scenario>]>([
       const deeds = what === "nothing" && name === "stays" ? [] : [COORDINATORS[name], fault];
       return listErrors(index + 1, shape, deeds).map((error) => `${what}: ${error}`);
     });
+    expect(errors).toEqual([]);
+  });
+
+  test.each(Object.keys(LONG_OUTAGES))("if servers restart while the coordinator %s", { timeout: 120_000 }, (name) => {
+    const errors = Object.entries(RESTARTS).flatMap(([what, fault], index) =>
+      listErrors(index + 1, shape, [LONG_OUTAGES[name], fault], true).map((error) => `${what}: ${error}`),
+    );
     expect(errors).toEqual([]);
   });
 });

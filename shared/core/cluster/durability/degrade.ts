@@ -4,11 +4,14 @@
  * A replica's own reports cannot decide that. It may stream and acknowledge nothing, or acknowledge while its agent is
  * silent. So the primary's agent measures how long its commits have waited (`ackWaitMs`). Spec: SYNC-13, SYNC-14
  */
+import { SUSPECTED_RELEASE_MS } from "../../../domain/continuing.ts";
+import { isMemberStream } from "../../../domain/host-replacement.ts";
 import type { Reply } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { KNOWS_ACK_WAITS } from "../../../domain/protocol-history.ts";
+import { KNOWS_ACK_WAITS, KNOWS_RESUMING } from "../../../domain/protocol-history.ts";
 import { emit, type StepContext } from "../context.ts";
-import { activePrimary, isRejoinPlanned, streamsFrom } from "../datasources.ts";
+import { activePrimary, isRejoinPlanned, isReporting, streamsFrom } from "../datasources.ts";
+import { findIssuedNonce } from "../lease/lease.ts";
 import { hasReceivedAll, isCloseBehind } from "../replication.ts";
 import type { ClusterState, OpenSyncSet, SyncPause } from "../state.ts";
 
@@ -60,6 +63,33 @@ export function pauseSilentAcknowledgers(ctx: StepContext, { primary, k, members
   ctx.live = { ...ctx.live, syncPauses: { ...ctx.live.syncPauses, ...Object.fromEntries(pauses) } };
   emit(ctx, { kind: "acknowledgements-missed", member: primary, members: paused, forMs: waitMs });
   return true;
+}
+
+/**
+ * Takes the replicas out of service as acknowledgers that an operator has dropped from the primary's set with
+ * `rex agent continue`. Returns whether there are any. Spec: ALONE-13
+ */
+export function pauseDroppedAcknowledgers(ctx: StepContext, { primary, version, k, members }: OpenSyncSet): boolean {
+  const used = ctx.live.hosts[primary]?.poll.server?.sync;
+  if (used?.version !== version || used.k >= k) return false;
+  const dropped = members.filter(({ name }) => !used.members.some((stream) => isMemberStream(stream, name)));
+  const pauses = dropped.map(({ name }) => [name, { at: ctx.live.at, forMs: 0 }] as const);
+  ctx.live = { ...ctx.live, syncPauses: { ...ctx.live.syncPauses, ...Object.fromEntries(pauses) } };
+  return true;
+}
+
+/**
+ * Whether the old primary may have released its commits on an operator's order, and was lost before it could report
+ * that. Spec: ALONE-13
+ */
+export function mayHaveReleasedCommits(state: ClusterState): boolean {
+  const { durable, lease, live } = state;
+  const primary = "deposed" in durable.phase ? durable.phase.deposed : null;
+  if (primary === null || !isDegrading(state) || isReporting(state, primary)) return false;
+  if ((durable.identities[primary]?.protocol ?? 0) < KNOWS_RESUMING || lease?.member !== primary) return false;
+  const host = live.hosts[primary];
+  const answeredWallMs = Math.max(lease.grantedWallMs, (host && findIssuedNonce(host, host.poll)?.wallMs) ?? 0);
+  return live.wallMs - answeredWallMs >= SUSPECTED_RELEASE_MS;
 }
 
 /** A replica whose reports show its fault needs no pause the first time, because they also show when it is over. */

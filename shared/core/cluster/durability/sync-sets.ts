@@ -35,7 +35,15 @@ import { findOwnEpoch } from "../voucher.ts";
 import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
-import { isOnlyTimedOut, isPaused, mayJoinSet, pauseSilentAcknowledgers, reportsAckWaits } from "./degrade.ts";
+import {
+  isOnlyTimedOut,
+  isPaused,
+  mayHaveReleasedCommits,
+  mayJoinSet,
+  pauseDroppedAcknowledgers,
+  pauseSilentAcknowledgers,
+  reportsAckWaits,
+} from "./degrade.ts";
 import { reportShortage } from "./shortage.ts";
 import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "./placement.ts";
 import { mayWin } from "../sites.ts";
@@ -99,12 +107,13 @@ export function usesAssignedSet({ durable, live }: ClusterState, name: MemberNam
  */
 export function recordOpeningSet(
   ctx: StepContext,
-  { epoch, member: name }: { epoch: number; member: MemberName },
+  { epoch, member: name, isLocal = false }: { epoch: number; member: MemberName; isLocal?: boolean },
 ): void {
   if (ctx.durable.durability !== "sync") return recordAsyncOpeningSet(ctx, { epoch, member: name });
   const assigned = ctx.durable.syncTold[name];
   // The first primary, and a primary that is opened by force, may commit without any replica until it gets a set.
-  const used = assigned && usesAssignedSet(ctx, name) ? assigned : { version: 0, ...EMPTY_SET };
+  // A local epoch begins under the set of the epoch before it, which is the assigned one or is still stored.
+  const used = assigned && (isLocal || usesAssignedSet(ctx, name)) ? assigned : { version: 0, ...EMPTY_SET };
   storeSet(ctx, toOpenSyncSet(ctx, used, { epoch, primary: name }));
   // An assigned set that the server was not yet seen to use may come into force at any time, so a failover must count
   // it too.
@@ -198,7 +207,7 @@ export function dropUnattemptedSets(ctx: StepContext, owner: EpochOwner): void {
   if (host.poll.attempted < epoch && findOwnEpoch(ctx, primary) < epoch) dropSets(ctx, owner);
 }
 
-function dropSets(ctx: StepContext, { epoch, primary }: EpochOwner): void {
+export function dropSets(ctx: StepContext, { epoch, primary }: EpochOwner): void {
   const syncSets = ctx.durable.syncSets.filter((set) => set.epoch !== epoch || set.primary !== primary);
   if (syncSets.length < ctx.durable.syncSets.length) ctx.durable = { ...ctx.durable, syncSets };
 }
@@ -258,7 +267,7 @@ function isCoveredByLaterSet({ durable, live }: ClusterState, index: number, rea
  */
 export function isProtected(state: ClusterState): boolean {
   const { durable } = state;
-  if (durable.syncGap) return false;
+  if (durable.syncGap || mayHaveReleasedCommits(state)) return false;
   if (membersLackingUnlogged(state).length > 0) return false;
   return durable.durability === "sync" && durable.syncSets.every(({ k, version }) => k > 0 && version > 0);
 }
@@ -488,7 +497,8 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const { plan, durabilityChange } = ctx.durable;
   if (phase.isSuspected) return;
   const newest = ctx.durable.syncSets.at(-1);
-  const isOverdue = newest?.epoch === epoch && pauseSilentAcknowledgers(ctx, newest);
+  const isOverdue =
+    newest?.epoch === epoch && (pauseDroppedAcknowledgers(ctx, newest) || pauseSilentAcknowledgers(ctx, newest));
   if (plan?.kind === "switch" && !isOverdue) return;
   const eligible = eligibleAcknowledgers(ctx, primary, newest?.members.map(getName) ?? []);
   const desired = computeDesiredSet(ctx.durable.syncPolicy, eligible);

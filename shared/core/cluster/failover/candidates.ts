@@ -167,6 +167,9 @@ function isWanted(
   return target === name || (plan?.kind === "switch" && plan.primary === name);
 }
 
+/** A single lost poll does not make a member seem deaf. */
+const DEAF_AFTER_MS = 3_000;
+
 /**
  * Returns why an eligible member may still receive more log, or null if its position is final.
  * Spec: FREEZE-1, CHOOSE-3
@@ -177,6 +180,8 @@ export function whyNotFinal(state: ClusterState, phase: Collecting, name: Member
   if (!host || !receiver) return "no-report";
   // A host that has missed two polls may have died since, and would be elected in vain. Spec: CHOOSE-3
   if (state.live.at - lastPollAt(state, name) > 2 * state.durable.settings.pollMs) return "silent";
+  // A member that hears no replies would get no command to promote either. Spec: ALONE-15
+  if ((host.poll.unansweredMs ?? 0) >= DEAF_AFTER_MS) return "silent";
   if (freezeMode(phase) === "explicit") {
     return receiver.state === "frozen" && receiver.op === phase.op ? null : "not-frozen";
   }

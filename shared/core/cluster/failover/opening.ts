@@ -25,6 +25,9 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
     server.report.writable &&
     poll?.attempted === phase.epoch;
   if (isOpen) return completeOpening(ctx, phase);
+  // A replica has followed a primary into its local epoch, and has reported that in its stead. Spec: ALONE-15
+  const reign = ctx.durable.reigns.at(-1);
+  if (reign?.isLocal && reign.opened && poll?.attempted !== phase.epoch) return completeOpening(ctx, phase);
 
   // The elected member has lost log since the election. Another candidate may still have that log, so the election is
   // repeated.
@@ -57,7 +60,8 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
 /** Makes the member the primary, retires the old ones, and ends the failover or continues the switch. Spec: OPEN-8 */
 function completeOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   const { epoch, primary, op } = phase;
-  const position = ctx.live.hosts[primary]?.poll.server?.position ?? null;
+  const poll = ctx.live.hosts[primary]?.poll;
+  const position = (poll?.attempted === epoch && poll.server?.position) || null;
   const readers = findCommandResult(ctx, primary, { kind: "promote", op })?.transactions;
   if (readers) emit(ctx, { kind: "readers-terminated", op, member: primary, ...readers }, op);
   emit(ctx, { kind: "primary-opened", epoch, member: primary, op }, op);

@@ -10,12 +10,14 @@
  * without that member's promise. Spec: ALONE-6
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
+import type { Poll } from "../../../domain/messages.ts";
+import { KNOWS_RESUMING } from "../../../domain/protocol-history.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isReporting, isOnline, isSilent } from "../datasources.ts";
 import { restartExpiryWait } from "./lease.ts";
 import { isProofByTimeout } from "./promises.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
-import { type StepContext, emitOnce, member } from "../context.ts";
+import type { ClusterState, Identity, PhaseOf } from "../state.ts";
+import { type StepContext, emitOnce, member, setIdentity } from "../context.ts";
 
 /** Adds and removes members, as far as the phase allows. Spec: ALONE-6 */
 export function updateElectorate(ctx: StepContext): void {
@@ -35,16 +37,41 @@ export function updateElectorate(ctx: StepContext): void {
     case "collecting":
     case "vacant":
       // After a proof by timeout the old primary may still be using the old list, so the list must not change. After
-      // `released` or `asserted` no primary uses it, so members can be added without a confirmation.
+      // `released` or `asserted` no primary uses it, so members can be added without a confirmation. The old primary can
+      // still resume, but only with the promises of all members that it knows.
       if (isProofByTimeout(phase.proof)) return;
       return setElectorate(
         ctx,
         Object.values(members)
           .filter(({ name, neverPrimary }) => !neverPrimary && (isListed(ctx, name) || isReporting(ctx, name)))
-          .map(({ name }) => name),
+          .map(({ name }) => name)
+          .filter(
+            (name) => isElectable(ctx, name) || phase.proof === "asserted" || isKnownTo(ctx, phase.deposed, name),
+          ),
         "at-once",
       );
   }
+}
+
+/**
+ * Marks a member that the primary may not ask for a promise yet: it is new, runs on a new host, or has lost its state and
+ * with it a promise. Spec: ALONE-11
+ */
+export function markAsNewcomer({ durable }: StepContext): Pick<Identity, "joinedVersion"> {
+  return durable.epoch === 0 ? {} : { joinedVersion: durable.version + 1 };
+}
+
+/** Every reply lists the members and their addresses. So a primary knows those that joined before its version. */
+export function recordKnownNewcomers(ctx: StepContext, { host, version }: Poll): void {
+  const { phase, identities } = ctx.durable;
+  if (host !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
+  for (const [name, { joinedVersion = Infinity }] of Object.entries(identities))
+    if (joinedVersion <= version) setIdentity(ctx, name, { joinedVersion: undefined });
+}
+
+function isKnownTo({ durable: { identities } }: StepContext, primary: MemberName | null, name: MemberName): boolean {
+  const mayResume = primary !== null && (identities[primary]?.protocol ?? 0) >= KNOWS_RESUMING;
+  return !mayResume || name === primary || identities[name]?.joinedVersion === undefined;
 }
 
 /**

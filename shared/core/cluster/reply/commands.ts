@@ -269,6 +269,8 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
   const place = ctx.live.hosts[phase.primary]?.poll.place ?? null;
   if (phase.opened || isGrantedElsewhere(ctx, phase.epoch, place)) return null;
   if (phase.how === "adopt") return { kind: "adopt" };
+  // No election has chosen the member for a local epoch, so only the member itself may open in it.
+  if (ctx.durable.reigns.at(-1)?.isLocal) return null;
   // A restarted server may have less log than it was elected with, and that is known only once it has started
   // (Spec: OPEN-11).
   if (report.state === "starting" || mustWaitForOldRoutes(ctx, phase)) return null;

@@ -27,6 +27,7 @@ import {
   issueNonce,
   longestValidity,
 } from "../lease/lease.ts";
+import { buildResumeTerms } from "../failover/local-reigns.ts";
 import { recordAdmission } from "../failover/old-routes.ts";
 import { longPromisesFor } from "../lease/promises.ts";
 import { scheduleNextPoll } from "./poll-interval.ts";
@@ -142,6 +143,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(logNeeds && { logNeeds }),
     ...(decides && ownDatasource(ctx, poll)),
     ...(decides && longPromisesFor(ctx, poll)),
+    ...(decides && buildResumeTerms(ctx, poll)),
     ...(decides && buildDivergence(ctx, poll)),
     ...(decides && buildDegradeLimit(ctx, poll.host)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),

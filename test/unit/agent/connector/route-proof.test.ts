@@ -40,6 +40,14 @@ describe("a route", () => {
   });
 
   // Spec: DOOR-3
+  test("of a lower epoch counts once the higher one has had no proof for a minute", () => {
+    const before = accept([route(4, 1), 0]);
+    const endMs = before.proof!.validUntilMs;
+    expect(acceptRoute(before, route(3, 2), endMs + 59_999).change).toBe("ignored");
+    expect(acceptRoute(before, route(3, 2), endMs + 60_000).state.proof).toMatchObject({ epoch: 3 });
+  });
+
+  // Spec: DOOR-3
   test("of a higher epoch supersedes, with or without a primary, also at the same address", () => {
     for (const port of [1, 2, null]) {
       const state = accept([route(4, 1), 0], [route(5, port), 10]);

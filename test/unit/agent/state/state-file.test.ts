@@ -219,8 +219,18 @@ test.each<[Partial<MemberDurable>, number]>([
     },
     4,
   ],
+  [{ unawaited: ["db2"] }, 5],
+  [{ journal: [{ id: 1, wallMs: 2, event: { kind: "server-started" } }] }, 5],
+  [{ members: ["db1", "db2"] }, 1],
 ])("%j is stored in format %i", (patch, format) => {
   new StateFile(directory).write(durable(patch), true);
   expect(new StateFile(directory).read()).toEqual(durable(patch));
   expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format });
+});
+
+// Spec: ALONE-11
+test("forgets the members if an earlier release has run since, which does not update them", () => {
+  new StateFile(directory).write(durable({ startCount: 3, members: ["db1", "db2"] }), true);
+  new StateFile(directory).write(durable({ startCount: 4 }), true);
+  expect(new StateFile(directory).read()?.members).toBeUndefined();
 });

@@ -83,6 +83,6 @@ test("after a refused recovery, ls prints the command that works, and the settin
 test("a recovery does not succeed while replay has stopped at a transaction that the primary has not reported yet", () => {
   const cluster = clusterWith("refuse", DUPLICATE);
   ask(cluster, { kind: "datasource-recover", member: "db2" });
-  liveUntil(cluster, () => cluster.state.durable.operation === null);
-  expect(cluster.state.durable.members["db2"]?.state).toBe("failed");
+  live(cluster, 1_000);
+  expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", step: { kind: "following" } });
 });

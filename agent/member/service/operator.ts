@@ -1,10 +1,13 @@
 /**
- * How `rex agent continue` reaches the running agent: one JSON request and one JSON response over a Unix socket.
- * Spec: ALONE-9
+ * How `rex agent status` and `rex agent continue` reach the running agent: one JSON request and one JSON response over a
+ * Unix socket. Spec: ALONE-9
  */
 import { createServer, type Socket } from "node:net";
 import type { Logger } from "pino";
 import * as z from "zod";
+import { buildAgentStatus, type HostFacts } from "#shared/core/member/status.ts";
+import type { AgentStatus } from "#shared/domain/agent-status.ts";
+import { readClocks } from "../../os/clocks.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { ContinueResult } from "#shared/domain/continuing.ts";
 import { zName } from "#shared/protocol/wire.ts";
@@ -16,16 +19,25 @@ export const AGENT_SOCKET = "agent.sock";
 /** Long enough to query the members and complete a promotion. */
 const RESPONSE_TIMEOUT_MS = 40_000;
 
+/** A list of names is `rex agent continue` without these members. */
+const zRequest = z.union([z.literal("status"), z.array(zName)]);
+
 /** Listens until the process ends. */
-export function listenToOperator(stateDirectory: string, shell: AgentShell, log: Logger): void {
+export function listenToOperator(
+  stateDirectory: string,
+  { shell, describeHost }: { shell: AgentShell; describeHost: () => HostFacts },
+  log: Logger,
+): void {
   const handle = async (socket: Socket): Promise<void> => {
-    const without = readJson(await readAll(socket), z.array(zName));
-    if (without) shell.continueWithout(without, (result) => socket.end(JSON.stringify(result)));
+    const request = readJson(await readAll(socket), zRequest);
+    const respond = (response: AgentStatus | ContinueResult): void => void socket.end(JSON.stringify(response));
+    if (request === "status") respond(buildAgentStatus(shell.state, readClocks(), describeHost()));
+    else if (request) shell.continueWithout(request, respond);
     else socket.destroy();
   };
   const server = createServer({ allowHalfOpen: true }, (socket) => void handle(socket).catch(() => socket.destroy()));
   const warn = (error: unknown): void =>
-    log.warn({ error: String(error) }, "`rex agent continue` cannot reach this agent");
+    log.warn({ error: String(error) }, "`rex agent status` and `rex agent continue` cannot reach this agent");
   try {
     listenOnPrivateSocket(server.on("error", warn).unref(), stateDirectory, AGENT_SOCKET);
   } catch (error) {
@@ -40,9 +52,18 @@ export function listenToOperator(stateDirectory: string, shell: AgentShell, log:
 export async function continueMain(configPath: string, without: string[]): Promise<ContinueResult> {
   const { server, state_directory: stateDirectory } = readConfig(configPath);
   if (!server || server.watch_only) return { ok: false, code: "not-the-primary", members: [] };
-  const response = await readAll(connectPrivateSocket(stateDirectory, AGENT_SOCKET).end(JSON.stringify(without)));
-  if (response === "") throw new Error("it has closed the connection");
-  return JSON.parse(response) as ContinueResult;
+  return ask(stateDirectory, without);
+}
+
+/** Returns what the running agent knows. Rejects like `continueMain`. */
+export async function statusMain(configPath: string): Promise<AgentStatus> {
+  return ask(readConfig(configPath).state_directory, "status");
+}
+
+async function ask<Response>(stateDirectory: string, request: z.infer<typeof zRequest>): Promise<Response> {
+  const response = await readAll(connectPrivateSocket(stateDirectory, AGENT_SOCKET).end(JSON.stringify(request)));
+  if (response === "") throw new Error("it has closed the connection, as an agent of an earlier version does");
+  return JSON.parse(response) as Response;
 }
 
 function readAll(socket: Socket): Promise<string> {

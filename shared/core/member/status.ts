@@ -1,0 +1,81 @@
+/** Describes a member's state for `rex agent status`. */
+import type { AgentStatus } from "../../domain/agent-status.ts";
+import type { Clocks } from "../../domain/clocks.ts";
+import type { MemberName } from "../../domain/names.ts";
+import { parseStoredVoucher } from "../../domain/voucher.ts";
+import { wasLastPrimary } from "./context.ts";
+import { leaseRemainingMs } from "./lease.ts";
+import { msUntilStart } from "./local-start.ts";
+import { msUntilRelease } from "./lowered-sync.ts";
+import { findResumeBlocker, msUntilResumeRound } from "./resuming.ts";
+import { computeSilenceMs, isReplyLate } from "./silence.ts";
+import type { MemberState } from "./state.ts";
+import { getEffectiveSyncSet } from "./sync.ts";
+
+export interface HostFacts {
+  hasServer: boolean;
+  /** The primary according to the newest route for writers. */
+  routedPrimary: MemberName | null;
+}
+
+export function buildAgentStatus(state: MemberState, clocks: Clocks, host: HostFacts): AgentStatus {
+  const { durable, live } = state;
+  const role = host.hasServer ? findRole(state) : "router";
+  const isOwn = role === "primary" || role === "last-primary";
+  const lease = role === "primary" ? describeLease(state, clocks) : null;
+  const isAnswering = live.answeredSeq > 0 && !isReplyLate(state, clocks) && lease?.source !== "promises";
+  const { report, receiver } = live.view;
+  const server = {
+    state: report.state,
+    isStreaming: receiver.streaming,
+    startsInMs: round(msUntilStart(state, clocks)),
+  };
+  const resuming = { blocker: findResumeBlocker(state), inMs: round(msUntilResumeRound(state, clocks)) };
+  const silent = (role === "primary" && live.missing?.of.map((member) => ({ member, code: "silent" }))) || [];
+  return {
+    dataservice: durable.dataservice,
+    host: durable.host,
+    role,
+    primary: isOwn ? durable.host : (durable.promise?.holder ?? durable.upstream?.member ?? host.routedPrimary),
+    epoch: Math.max(durable.epochSeen, durable.promise?.epoch ?? 0, parseStoredVoucher(durable.mac)?.epoch ?? 0),
+    policy: durable.policy,
+    coordinator: { isAnswering, silentMs: Math.round(computeSilenceMs(state, clocks)) },
+    server: host.hasServer ? server : null,
+    lease,
+    missingPromises: live.resuming?.objections ?? silent,
+    excused: durable.waived ?? [],
+    commits: role === "primary" ? describeCommits(state, clocks) : null,
+    resuming: role === "last-primary" ? resuming : null,
+  };
+}
+
+function findRole({ phase, durable }: MemberState): AgentStatus["role"] {
+  if (phase.kind === "observing") return "observer";
+  if (phase.kind === "open" || phase.kind === "opening") return "primary";
+  return wasLastPrimary(durable) ? "last-primary" : "replica";
+}
+
+function describeLease({ durable, live }: MemberState, clocks: Clocks): AgentStatus["lease"] {
+  const { lease, policy } = durable;
+  if (!lease) return null;
+  const isGranted = lease.base.monoMs <= (live.lastAnsweredAt?.monoMs ?? 0) && live.answeredSeq > 0;
+  return {
+    leftMs: policy === "maintenance" ? null : round(Math.max(0, leaseRemainingMs(lease, live.bootId, clocks))),
+    source: isGranted || policy === "maintenance" ? "coordinator" : "promises",
+  };
+}
+
+function describeCommits(state: MemberState, clocks: Clocks): AgentStatus["commits"] {
+  const { durable, live } = state;
+  if (durable.syncSet.k === 0) return null;
+  return {
+    waitingMs: live.view.health.ackWaitMs ?? 0,
+    replicas: getEffectiveSyncSet(durable).members,
+    unawaited: durable.unawaited ?? [],
+    releaseInMs: round(msUntilRelease(state, clocks)),
+  };
+}
+
+function round(ms: number | null): number | null {
+  return ms === null ? null : Math.round(ms);
+}

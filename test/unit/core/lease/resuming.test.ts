@@ -1,0 +1,345 @@
+/** Servers restart, and the last primary resumes, while the coordinator is silent. */
+import { describe, expect, test } from "vitest";
+import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
+import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
+import type { MemberDurable, MemberEffect } from "#shared/core/member/state.ts";
+import type { HostOrder, LocalReign, PeerLog, PromiseRequest, ServerReport } from "#shared/domain/messages.ts";
+import { serializeVoucher, type Voucher } from "#shared/domain/voucher.ts";
+import {
+  clocksAt,
+  expiredCluster,
+  IN_RECOVERY,
+  openPatch,
+  pass,
+  phaseOf,
+  poll,
+  position,
+  releasedPatch,
+  runningCluster,
+  setDurable,
+  STOPPED,
+  WRITABLE,
+} from "../builders.ts";
+import {
+  commandOf,
+  finished,
+  give,
+  type Member,
+  memberPhases,
+  observed,
+  ordered,
+  replyWith,
+  viewOf,
+} from "../member-events.ts";
+
+const SAME_LOG: PeerLog = { ends: [position("0/3000000")], applied: 0x3000000, isWhole: true, isStreaming: true };
+const LOCAL: LocalReign = { epoch: 2, timeline: 6, fork: position("0/3000000"), isCompared: true };
+
+function macOf(changes: Partial<Voucher>): string {
+  return `0a1b${serializeVoucher({ ...buildVoucher(runningCluster().state.durable), ...changes })}`;
+}
+
+function patch(member: Member, changes: Partial<MemberDurable>): Member {
+  member.state.durable = { ...member.state.durable, ...changes };
+  return member;
+}
+
+function see(member: Member, report: ServerReport, hostOrder?: HostOrder): void {
+  give(member, {
+    kind: "observed",
+    clocks: clocksAt(member.atMs),
+    view: { ...viewOf(report), hostOrder },
+    after: null,
+  });
+}
+
+type Respond = (by: string, request: PromiseRequest) => PeerLog | undefined;
+
+/** Lets time pass without a reply. The members for which `respond` returns a log promise. Returns all effects. */
+function wait(member: Member, ms: number, respond: Respond = () => undefined): MemberEffect[] {
+  const effects: MemberEffect[] = [];
+  const endMs = member.atMs + ms;
+  for (let done = 0; member.atMs < endMs;) {
+    member.atMs += 500;
+    const clocks = clocksAt(member.atMs);
+    effects.push(...give(member, { kind: "tick", clocks }).effects);
+    for (; done < effects.length; done += 1) {
+      const effect = effects[done]!;
+      if (effect.kind !== "ask-promises") continue;
+      const { epoch, bindsMs, purpose } = effect.request;
+      for (const by of effect.of) {
+        const log = respond(by, effect.request);
+        if (log)
+          effects.push(
+            ...give(member, { kind: "promised", clocks, sent: clocks, by, epoch, bindsMs, purpose, log }).effects,
+          );
+      }
+    }
+  }
+  return effects;
+}
+
+const listTasks = (effects: MemberEffect[]) =>
+  effects.flatMap((effect) => (effect.kind === "run" ? effect.task.kind : []));
+
+/** The server of db1, the primary of epoch 4, has died and is fenced. db3 is a member that could not be elected. */
+function crashed(): Member {
+  const member = patch(memberPhases.open(), { members: ["db1", "db2", "db3"] });
+  give(member, observed(member, STOPPED));
+  give(member, finished(member, true));
+  return member;
+}
+
+function restarted(): Member {
+  const member = crashed();
+  see(member, IN_RECOVERY);
+  return member;
+}
+
+// Spec: ALONE-10
+describe("a stopped server", () => {
+  test("is started once the coordinator has been silent for 10 s, and then after growing pauses", () => {
+    const member = crashed();
+    expect(listTasks(wait(member, 10_500))).toEqual([]);
+    expect(listTasks(wait(member, 1_000))).toEqual(["start"]);
+    const starts = Array.from({ length: 120 }, () => {
+      if (member.state.phase.kind === "closed" && member.state.phase.running) give(member, finished(member, false));
+      return listTasks(wait(member, 1_000));
+    });
+    expect(starts.flat()).toHaveLength(5);
+  });
+
+  test.each<[string, Partial<MemberDurable>, HostOrder?]>([
+    ["its service was stopped", {}, "stop"],
+    ["the coordinator has stopped it", { releaseCause: "commanded" }],
+    ["an operator has shunned it", { mac: macOf({ aside: [{ member: "db1", as: "manually-shunned" }] }) }],
+    ["the policy is MANUAL", { policy: "manual" }],
+    ["the policy is MAINTENANCE", { policy: "maintenance" }],
+  ])("stays stopped if %s, until its service is started", (_, changes, order) => {
+    const member = patch(crashed(), changes);
+    see(member, STOPPED, order);
+    expect(listTasks(wait(member, 60_000))).toEqual([]);
+    see(member, STOPPED, "start");
+    expect(member.state.phase).toMatchObject({ running: { kind: "start" } });
+  });
+});
+
+// Spec: ALONE-11, ALONE-12
+describe("the last primary", () => {
+  test("resumes when all members have promised, and then needs the promises of them all", () => {
+    const member = restarted();
+    const purposes = new Set<unknown>();
+    const effects = wait(member, 11_500, (_, { purpose }) => (purposes.add(purpose), SAME_LOG));
+    expect([listTasks(effects), [...purposes]]).toEqual([["promote"], ["trial", "resume", undefined]]);
+    expect(member.state.durable.localReigns).toMatchObject([{ epoch: 5, isCompared: true }]);
+    give(member, observed(member, WRITABLE));
+    give(member, finished(member, true));
+    expect(listTasks(wait(member, 60_000, () => SAME_LOG))).toEqual([]);
+    expect(listTasks(wait(member, 15_000, (by) => (by === "db2" ? SAME_LOG : undefined)))).toEqual(["fence"]);
+  });
+
+  test.each<[string, PeerLog | undefined]>([
+    ["does not answer", undefined],
+    ["has a stopped server", { ...SAME_LOG, isWhole: false }],
+    ["has more log", { ...SAME_LOG, ends: [position("0/3000100")] }],
+    ["had more log before", { ...SAME_LOG, ends: [position("0/3000000"), position("0/3000100")] }],
+  ])("binds nobody and stays closed while a member %s", (_, log) => {
+    const purposes = new Set<unknown>();
+    const effects = wait(
+      restarted(),
+      60_000,
+      (by, { purpose }) => (purposes.add(purpose), by === "db3" ? log : SAME_LOG),
+    );
+    expect([listTasks(effects), [...purposes]]).toEqual([[], ["trial"]]);
+  });
+
+  test("resumes although a replica has the beginning of a record that it never finished", () => {
+    const log = { ...SAME_LOG, ends: [position("0/3002000")] };
+    expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
+  });
+
+  test("tells the coordinator that a member had more of its log", () => {
+    const member = restarted();
+    wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] }));
+    expect(member.state.durable.furthest).toEqual(position("0/3000100"));
+  });
+
+  test.each<Partial<MemberDurable>>([
+    { policy: "manual" },
+    { members: ["db1"], electorate: { version: 1, members: ["db1"] } },
+    { localReigns: Array.from({ length: 7 }, () => LOCAL) },
+  ])("leaves it to an operator with %j", (changes) => {
+    expect(listTasks(wait(patch(restarted(), changes), 60_000, () => SAME_LOG))).toEqual([]);
+  });
+});
+
+// Spec: ALONE-11, ALONE-15
+describe("a member that is asked", () => {
+  function askFor(member: Member, purpose: PromiseRequest["purpose"]) {
+    const request = {
+      holder: "db2",
+      epoch: 4,
+      continues: 3,
+      bindsMs: 14_000,
+      purpose,
+      localReigns: [{ ...LOCAL, epoch: 4 }],
+    };
+    return give(member, { kind: "asked-to-promise", clocks: clocksAt(member.atMs), request }).effects[0];
+  }
+
+  function unanswered(): Member {
+    const member = memberPhases["closed-idle"]();
+    wait(member, 11_000);
+    return member;
+  }
+
+  test("refuses while it hears the coordinator", () => {
+    expect(askFor(memberPhases["closed-idle"](), "resume")).toMatchObject({ refusal: "hears-coordinator" });
+  });
+
+  test.each<[Partial<MemberDurable>, string]>([
+    [{ policy: "maintenance" }, "operator-decides"],
+    [{ mac: macOf({ aside: [{ member: "db2", as: "manually-failed" }] }) }, "operator-decides"],
+    [{ mac: macOf({ epoch: 4 }) }, "epoch-superseded"],
+  ])("refuses after it has heard of %j", (changes, refusal) => {
+    expect(askFor(patch(unanswered(), changes), "resume")).toMatchObject({ refusal });
+  });
+
+  test("is not bound by a trial", () => {
+    const member = unanswered();
+    expect(askFor(member, "trial")).toMatchObject({ refusal: null, log: { isWhole: true } });
+    expect(member.state.durable.promise).toBeNull();
+  });
+
+  test.each([
+    [undefined, "closed"],
+    [4, "opening"],
+  ])("with the recorded local epoch %s is %s after a promotion that follows a release", (knownLocalEpoch, phase) => {
+    const member = unanswered();
+    askFor(member, "resume");
+    member.atMs += 100;
+    give(member, replyWith(member, { knownLocalEpoch }));
+    give(member, ordered(member, commandOf(member, "promote", { epoch: 5 })));
+    expect(member.state.phase.kind).toBe(phase);
+  });
+
+  test("never opens in an epoch that it has reported as another member's", () => {
+    const member = unanswered();
+    const late = ordered(member, commandOf(member, "promote", { epoch: 4 }));
+    askFor(member, "resume");
+    patch(member, { promise: null });
+    give(member, late);
+    expect(member.state.live.results).toMatchObject([{ code: "promised" }]);
+  });
+});
+
+// Spec: ALONE-13
+describe("after `rex agent continue --without`", () => {
+  function continued(onLoss: "block" | "degrade"): Member {
+    const member = patch(memberPhases.open(), { mac: macOf({ sync: { k: 1, onLoss } }) });
+    give(member, replyWith(member, { sync: { version: 1, k: 1, members: ["db2"] } }));
+    give(member, { kind: "told-to-continue", clocks: clocksAt(member.atMs), without: ["db2"] });
+    return member;
+  }
+  const listSets = (effects: MemberEffect[]) =>
+    effects.flatMap((effect) => (effect.kind === "run" && effect.task.kind === "sync" ? effect.task.set.k : []));
+  const listProblems = ({ state, atMs }: Member) =>
+    buildMemberPoll(state, { seq: 1, clocks: clocksAt(atMs), connector: null, peer: null }).server?.health.troubles;
+
+  test("commits go on after two minutes, wait again for the replica that is back, and the gap is reported", () => {
+    const member = continued("degrade");
+    expect(listSets(wait(member, 119_000))).toEqual([]);
+    expect(listSets(wait(member, 2_000))).toEqual([0]);
+    expect(listSets(wait(member, 10_000, () => ({ ...SAME_LOG, isStreaming: false })))).toEqual([]);
+    expect(listSets(wait(member, 10_000, () => SAME_LOG))).toEqual([1]);
+    expect(listProblems(member)).toMatchObject([{ code: "commits-released", breaks: ["G2"] }]);
+    give(member, replyWith(member, {}));
+    expect(listProblems(member)).toEqual([]);
+  });
+
+  test("commits keep waiting with `block`", () => {
+    expect(listSets(wait(continued("block"), 300_000))).toEqual([]);
+  });
+
+  test.each([
+    ["degrade", 0, true],
+    ["degrade", 100_000, false],
+    ["block", 100_000, true],
+  ] as const)(
+    "with %s and %i ms more without the primary, a failover counts as protected: %s",
+    (onLoss, ms, expected) => {
+      const cluster = expiredCluster();
+      setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss } });
+      cluster.state.durable.identities["db1"]!.protocol = 7;
+      const { live } = cluster.state;
+      const later = { ...live, at: live.at + ms, wallMs: live.wallMs + ms };
+      expect(isProtected({ ...cluster.state, live: later })).toBe(expected);
+    },
+  );
+});
+
+describe("the coordinator", () => {
+  const followed = position("0/3000100", 6, [[1, "0/3000000"]]);
+  const resumed = (reign: LocalReign) => ({
+    ...openPatch(2),
+    protocol: 7,
+    released: 1,
+    localReigns: [reign],
+    server: { ...openPatch(2).server, position: followed },
+  });
+
+  // Spec: ALONE-12
+  test.each([true, undefined] as const)(
+    "calls a local epoch lossless only if all logs were compared: %s",
+    (isCompared) => {
+      const cluster = runningCluster();
+      poll(cluster, "db1", resumed({ ...LOCAL, isCompared }));
+      expect(cluster.state.durable.reigns[1]?.isLossless).toBe(isCompared);
+    },
+  );
+
+  // Spec: ALONE-15
+  test("learns a local epoch from a replica that has followed it, and still renews the primary's lease", () => {
+    const cluster = runningCluster();
+    poll(cluster, "db2", {
+      protocol: 7,
+      witnessed: { holder: "db1", reigns: [LOCAL] },
+      server: { position: followed },
+    });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1", opened: true });
+    expect(cluster.state.durable.members["db2"]?.reason.kind).toBe("none");
+    pass(cluster, 2_000);
+    expect(poll(cluster, "db1", resumed(LOCAL)).answer).toMatchObject({ reply: { lease: { epoch: 2 } } });
+  });
+
+  // Spec: ALONE-14
+  test("logs each entry of a journal once, at its time", () => {
+    const cluster = runningCluster();
+    const wallMs = clocksAt(cluster.atMs).wallMs - 30_000;
+    const journal = [{ id: 7, wallMs, event: { kind: "server-started" } } as const];
+    const events = [1, 2].flatMap(() => poll(cluster, "db2", { protocol: 7, journal }).events);
+    const [atWallMs, member] = [cluster.state.live.wallMs - 30_000, "db2"];
+    expect(events.filter(({ kind }) => kind === "acted-alone")).toMatchObject([{ member, atWallMs }]);
+  });
+
+  // Spec: ALONE-11
+  test.each([
+    [0, true],
+    [1, false],
+  ])(
+    "with a member that joined %i versions after the last primary's, that member is electable: %s",
+    (ahead, expected) => {
+      const cluster = runningCluster();
+      const { electorate, identities, version } = cluster.state.durable;
+      setDurable(cluster, {
+        policy: "manual",
+        electorate: { ...electorate, members: electorate.members.filter((name) => name !== "db4") },
+        identities: { ...identities, db4: { ...identities["db4"]!, joinedVersion: version + ahead } },
+      });
+      poll(cluster, "db1", { ...releasedPatch(1), protocol: 7, version });
+      expect(isElectable(cluster.state, "db4")).toBe(expected);
+    },
+  );
+});
