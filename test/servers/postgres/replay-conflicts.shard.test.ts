@@ -63,7 +63,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     mustBeOk(await cluster.fence(primary));
     const { rows } = await inTheWay.query("SELECT pg_backend_pid() AS session");
     const terminated: Transaction[] = [];
-    expect(await replica.engine.promote(3, STEP_MS, undefined, terminated)).toEqual({ ok: true });
+    expect(await replica.engine.promote(3, STEP_MS, undefined, { terminated })).toEqual({ ok: true });
     expect(terminated).toMatchObject(rows);
     expect(await cluster.count(replica)).toBe(510);
     expect(await Promise.all([inTheWay, idle, later].map(isAlive))).toEqual([false, true, true]);

@@ -1,6 +1,7 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
 import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
+import { missedResumptions } from "./check-alone.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { isUnprotectedLoss, longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
 import { wrongForecasts } from "./check-forecasts.ts";
@@ -22,6 +23,7 @@ import { listAbsences } from "./spans.ts";
  *   asynchronous replication has lost that row (G9)
  * - `outage`: no write through the connector succeeds within L1's bound for a server that hangs and survives SIGKILL
  * - `commit-wait`: the pair's commits wait for more than 15 s for a replica that acknowledges nothing
+ * - `not-resumed`: a server restarts while the coordinator is away, and no write succeeds before the next fault
  * - `harm`: a passing disturbance was not harmless (G8), or the pair gave up a replica that replicates
  * - `not-healed`: an operator was needed, or in the end a member is not ONLINE or has other rows
  * - `unequal-members`: in the end the checksum of a table or view, or the definition of a routine, differs on a member
@@ -48,6 +50,7 @@ export type Check =
   | "stale-read"
   | "outage"
   | "commit-wait"
+  | "not-resumed"
   | "harm"
   | "not-healed"
   | "unequal-members"
@@ -96,6 +99,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("stale-read", forbiddenReads(history)),
     ...as("outage", longOutages(history)),
     ...as("commit-wait", longCommitWaits(history)),
+    ...as("not-resumed", missedResumptions(history)),
     ...as("harm", [...harmfulDisturbances(history), ...harmfulChildFaults(history), ...needlessDegrades(history)]),
     ...as("not-healed", notHealed(history)),
     ...as("unequal-members", unequalMembers(history)),

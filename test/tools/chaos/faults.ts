@@ -11,6 +11,7 @@ import { HABITS } from "./habits.ts";
 import { PAIR_FAULTS } from "./pair.ts";
 
 const SERVER = "-x 'postgres|mariadbd|mysqld'";
+const SERVER_UNITS = { postgres: "postgresql@17-main", mariadb: "mariadb", mysql: "mysql" };
 const PEER_PORT = 7432;
 const PORTS = [3306, 5432, PEER_PORT, 8787];
 
@@ -80,6 +81,8 @@ export const FAULTS = {
   "power-off": (host) => powerOff([host]),
   /** Also the connector's host and the standby's, so that no request at all reaches the coordinator. */
   "power-off-others": (host, { service: { hosts } }) => powerOff(hosts.all.filter((each) => each !== host)),
+  "power-off-members": (_, { service }) => powerOff(service.members),
+  "restart-service": (host, { service }) => command(host, `systemctl restart ${SERVER_UNITS[service.engine]}`),
   reboot: (host) => host.reboot(),
   isolate: (host, { service }) => cut(service, host, peersOf(host, service)),
   /**

@@ -17,7 +17,7 @@ export const OPEN_CONNECTOR = String.raw`sed -i '/^\[connector\]/,/^\[/ s/^host 
 const REPLICATED_MS = 3_000;
 const SERVER_PORTS = [3306, 5432];
 const MAIN_PROCESS = String.raw`pgrep -o -f '^\S*/(postgres|mariadbd|mysqld)( |$)'`;
-/** The agent starts a primary's server again only when the coordinator says so, which may be never. */
+/** The coordinator may leave a primary's server stopped, so the next start may never come. */
 const CRASH_AND_HOLD = `old=$(${MAIN_PROCESS}); kill -KILL $old
 for try in $(seq 600); do
   new=$(${MAIN_PROCESS}) && [ $new != $old ] && kill -STOP $new && echo $new && break
@@ -43,9 +43,14 @@ export const PAIR_FAULTS = {
     await host.type(`systemctl stop ${UNITS.coordinator}`);
     return () => host.type(`systemctl start ${UNITS.coordinator}`);
   },
-  "answer-429": (_, { setLimited }) => {
-    setLimited(true);
-    return () => setLimited(false);
+  "answer-429": (_, { setRelayMode }) => {
+    setRelayMode("limited");
+    return () => setRelayMode("open");
+  },
+  /** The coordinator hears the agents, and they get no replies. */
+  unheard: (_, { setRelayMode }) => {
+    setRelayMode("one-way");
+    return () => setRelayMode("open");
   },
   /** The server is killed, and its next start takes as long as the fault lasts. */
   "slow-crash": async (host) => {

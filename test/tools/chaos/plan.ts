@@ -24,6 +24,8 @@ export interface Step {
   isBeyondL1?: boolean;
   /** A command that nothing disturbs, and that has no reason to fail. */
   mustWork?: boolean;
+  /** Its host is well again by the next step, which may strike it too. */
+  isOverBeforeNext?: boolean;
 }
 
 export interface Episode {
@@ -166,6 +168,25 @@ function calmEpisodesOf(random: Random, shape: Shape): Episode[] {
   });
 }
 
+/** Each of these must be over before the next, without the coordinator. Spec: ALONE-11 */
+function listRestartsAlone(silence: FaultName): Step[] {
+  const steps: [FaultName, Role, afterS: number, lastsS: number][] = [
+    [silence, "coordinator", 0, 220],
+    ["kill-server", "primary", 20, 0],
+    ["restart-service", "replica", 65, 0],
+    ["restart-service", "primary", 100, 0],
+    ["power-off-members", "primary", 150, 3],
+  ];
+  return steps.map(([fault, role, afterS, lastsS]) => ({
+    fault,
+    role,
+    afterMs: afterS * 1_000,
+    lastsMs: lastsS * 1_000,
+    isBeyondL1: true,
+    isOverBeforeNext: true,
+  }));
+}
+
 /** Those in which the pair differs from three members: it has one replica, and a coordinator on the internet. */
 function pairEpisodesOf(random: Random): Record<string, Step[]> {
   const step = stepsBy(random, "pair");
@@ -210,6 +231,8 @@ function pairEpisodesOf(random: Random): Record<string, Step[]> {
       step("absent", "coordinator", beyond(0, 45_000)),
       step("kill-server", "primary", beyond(35_000, 0)),
     ],
+    "alone:absent": listRestartsAlone("absent"),
+    "alone:unheard": listRestartsAlone("unheard"),
     "host-lost-without-coordinator": [
       step("absent", "coordinator", beyond(0, 50_000)),
       step("power-off", "primary", beyond(35_000, 115_000)),
@@ -305,6 +328,7 @@ function episodesOf(random: Random, shape: Shape): Episode[] {
         { fault: "kill-server", role: "primary", afterMs: 35_000, lastsMs: 0, ...beyond },
       ],
     },
+    { name: "alone:isolated", steps: listRestartsAlone("isolate-coordinators") },
     { name: "upgrade", steps: [step("upgrade", "coordinator")] },
   ];
 }

@@ -129,6 +129,12 @@ const DEGRADES_LATE = {
   replace: 'degradeMs: {\n    type: "duration",\n    default: 25_000,',
 };
 
+const NOBODY_RESUMES = {
+  file: "shared/core/member/resuming.ts",
+  search: "members.length > 1",
+  replace: "members.length > 9",
+};
+
 const onPair = (patch: Omit<Patch, "id">, episode: string): Planted => ({
   patches: [patch],
   members: "2",
@@ -170,6 +176,7 @@ export const PLANTED: Record<Check, Planted> = {
   "refused-login": { patches: [ANY_RULES_PASS], only: ["config-bad"], minutes: 0 },
   "changed-session": { patches: [UNDO_CHANGES_NOTHING], only: ["config-undo"], minutes: 0 },
   "commit-wait": onPair(DEGRADES_LATE, "replica:cut-members"),
+  "not-resumed": onPair(NOBODY_RESUMES, "alone:absent"),
   "wrong-forecast": onPair(NOBODY_IS_FORECAST, "primary:power-off"),
   "wrong-headline": onPair(ALWAYS_GREEN, "primary:power-off"),
   "false-alarm": onPair(ANY_PROBLEM_IS_AN_OUTAGE, "replica:kill-connector"),

@@ -1,7 +1,7 @@
 /**
  * What stands between the pair and its coordinator, as Cloudflare's edge does: a process in the network of the coordinator's host, to
  * which the kernel redirects all connections from other hosts. It delays requests, and prints their number as history.
- * A line of its input says whether it answers 429 from now on.
+ * A line of its input sets its mode.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -12,6 +12,9 @@ import { createInterface } from "node:readline";
 import { pipeline } from "node:stream";
 import { setTimeout as pause } from "node:timers/promises";
 import { monotonicMs, type Entry } from "./history.ts";
+
+/** `limited` answers 429. `one-way` passes the agents' requests on, and drops the responses. */
+export type RelayMode = "open" | "limited" | "one-way";
 
 export interface RelayOptions {
   /** The coordinator's address. */
@@ -39,7 +42,7 @@ const agent = new Agent({ keepAlive: true, timeout: 2_000, rejectUnauthorized: f
 const readPem = (): string =>
   [pemFile, join(dirname(pemFile), "ca.pem")].map((file) => readFileSync(file, "utf8")).join("\n");
 let pem = readPem();
-let isLimited = false;
+let mode: RelayMode = "open";
 let count = 0;
 
 async function forward(request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -50,13 +53,13 @@ async function forward(request: IncomingMessage, response: ServerResponse): Prom
     else response.writeHead(status, { "content-type": "text/plain", server: "cloudflare" }).end(text);
   };
   if (!(ownHeader in headers)) count += 1;
-  if (isLimited) return refuse(429, "error code: 1027");
+  if (mode === "limited") return refuse(429, "error code: 1027");
   await pause(roundTripMs / 2);
   const onward = send({ host, port: COORDINATOR_PORT, method, path, headers, agent }, (answer) => {
-    answer.on("error", () => response.destroy());
+    answer.on("error", () => mode === "one-way" || response.destroy());
     setTimeout(() => {
       // An agent may have given up meanwhile.
-      if (response.destroyed) answer.destroy();
+      if (response.destroyed || (mode === "one-way" && !(ownHeader in headers))) answer.destroy();
       else pipeline(answer, response.writeHead(answer.statusCode ?? 502, answer.headers), () => {});
     }, roundTripMs / 2);
   });
@@ -87,5 +90,5 @@ server.listen(OWN_PORT, () => {
 });
 
 createInterface({ input: process.stdin })
-  .on("line", (line) => (isLimited = JSON.parse(line) as boolean))
+  .on("line", (line) => (mode = JSON.parse(line) as RelayMode))
   .on("close", () => process.exit());

@@ -30,7 +30,7 @@ import type { ObserverOptions } from "./observer.ts";
 import { CONNECTOR_PORT, COORDINATOR_ROUND_TRIP_MS } from "./pair.ts";
 import { calmPlanOf, MAX_BRIEF_MS, planOf, slownessMs, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
-import type { RelayOptions } from "./relay.ts";
+import type { RelayMode, RelayOptions } from "./relay.ts";
 
 /** After the last repair: then a person is called. An operation that is under way gets as much again. */
 const HEAL_TIMEOUT_MS = 120_000;
@@ -272,7 +272,7 @@ export class Run {
       await this.#pause(afterMs);
       const host = this.#hostOf(role, own);
       const where = role === "storage" ? role : host.name;
-      this.#struck.add(host.name);
+      if (!step.isOverBeforeNext) this.#struck.add(host.name);
       this.#note({
         kind: "fault",
         atMs: this.#now,
@@ -289,7 +289,7 @@ export class Run {
         note: (entry: Entry) => this.#note(entry),
         tellClients: (news?: ClientNews) =>
           void this.#clients.stdin.write(`${JSON.stringify({ servers: this.#service.addresses, ...news })}\n`),
-        setLimited: (isLimited: boolean) => void this.#relay?.stdin.write(`${isLimited}\n`),
+        setRelayMode: (mode: RelayMode) => void this.#relay?.stdin.write(`${JSON.stringify(mode)}\n`),
       };
       const repair = await Promise.resolve(FAULTS[fault](host, scene)).catch((error: unknown) => {
         if (!(error instanceof Refused)) throw error;

@@ -4,6 +4,7 @@ import type { Random } from "../../sim/simulator/random.ts";
 import type { ClientNews } from "./clients.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Entry } from "./history.ts";
+import type { RelayMode } from "./relay.ts";
 
 export interface Scene {
   service: Dataservice;
@@ -12,8 +13,8 @@ export interface Scene {
   note: (entry: Entry) => void;
   /** Gives the clients the members' present addresses, and what else has changed. */
   tellClients: (news?: ClientNews) => void;
-  /** Whether the pair's relay answers 429 in place of the coordinator. */
-  setLimited: (isLimited: boolean) => void;
+  /** Sets how the pair's relay treats the agents' requests. */
+  setRelayMode: (mode: RelayMode) => void;
 }
 
 export type Repair = (() => unknown) | void;

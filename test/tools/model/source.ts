@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 export const ROOT = join(import.meta.dirname, "../../..");
 
-export const MODELS = ["lease", "release", "sync", "takeover"] as const;
+export const MODELS = ["lease", "release", "sync", "takeover", "alone", "degrade"] as const;
 export type ModelName = (typeof MODELS)[number];
 
 export interface Rule {

@@ -1,0 +1,10 @@
+import { expect, test } from "vitest";
+import { POSTGRES } from "../../support/harness/database.ts";
+import { Alone, TIMEOUT } from "./cases.ts";
+
+// Spec: ALONE-11
+test("a pair writes again after a power cut, while its coordinator stays away", TIMEOUT, async () => {
+  const alone = await Alone.start(POSTGRES, 2);
+  await alone.cutPower();
+  expect(await alone.listLost()).toEqual([]);
+});
