@@ -43,3 +43,7 @@ test("an idle agent that is refused from its start asks every 5 s after a while"
   const idle = { nextPollMs: null, letsClientsThrough: false };
   expect([0, 300_000].map((failingMs) => retryMs({ ...idle, failingMs }))).toEqual([1_000, 5_000]);
 });
+
+test("a primary that has resumed after a power cut, and has never had a reply, asks every 5 s too", () => {
+  expect(retryMs({ nextPollMs: null, failingMs: 30_000, leaseMs: 16_000 })).toBe(5_000);
+});
