@@ -142,5 +142,6 @@ function adviseOnResuming({ policy }: AgentStatus, { blocker, inMs }: NonNullabl
 }
 
 function formatTime(ms: number): string {
-  return formatDurationInTwoUnits(Math.ceil(ms / 1_000) * 1_000);
+  const seconds = Math.ceil(ms / 1_000);
+  return seconds < 60 ? `${seconds} s` : formatDurationInTwoUnits(seconds * 1_000);
 }

@@ -127,7 +127,7 @@ export function testAlone(database: Database): void {
     expect(await cluster.untilOnline()).toMatchObject({ primary: "db1", epoch: 3 });
     const { stdout: events } = await cluster.rex(["events", "--json"]);
     expect(events).toMatch(/resumed as the primary in epoch 2[^]*resumed as the primary in epoch 3/);
-    const crashes = (await alone.listIncidents()).filter(({ cause }) => cause.code === "server-died");
+    const crashes = (await alone.listIncidents()).filter(({ cause }) => cause.code !== "commits-wait");
     expect(crashes.map(({ loss }) => loss.verdict)).toEqual(["none", "none"]);
     expect(Math.abs(crashes[0]!.durationMs - pausesMs[0]!)).toBeLessThan(4_000);
     expect(await alone.listLost()).toEqual([]);

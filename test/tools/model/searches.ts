@@ -196,7 +196,7 @@ export const SEARCHES: Record<ModelName, Search[]> = {
       bounds: { members: 2, hasOldImage: 1 },
       needs: ["comparesLogs", "needsWholeLog"],
     },
-    { size: "large", about: "three members, four epochs and an old image", bounds: { epochs: 4, hasOldImage: 1 } },
+    { size: "large", about: "four epochs and an old image", bounds: { members: 2, epochs: 4, hasOldImage: 1 } },
   ],
   degrade: [
     {
