@@ -175,8 +175,8 @@ export const AGENT_FAULTS: readonly Fault[] = [
     rule: "DOOR-3",
     what: "a route of a reign that is over is taken",
     file: ROUTE_PROOF,
-    search: "if (route.epoch < state.epoch) return ignored;\n  if (!Number.isFinite(sentMs)",
-    replace: "if (!Number.isFinite(sentMs)",
+    search: "if (route.epoch < state.epoch && !isEpochAbandoned(state, route, sentMs)) return ignored;",
+    replace: "",
     ...BY_ROUTE_PROOF,
   },
   {

@@ -61,7 +61,7 @@ describe("an address book", () => {
 
   test.each([
     ["no JSON", "{"],
-    ["of another format", JSON.stringify({ format: 2, ...KNOWN })],
+    ["of another format", JSON.stringify({ format: 3, ...KNOWN })],
     ["without a key", JSON.stringify({ format: 1, ...KNOWN, key: "" })],
     ["with a port that is none", JSON.stringify({ format: 1, ...KNOWN, port: 0 })],
     ["with a host that is none", JSON.stringify({ format: 1, ...KNOWN, peers: [{ host: "", endpoint: {} }] })],
