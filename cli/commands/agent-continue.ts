@@ -92,7 +92,8 @@ export async function runContinue(session: Session, sendOrder: () => Promise<Con
 }
 
 export function rethrowAsUnreachable(error: NodeJS.ErrnoException): never {
-  const remedy = "run the command as root, while the agent runs: see `systemctl status interrex-agent`";
+  const remedy =
+    "run the command as root on a host whose agent runs: see `systemctl status interrex-agent`, and check --config";
   throw failure("unreachable", `this host's agent cannot be asked: ${error.code ?? error.message}`, remedy);
 }
 

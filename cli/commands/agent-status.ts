@@ -15,7 +15,7 @@ export const STATUS_HELP: Partial<CommandSpec> = {
   details: [
     "",
     "Run it as root on a member or a router. It shows the primary, this host's role, and on the primary its lease or whose",
-    "promise is missing. If the database waits for you, it says what to type.",
+    "promise is missing. If the database waits for you, it says what to type. With --json: the same facts and advice.",
   ],
   example: "rex agent status",
   options: [CONFIG_OPTION],
@@ -52,7 +52,7 @@ const OBJECTIONS: Record<string, readonly [reason: string, advice: string]> = {
 
 export function parseStatus(call: CommandCall): void {
   if (call.operands.length > 1 || Object.keys(call.options).some((name) => name !== "config"))
-    throw usageFailure("'agent status' takes only --config", "agent status [--config FILE] [--json]");
+    throw usageFailure("'agent status' takes only --config and --json", "agent status [--config FILE] [--json]");
 }
 
 export async function runStatus(session: Session, ask: () => Promise<AgentStatus>): Promise<number> {
@@ -91,7 +91,8 @@ function formatFacts(status: AgentStatus): string[] {
 
 function describeCommits({ waitingMs, replicas, unawaited }: NonNullable<AgentStatus["commits"]>): string {
   if (waitingMs > 0) return `have been WAITING for ${replicas.join(" or ")} for ${formatTime(waitingMs)}`;
-  return unawaited.length > 0 ? `do NOT wait for ${unawaited.join(", ")} until it has caught up` : "are synchronous";
+  if (unawaited.length > 0) return `do NOT wait for ${unawaited.join(", ")} until it has caught up`;
+  return replicas.length > 0 ? "are synchronous" : "do not wait for a replica";
 }
 
 function describeObjection({ code }: Objection): string {
@@ -111,6 +112,10 @@ function listAdvice(status: AgentStatus): string[] {
   if (commits && commits.waitingMs > 0)
     return [
       "Run `rex agent status` on the replica. If its host is lost, `rex agent continue` on this host says how to go on.",
+    ];
+  if (status.excused.length > 0)
+    return [
+      `Bring ${status.excused.join(", ")} or the coordinator back. If this server stops before that, it needs a new order.`,
     ];
   if (role === "primary") return [`Nothing needs to be done here. ${BRING_BACK}: there is no failover without it.`];
   return [`If clients cannot write, run \`rex agent status\` on ${status.primary ?? "the other members"}.`];

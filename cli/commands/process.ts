@@ -127,16 +127,16 @@ export const AGENT: CommandSpec = {
 };
 
 /** Returns the path given by `--config`, or else the file that `rex agent setup` writes. */
-export function resolveConfigPath(call: CommandCall, defaultPath = DEFAULT_CONFIG): string {
+export function resolveConfigPath(call: CommandCall, defaultPath = DEFAULT_CONFIG, spec = AGENT_RUN): string {
   const named = optionText(call, "config");
   if (named !== undefined) return named;
   if (existsSync(defaultPath)) return defaultPath;
-  throw usageFailure(`--config is missing, and there is no ${defaultPath}`, formatUsage(AGENT_RUN));
+  throw usageFailure(`--config is missing, and there is no ${defaultPath}`, formatUsage(spec));
 }
 
 async function runStatusCommand(call: CommandCall, session: Session): Promise<number> {
   parseStatus(call);
-  const config = resolveConfigPath(call);
+  const config = resolveConfigPath(call, DEFAULT_CONFIG, { ...AGENT, ...STATUS_HELP });
   const main = await load<StatusMain>(AGENT_MODULE, "statusMain");
   return runStatus(session, () => main(config));
 }

@@ -27,12 +27,12 @@ export interface AgentStatus {
   coordinator: { isAnswering: boolean; silentMs: number };
   /** `startsInMs` is set if the agent will start a stopped server by itself. */
   server: { state: ServerReport["state"]; isStreaming: boolean; startsInMs: number | null } | null;
-  /** `leftMs` is null in MAINTENANCE, where a lease does not expire. */
+  /** `leftMs` counts the long promises of silent members. It is null in MAINTENANCE, where a lease does not expire. */
   lease: { leftMs: number | null; source: "coordinator" | "promises" } | null;
   missingPromises: Objection[];
   /** The members that an operator has excused from promising. */
   excused: MemberName[];
-  /** On a primary with synchronous durability. `unawaited` lists the replicas that an operator has dropped from it. */
+  /** On a primary. Its commits wait for `replicas`. `unawaited` lists those that an operator has dropped. */
   commits: { waitingMs: number; replicas: string[]; unawaited: MemberName[]; releaseInMs: number | null } | null;
   /** On the last primary: why it does not try to resume, or when it next does. */
   resuming: { blocker: ResumeBlocker | null; inMs: number | null } | null;

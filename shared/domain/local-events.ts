@@ -5,7 +5,7 @@
 import type { MemberName } from "./names.ts";
 import type { Epoch } from "./reign.ts";
 
-export const OUTAGE_CAUSES = ["server-died", "lease-lost", "commits-wait"] as const;
+export const OUTAGE_CAUSES = ["server-died", "lease-lost", "agent-silent", "commits-wait"] as const;
 
 /** A time in which the primary of `epoch` completed no writes. It ended at the time of its entry. */
 export interface LocalOutage {

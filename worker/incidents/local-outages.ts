@@ -4,7 +4,7 @@
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { eventText } from "../object/events.ts";
+import { describeLocalEvent } from "../object/events.ts";
 import { addStep, beginRecord, moveStart } from "./facts.ts";
 import type { IncidentRecord } from "./record.ts";
 
@@ -52,7 +52,7 @@ export function recordLocalOutages(
         member,
         epoch,
         isAtMost,
-        safeWallMs: state.durable.reigns[epoch - 1]?.mintedWallMs ?? 0,
+        safeWallMs: findSafeWallMs(state, epoch),
       });
     }
     addSteps(record, entries, toWallMs);
@@ -64,11 +64,16 @@ export function recordLocalOutages(
   return [...changed.values()];
 }
 
+/** A local epoch is dated when the coordinator hears of it, so only the last epoch that it began itself is a true bound. */
+function findSafeWallMs({ durable }: ClusterState, epoch: number): number {
+  return durable.reigns.slice(0, epoch).findLast(({ isLocal }) => !isLocal)?.mintedWallMs ?? 0;
+}
+
 function addSteps(record: IncidentRecord, entries: JournalEvent[], toWallMs: number): void {
   const sinceMs = record.toWallMs ?? record.fromWallMs;
   for (const entry of entries)
     if (entry.event.kind !== "outage" && entry.atWallMs > sinceMs && entry.atWallMs <= toWallMs)
-      addStep(record, entry.atWallMs, eventText(entry));
+      addStep(record, entry.atWallMs, `Without the coordinator, ${describeLocalEvent(entry.member, entry.event)}.`);
 }
 
 function recordReopening(record: IncidentRecord, { durable }: ClusterState, epoch: number): void {

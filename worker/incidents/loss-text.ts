@@ -26,7 +26,8 @@ const RISKS: Record<NonNullable<IncidentRecord["risk"]>, string> = {
   unprotected: "some commits may not have waited for a replica",
   unobserved: "% did not answer its agent, so nobody saw whether its commits waited for a replica",
   forced: "an operator forced the failover",
-  uncompared: "% was opened without the coordinator, and its log was not compared with that of every member",
+  uncompared:
+    "% was opened without the coordinator, and its log was not compared with that of every member. If those follow it again without a rebuild, it lacked nothing that they had",
 };
 
 export function describeLoss(record: IncidentRecord): LossReport {
@@ -63,7 +64,7 @@ function describeLostLog(record: IncidentRecord, successor: string, fencedWallMs
   const cause = open.find((doubt) => doubt.cause !== undefined)?.cause;
   const freshMs = freshWallMs[successor] ?? safeWallMs;
   const fromWallMs = cause === undefined ? freshMs : Math.max(safeWallMs, freshMs - MAX_UNFLUSHED_MS);
-  const window = roundToSeconds(fromWallMs, fencedWallMs);
+  const window = roundToSeconds(Math.min(fromWallMs, fencedWallMs), fencedWallMs);
   const lost = open.find(({ amount }) => amount !== null);
   const followUp = open.map(describeFollowUp).join("");
   const incomplete = cause && `the log of ${member} may lack some, because ${cause}`;

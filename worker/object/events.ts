@@ -61,10 +61,11 @@ const who = ({ by }: { by: string }): string => formatRequester(by);
 const OUTAGE_TEXTS = {
   "server-died": "its server had stopped",
   "lease-lost": "its lease had ended",
+  "agent-silent": "its agent and its server had stopped",
   "commits-wait": "its commits had waited for a replica",
 };
 
-function describeLocalEvent(member: string, event: LocalEvent): string {
+export function describeLocalEvent(member: string, event: LocalEvent): string {
   switch (event.kind) {
     case "server-started":
       return `the agent of ${member} started its server read-only`;
@@ -76,8 +77,8 @@ function describeLocalEvent(member: string, event: LocalEvent): string {
       return `commits on ${member} stopped waiting for ${joinWithAnd(event.without)}`;
     case "outage": {
       const length =
-        event.forMs === null ? "" : ` after ${event.isAtMost ? "up to " : ""}${formatSecondsToTenths(event.forMs)}`;
-      return `clients could write on ${member} again${length}; ${OUTAGE_TEXTS[event.cause]}`;
+        event.forMs === null ? "" : ` for ${event.isAtMost ? "up to " : ""}${formatSecondsToTenths(event.forMs)}`;
+      return `clients had been unable to write on ${member}${length}; ${OUTAGE_TEXTS[event.cause]}`;
     }
   }
 }

@@ -12,6 +12,7 @@ import type { MemberLive, MemberState } from "./state.ts";
 const IDS_PER_START = 1_000_000;
 /** A wait for replicas is timed from the first observation that sees it, which can come this much later. */
 const ACK_WAIT_DELAY_MS = 1_000;
+const LONG_WAIT_MS = 5_000;
 
 export function addToJournal(ctx: StepContext, event: LocalEvent): void {
   const { journal = [], startCount } = ctx.durable;
@@ -39,6 +40,9 @@ export function trackOutage(ctx: StepContext, before: MemberState): void {
   if (phase.kind === "open" && waitMs !== undefined)
     beginOutage(ctx, { cause: "commits-wait", sinceWallMs: clocks.wallMs - waitMs - ACK_WAIT_DELAY_MS });
   if (phase.kind !== "fencing" || before.phase.kind !== "open" || !wasLastPrimary(durable)) return;
+  // A long wait for a replica is an incident of its own.
+  const { cause, sinceWallMs: waitingSince } = live.outage ?? {};
+  if (cause === "commits-wait" && clocks.wallMs - (waitingSince ?? Infinity) > LONG_WAIT_MS) endOutage(ctx);
   // A server that is being shut down refuses writes before it is seen stopped, and a paused host before its lease ends.
   const isAtMost = live.view.hostOrder === "stop" || phase.cause === "lease-lost";
   const sinceWallMs = (isAtMost ? (before.live.observedAt ?? clocks) : clocks).wallMs;
@@ -48,8 +52,9 @@ export function trackOutage(ctx: StepContext, before: MemberState): void {
 /** An agent that starts beside a closed primary knows only when its lease was last extended, if that. */
 export function presumeOutage(ctx: StepContext, { lease, releaseCause }: MemberState["durable"]): void {
   if (ctx.phase.kind === "open" || !wasLastPrimary(ctx.durable)) return;
-  const isLeaseLost = lease ? lease.bootId === ctx.live.bootId : releaseCause === "lease-lost";
-  const cause = isLeaseLost ? "lease-lost" : "server-died";
+  // A lease of this boot that was never given up means that the agent has ended first.
+  const recorded = !lease && releaseCause === "lease-lost" ? "lease-lost" : "server-died";
+  const cause = lease?.bootId === ctx.live.bootId ? "agent-silent" : recorded;
   beginOutage(ctx, { cause, sinceWallMs: lease?.base.wallMs ?? null, isAtMost: true });
 }
 

@@ -31,7 +31,7 @@ export function buildAgentStatus(state: MemberState, clocks: Clocks, host: HostF
     startsInMs: round(msUntilStart(state, clocks)),
   };
   const resuming = { blocker: findResumeBlocker(state), inMs: round(msUntilResumeRound(state, clocks)) };
-  const silent = (role === "primary" && live.missing?.of.map((member) => ({ member, code: "silent" }))) || [];
+  const silent = listSilentMembers(state).map((member) => ({ member, code: "silent" }));
   return {
     dataservice: durable.dataservice,
     host: durable.host,
@@ -42,8 +42,9 @@ export function buildAgentStatus(state: MemberState, clocks: Clocks, host: HostF
     coordinator: { isAnswering, silentMs: Math.round(computeSilenceMs(state, clocks)) },
     server: host.hasServer ? server : null,
     lease,
-    missingPromises: live.resuming?.objections ?? silent,
-    excused: durable.waived ?? [],
+    missingPromises: role === "primary" ? silent : (live.resuming?.objections ?? []),
+    // An operator's order ends with the reign for which it was given.
+    excused: (role === "primary" && durable.waived) || [],
     commits: role === "primary" ? describeCommits(state, clocks) : null,
     resuming: role === "last-primary" ? resuming : null,
   };
@@ -55,22 +56,35 @@ function findRole({ phase, durable }: MemberState): AgentStatus["role"] {
   return wasLastPrimary(durable) ? "last-primary" : "replica";
 }
 
-function describeLease({ durable, live }: MemberState, clocks: Clocks): AgentStatus["lease"] {
+/** The members whose promises a primary needs, and does not get. */
+function listSilentMembers({ durable, live }: MemberState): MemberName[] {
+  return live.missing?.of.filter((member) => !durable.waived?.includes(member)) ?? [];
+}
+
+/** For how much longer the long promises of silent members will keep extending the lease. */
+function computeLongPromiseMs(state: MemberState, { monoMs }: Clocks): number {
+  const ends = listSilentMembers(state).map((member) => state.live.promised.longUntil?.[member]?.monoMs ?? monoMs);
+  return ends.length === 0 ? 0 : Math.max(0, Math.min(...ends) - monoMs);
+}
+
+function describeLease(state: MemberState, clocks: Clocks): AgentStatus["lease"] {
+  const { durable, live } = state;
   const { lease, policy } = durable;
   if (!lease) return null;
+  const leftMs = Math.max(0, leaseRemainingMs(lease, live.bootId, clocks)) + computeLongPromiseMs(state, clocks);
   const isGranted = lease.base.monoMs <= (live.lastAnsweredAt?.monoMs ?? 0) && live.answeredSeq > 0;
   return {
-    leftMs: policy === "maintenance" ? null : round(Math.max(0, leaseRemainingMs(lease, live.bootId, clocks))),
+    leftMs: policy === "maintenance" ? null : round(leftMs),
     source: isGranted || policy === "maintenance" ? "coordinator" : "promises",
   };
 }
 
 function describeCommits(state: MemberState, clocks: Clocks): AgentStatus["commits"] {
   const { durable, live } = state;
-  if (durable.syncSet.k === 0) return null;
+  const { k, members } = getEffectiveSyncSet(durable);
   return {
     waitingMs: live.view.health.ackWaitMs ?? 0,
-    replicas: getEffectiveSyncSet(durable).members,
+    replicas: k === 0 ? [] : members,
     unawaited: durable.unawaited ?? [],
     releaseInMs: round(msUntilRelease(state, clocks)),
   };

@@ -281,6 +281,8 @@ const PRIMARY_EXAMPLE = {
 export type PrimaryFacts = typeof PRIMARY_EXAMPLE & {
   /** The primary needs no promise to write on, so that its silence proves nothing. */
   isAlone?: true;
+  /** It has been unanswered for so long that an operator may have let its commits go on without a replica. */
+  mayHaveReleased?: true;
 };
 
 const LOSING_PRIMARY = {
@@ -294,10 +296,12 @@ const LOSING_PRIMARY = {
     const alone = ` No other member could be elected at its last report, so there is no automatic failover: ${member} may still be writing, and may have writes that no other member has.`;
     return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? (isAlone ? alone : then) : never}`;
   },
-  remedy: ({ member, isReporting, hasTwoAgents, isFailoverNear, isAlone }: PrimaryFacts) => {
+  remedy: ({ member, isReporting, hasTwoAgents, isFailoverNear, isAlone, mayHaveReleased }: PrimaryFacts) => {
     if (isReporting || hasTwoAgents) return "";
     if (isAlone)
       return advise`Start ${member} or its agent. If you are certain that its host is down, and give up those writes, run ${FORCED_FAILOVER}.`;
+    if (mayHaveReleased && !isFailoverNear)
+      return advise`If \`rex agent continue\` was run there, ${member} may have commits that no other member has: start it or its agent. If you are certain that its host is down, and give those up, run ${FORCED_FAILOVER}.`;
     return isFailoverNear
       ? "Wait for that."
       : advise`If you are certain that its host is down, run ${FORCED_FAILOVER}.`;

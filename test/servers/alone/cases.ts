@@ -183,6 +183,8 @@ export function testAlone(database: Database): void {
       const [, command = ""] = /`rex agent (continue[^`]*)`/.exec(screen) ?? [];
       const { stdout } = await alone.agent("db1", ...command.split(" "));
       expect(stdout).toMatch(/could not be compared with that of db2[^]*commits wait for another \d+ s/);
+      const waiting = await alone.untilStatus("db1", /excused +db2/);
+      expect(waiting).toContain("Commits go on without a replica in");
       await alone.untilWrite();
       expect((await alone.status("db1")).coordinator.silentMs).toBeGreaterThan(120_000);
       await alone.members[1]!.start();

@@ -82,14 +82,17 @@ export function pauseDroppedAcknowledgers(ctx: StepContext, { primary, version, 
  * Whether the old primary may have released its commits on an operator's order, and was lost before it could report
  * that. Spec: ALONE-13
  */
-export function mayHaveReleasedCommits(state: ClusterState): boolean {
+export function mayHaveReleasedCommits(state: ClusterState, primary = findDeposed(state)): boolean {
   const { durable, lease, live } = state;
-  const primary = "deposed" in durable.phase ? durable.phase.deposed : null;
   if (primary === null || !isDegrading(state) || isReporting(state, primary)) return false;
   if ((durable.identities[primary]?.protocol ?? 0) < KNOWS_RESUMING || lease?.member !== primary) return false;
   const host = live.hosts[primary];
   const answeredWallMs = Math.max(lease.grantedWallMs, (host && findIssuedNonce(host, host.poll)?.wallMs) ?? 0);
   return live.wallMs - answeredWallMs >= SUSPECTED_RELEASE_MS;
+}
+
+function findDeposed({ durable: { phase } }: ClusterState): MemberName | null {
+  return "deposed" in phase ? phase.deposed : null;
 }
 
 /** A replica whose reports show its fault needs no pause the first time, because they also show when it is over. */

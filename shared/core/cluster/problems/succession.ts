@@ -14,6 +14,7 @@ import {
 } from "../../../domain/problems/primary.ts";
 import { getLossLimit } from "../../../domain/settings.ts";
 import { isReporting } from "../datasources.ts";
+import { mayHaveReleasedCommits } from "../durability/degrade.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { getMemberEngine } from "../engines.ts";
 import { startingOldPrimary } from "../failover/slow-candidates.ts";
@@ -133,6 +134,7 @@ function primaryFacts(state: ClusterState, member: MemberName): PrimaryFacts {
     hasTwoAgents: hasDuplicateAgent(state, member),
     leaseExpires: !hasNoExpiry(state),
     ...(!hasNoExpiry(state) && !needsPromises(state, { primary: member }) && { isAlone: true }),
+    ...(mayHaveReleasedCommits(state, member) && { mayHaveReleased: true }),
     ...lostSiteFacts(state),
   };
 }

@@ -2,9 +2,11 @@
 import { describe, expect, test } from "vitest";
 import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
 import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
+import { buildProblemList, NO_PROBLEM_CONTEXT } from "#shared/core/cluster/problem-list.ts";
 import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import type { MemberDurable, MemberEffect } from "#shared/core/member/state.ts";
+import { buildAgentStatus } from "#shared/core/member/status.ts";
 import type { HostOrder, LocalReign, PeerLog, PromiseRequest, ServerReport } from "#shared/domain/messages.ts";
 import { serializeVoucher, type Voucher } from "#shared/domain/voucher.ts";
 import {
@@ -257,6 +259,29 @@ describe("after `rex agent continue --without`", () => {
     expect(listProblems(member)).toMatchObject([{ code: "commits-released", breaks: ["G2"] }]);
     give(member, replyWith(member, {}));
     expect(listProblems(member)).toEqual([]);
+  });
+
+  test("the status counts down to the release, and asks for no promise of the excused member", () => {
+    const member = continued("degrade");
+    const { epoch } = member.state.durable.lease!;
+    wait(member, 30_000);
+    member.state.live = { ...member.state.live, missing: { ...member.state.live.missing!, epoch, of: ["db2"] } };
+    const status = buildAgentStatus(member.state, clocksAt(member.atMs), { hasServer: true, routedPrimary: null });
+    expect(status).toMatchObject({ role: "primary", excused: ["db2"], missingPromises: [] });
+    expect(status.commits?.releaseInMs).toBeCloseTo(90_000, -4);
+  });
+
+  test("the advice to force a failover names the commits that a long silent primary may have", () => {
+    const cluster = runningCluster();
+    setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
+    cluster.state.durable.identities["db1"]!.protocol = 7;
+    for (let second = 0; second < 200; second += 1) {
+      pass(cluster, 1_000);
+      poll(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 60_000 }] });
+    }
+    expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed).toContainEqual(
+      expect.objectContaining({ remedy: expect.stringContaining("db1 may have commits that no other member has") }),
+    );
   });
 
   test("commits keep waiting with `block`", () => {
