@@ -16,7 +16,7 @@ test.each([
 ])("the agent's log says whose promise is missing (%s), and what that will mean when", (of, who) => {
   expect(lineOf({ kind: "promise-missing", epoch: 4, of, leftMs: 2_830 })).toEqual({
     level: "warn",
-    text: `the right to write ends in 3 s, and the server is then closed until the coordinator answers: ${who}, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`,
+    text: `the right to write ends in 3 s, and the server is then closed until all members or the coordinator answer: ${who}, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`,
   });
 });
 
