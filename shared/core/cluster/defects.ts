@@ -6,7 +6,7 @@
 import { type Difference, formatDifference } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { collationProblems } from "./collations.ts";
+import { unsharedCollationProblems } from "./collations.ts";
 import { getMemberEngine } from "./engines.ts";
 import { isOwnDurability, waitsForNobody } from "./own-durability.ts";
 import { unintendedDifferences } from "./profiles.ts";
@@ -150,7 +150,7 @@ function classifyReport(state: ClusterState, member: MemberName, report: Problem
 }
 
 function dataDefects(state: ClusterState, member: MemberName): Defect[] {
-  const found = collationProblems(state, member).map(({ code, detail, remedy }) =>
+  const found = unsharedCollationProblems(state, member).map(({ code, detail, remedy }) =>
     createDefect(
       code,
       ["wrong-results", "has indexes that another version of a collation has built"],

@@ -72,7 +72,7 @@ export const DIFFERENCE_PROBLEMS = {
       `Queries on ${member} can miss rows: indexes in database ${database} were built with version ${built} of the collation ${locale}, and its host has ${actual || "no version"}.${others.length > 0 ? ` Indexes in ${joinWithAnd(others)} are affected too.` : ""}`,
     remedy: collationRemedy,
     severity: "warning",
-    note: "PostgreSQL, after an upgrade of glibc or ICU. No reader is sent to such a replica, a switch to it needs `--force`, and a failover prefers another.",
+    note: "PostgreSQL, after an upgrade of glibc or ICU. Unless the primary has the same version, no reader is sent to such a replica, a switch to it needs `--force`, and a failover prefers another.",
   }),
   "members-differ": differenceRow({
     detail: (facts) =>

@@ -91,7 +91,7 @@ test("PostgreSQL: clients that verify certificates never meet the expired one", 
   await untilReadersReach(cluster, "db2");
 });
 
-test("PostgreSQL: no reader meets an index of another collation version, until the remedy is typed", LONG, async () => {
+test("PostgreSQL: a collation version that the primary shares is reported, and stops nothing", LONG, async () => {
   const { cluster, run } = await clusterOf(POSTGRES, 2);
   const inShop = (...statements: string[]) =>
     withSession(
@@ -119,14 +119,16 @@ test("PostgreSQL: no reader meets an index of another collation version, until t
     await untilReadersReach(cluster, "db2");
     await inShop(`CREATE INDEX ON words (${index})`);
     await cluster.rex(["config", "diff"]);
+    await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
+    expect(await servedBy(cluster, cluster.readOnlyPort)).toBe("db2");
+    for (const target of ["db2", "db1"]) {
+      expect(await typed(cluster, "switch", "to", target)).toMatchObject({ status: 0 });
+      await cluster.untilOnline();
+    }
     const { remedy } = await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
-    expect(await typed(cluster, "switch")).toEqual({ status: 1, screen: expect.stringMatching(/REINDEX.*--force/) });
-    expect(await servedBy(cluster, cluster.readOnlyPort)).not.toBe("db2");
     await inShop(...(remedy.match(/(?<=`)(?:REINDEX|ALTER) [^`]+/g) ?? []));
     expect(await mismatches()).toBe(0);
   }
-  await untilReadersReach(cluster, "db2");
-  expect(await typed(cluster, "switch")).toMatchObject({ status: 0 });
 });
 
 test.for([MARIADB, MYSQL])("$title: a switch to a stopped applier ends no session", LONG, async (database) => {

@@ -92,8 +92,8 @@ export const DEFECT_FAULTS: readonly Fault[] = [
     rule: "DEFECT-5",
     what: "a collation is compared with the primary's library, and not with the version that built the indexes",
     file: `${CLUSTER}/collations.ts`,
-    search: "each.built ?? onPrimary(each)?.actual",
-    replace: "onPrimary(each)?.actual ?? each.built",
+    search: "each.built ?? primaryVersion",
+    replace: "primaryVersion ?? each.built",
     tests,
   },
 ];

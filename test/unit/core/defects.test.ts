@@ -209,8 +209,16 @@ describe("a switch", () => {
     );
   });
 
-  test("needs force for wrong results even if the primary gives them too, unless its host is stopping", () => {
+  test("needs no force for a collation version that the primary has too", () => {
     const servers = { db1: { collations: [MISMATCH] }, ...everyReplica({ collations: [MISMATCH] }) };
+    expect(switched(servers).end).toBe("db2");
+  });
+
+  test("needs force for a third collation version, unless the primary's host is stopping", () => {
+    const servers = {
+      db1: { collations: [MISMATCH] },
+      ...everyReplica({ collations: [{ ...MISMATCH, actual: "9" }] }),
+    };
     expect(switched(servers).end).toBe("target-unfit");
     expect(switched(servers, { prepare: (cluster) => say(cluster, "db1", { hostOrder: "stop" }) }).end).toBe("db2");
   });
@@ -275,6 +283,19 @@ describe("readers", () => {
     expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed).toMatchObject([
       { member: "db1", code: "collation-mismatch", remedy: expect.stringMatching(/^On db1, .*REINDEX/) },
     ]);
+  });
+
+  test("reach a replica that has the primary's version in every collation, although another built the indexes", () => {
+    const other = { ...MISMATCH, database: "other" };
+    const cluster = having({
+      db1: { collations: [MISMATCH, other] },
+      ...everyReplica({ collations: [MISMATCH, other] }),
+      db2: { collations: [MISMATCH, { ...other, actual: "9" }] },
+    });
+    expect(routed(cluster).listed).toEqual(["db3", "db4"]);
+    restartCoordinator(cluster);
+    live(cluster, 50);
+    expect(routed(cluster).listed).toEqual(["db3", "db4"]);
   });
 
   test("go by the primary's version where none is recorded", () => {

@@ -75,12 +75,11 @@ export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
 }
 
 /** The target's defects that stop a switch that is not forced. Spec: DEFECT-3 */
-function findTargetBlockers(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
+function findTargetBlockers(state: ClusterState, { primary, target }: SwitchPlan): Defect[] {
   // A setting that awaits a restart of the primary does not count, because the switch is that restart.
   const pending = settingsAwaitingRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
-  // A defect that the primary has too does not count either, because clients lose nothing by the switch. A defect that
-  // gives wrong results still counts, except in a rolling restart, where the operator has no way to force the switch.
-  const present = listDefects(state, primary).filter(({ harm }) => harm !== "wrong-results" || !needsNoRestart);
+  // A defect that the primary has too does not count either, because clients lose nothing by the switch.
+  const present = listDefects(state, primary);
   const accepted = new Set([
     ...pending,
     ...(state.durable.config?.change?.names ?? []),
