@@ -81,9 +81,11 @@ export function isAlive(pid: number): boolean {
  */
 export function serverProcesses(dataDirectory: string): number[] {
   const directory = identify(dataDirectory);
-  return readdirSync("/proc")
-    .map(Number)
-    .filter((pid) => Number.isInteger(pid) && pid !== process.pid && isServerProcess(pid, directory));
+  return listPids().filter((pid) => pid !== process.pid && isServerProcess(pid, directory));
+}
+
+export function listPids(): number[] {
+  return readdirSync("/proc").map(Number).filter(Number.isInteger);
 }
 
 /**

@@ -3,7 +3,7 @@ import { usageFailure } from "../failure.ts";
 import { requireDatasource, renderStatus, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { renderStatusNotes, renderProblems, renderUnderWay } from "../render/problems.ts";
-import { renderVersions } from "../render/versions.ts";
+import { renderOldCoordinator, renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
@@ -41,6 +41,7 @@ export const LS: CommandSpec = {
         ? renderStatusNotes(status, width)
         : renderUnderWay(status, width) + renderProblems(shown.problems ?? [], width),
     );
+    session.screen.note(renderOldCoordinator(shown));
     session.screen.note(renderVersions(shown, session.screen.isNoteTerminal || call.options["long"] === true));
   },
 };

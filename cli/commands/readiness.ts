@@ -6,6 +6,8 @@ import { certificateFinding, fetchFreshReadiness, plainHttpWarning } from "../re
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderOutlook, renderReadiness } from "../render/problems.ts";
+import { renderOldCoordinator } from "../render/versions.ts";
+import { fetchStatus } from "../status.ts";
 import { getClient, requireService, writeJson } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { expectNoOperands, optionText, parseName } from "./operands.ts";
@@ -98,6 +100,8 @@ export const VALIDATE: CommandSpec = {
     else {
       session.screen.write(renderReadiness(readiness, width));
       if (production) session.screen.write(renderProduction(readiness, production, width));
+      const status = readiness.ready ? null : await fetchStatus(session).catch(() => null);
+      if (status) session.screen.note(renderOldCoordinator(status));
     }
     return readiness.ready && !production?.some(({ lacks, isExcepted }) => lacks !== null && !isExcepted) ? 0 : 1;
   },

@@ -25,6 +25,9 @@ import {
   type ServiceOptions,
 } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
+import { runsOldCode } from "../../agent/tools/setup/guards.ts";
+import { listPids, readSystemdUnit } from "../../agent/os/processes.ts";
+import { runsReplacedCode } from "../../agent/os/replaced-code.ts";
 import { until } from "../../agent/os/wait.ts";
 import { Deadline } from "../../agent/os/deadline.ts";
 import { deleteFile, SetupError, readIfExistsForSetup, writeFile, type Change } from "../../agent/os/file-changes.ts";
@@ -102,7 +105,7 @@ async function planServiceStart(
   const isEnabled = (await queryUnitState(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
   const isActive = (await queryUnitState(host, "is-active", COORDINATOR_UNIT)) === "active";
   // systemd also reports a unit as active between two failed starts, so its health is checked too.
-  if (isEnabled && isActive && !isChanged && (await isHealthy(address))) return [];
+  if (isEnabled && isActive && !isChanged && !(await isOutdated(host)) && (await isHealthy(address))) return [];
   if (!isActive || before?.port !== address.port) await mustBeFree(address);
   // The running coordinator still holds this port, perhaps on all addresses. So this tests only that the new address
   // can be bound, on any free port.
@@ -116,6 +119,14 @@ async function planServiceStart(
     await waitUntilHealthy(host, address, url);
   };
   return [{ what: `enable and ${isActive ? "restart" : "start"} ${COORDINATOR_UNIT}`, details: [], apply }];
+}
+
+/** Whether the coordinator, or the workerd that it has started, runs code that an upgrade has replaced. */
+async function isOutdated(host: Host): Promise<boolean> {
+  const pid = Number(await systemctl(host, "show", "--property=MainPID", "--value", COORDINATOR_UNIT));
+  if (!(pid > 0)) return false;
+  const pids = listPids().filter((each) => readSystemdUnit(each) === COORDINATOR_UNIT);
+  return runsOldCode(host, pid) || pids.some(runsReplacedCode);
 }
 
 /** Fails if the port is in use, because another program that responds there would be mistaken for the coordinator. */

@@ -15,3 +15,7 @@ export const USER_AGENT = {
   console: `interrex-console/${RELEASE}`,
   webhooks: `interrex-webhooks/${RELEASE}`,
 };
+
+/** What to do about a coordinator that is older than its agents. */
+export const UPGRADE_COORDINATOR =
+  "upgrade the coordinator first, by `apt-get install interrex interrex-coordinator` and `rex coordinator setup --apply` on its host, or by `npm run deploy` for Cloudflare";

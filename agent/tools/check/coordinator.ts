@@ -1,6 +1,7 @@
 /** Checks that this host reaches the coordinator and its standby, and that its token is accepted. */
+import * as z from "zod";
 import { type CloudflareProblem, explainCloudflareResponse, findNewNameRemedy } from "#shared/domain/cloudflare.ts";
-import { USER_AGENT } from "#shared/domain/version.ts";
+import { PROTOCOL_VERSION, UPGRADE_COORDINATOR, USER_AGENT } from "#shared/domain/version.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import {
@@ -27,6 +28,9 @@ import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
 import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
 import { type ClockReadings, checkClock } from "./clock.ts";
+
+export const VERSION_CHECK = "coordinator-version";
+const zHealth = z.object({ protocol: z.int() });
 
 const TLS_TIMEOUT_MS = 2_000;
 const TIMEOUT_MS = 3_000;
@@ -77,6 +81,18 @@ export const COORDINATOR: Requirement<CoordinatorProbe>[] = [
       const found = `${href} answers ${status}`;
       if (cloudflare) return failing(`${found}: ${cloudflare.detail}`, cloudflare.remedy);
       return status === 200 ? passing(found) : failing(found, parseProblem(body)?.detail ?? UNREACHABLE.status.remedy);
+    },
+  },
+  {
+    code: VERSION_CHECK,
+    line: "coordinator's version",
+    must: "the coordinator is not older than this agent",
+    evaluate({ health }) {
+      const body = health.status === "fulfilled" ? health.value.body : null;
+      const protocol = zHealth.safeParse(body).data?.protocol ?? PROTOCOL_VERSION;
+      if (protocol >= PROTOCOL_VERSION) return [];
+      const found = `it is older than this agent, and would refuse it: it speaks protocol ${protocol}, and this agent ${PROTOCOL_VERSION}`;
+      return failing(found, UPGRADE_COORDINATOR);
     },
   },
   {

@@ -9,6 +9,7 @@ import type { ConfigValues } from "./config-text.ts";
 import { agentFile, getDirectoryId, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 import { findRunningAgent } from "../../os/lock.ts";
+import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
@@ -63,6 +64,16 @@ export function agentPid(stateDirectory: string): number | null {
   const holder = existsSync(stateDirectory) ? findRunningAgent(stateDirectory) : null;
   const pid = /\d+/.exec(holder ?? "")?.[0];
   return pid === undefined ? null : Number(pid);
+}
+
+/** A file that changed within this time after a process's start counts as having changed before it. */
+export const SAME_MOMENT_MS = 1_000;
+
+/** Whether Interrex, Node or a library has been replaced since this process started. */
+export function runsOldCode(host: Host, pid: number): boolean {
+  // This uses the ctime, because a package sets the mtime of its files to their build time.
+  const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+  return runsReplacedCode(pid) || installedMs > startedMs(pid) + SAME_MOMENT_MS;
 }
 
 /** Returns when a process started, in terms of the current wall clock. */

@@ -2,14 +2,13 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { agentPid, startedMs } from "./guards.ts";
+import { agentPid, runsOldCode, SAME_MOMENT_MS, startedMs } from "./guards.ts";
 import { systemctl, queryUnitState } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import { keepLease, leaseLeftMs } from "./keep-lease.ts";
 import type { FoundServer } from "./server.ts";
 import { signal, readSystemdUnit } from "../../os/processes.ts";
-import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
 import { until } from "../../os/wait.ts";
@@ -83,20 +82,16 @@ async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = fa
 
 const MAINTENANCE = "rex set policy maintenance";
 const POLL_EVERY_MS = 50;
-/** A file that changed within this time after the agent's start counts as having changed before it. */
-const SAME_MOMENT_MS = 1_000;
 
 /** Whether the agent was started before its files or libraries were changed, by an operator, an upgrade or an interrupted setup. */
 function isAgentStale(host: Host, stateDirectory: string): boolean {
   const pid = agentPid(stateDirectory);
   if (pid === null) return false;
   const isLoaded = hasLoaded(stateDirectory, pid, agentFile(host));
-  if (isLoaded === false || runsReplacedCode(pid)) return true;
+  if (isLoaded === false || runsOldCode(host, pid)) return true;
   const files = [join(host.units, units.AGENT_UNIT), ...(isLoaded ? [] : [agentFile(host), tokenFile(host)])];
   const changedMs = Math.max(...files.map((path) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0));
-  // This uses the ctime, because a package sets the mtime of its files to their build time.
-  const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;
-  return Math.max(changedMs, installedMs) > startedMs(pid) + SAME_MOMENT_MS;
+  return changedMs > startedMs(pid) + SAME_MOMENT_MS;
 }
 
 /**

@@ -1,7 +1,7 @@
 /** `rex agent setup`: sets up the agent for this host's existing server, without interrupting any session. */
 import { isCopyIncarnation } from "#shared/domain/host-replacement.ts";
 import { listEstablishedConnections, findAddresses, ownAddresses, takenPorts, type FoundAddress } from "./address.ts";
-import { checksToTasks, checkTrialConfig } from "./trial.ts";
+import { assertCoordinatorIsCurrent, checksToTasks, checkTrialConfig } from "./trial.ts";
 import { trustTasks, assertSameServer, assertWillNotFence, readState } from "./guards.ts";
 import { originalStarter } from "./before.ts";
 import { chooseServer, findServers, getSoftware } from "./software.ts";
@@ -94,6 +94,7 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
       ...clientTlsAdvice(options, values),
     ],
     assertReady: () => {
+      assertCoordinatorIsCurrent(checks);
       if (found && !isBootstrapped) software?.assertNoOtherManager?.(found, checks);
     },
     finish: async () => {

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { checkCoordinatorAccess } from "../check/coordinator.ts";
+import { checkCoordinatorAccess, VERSION_CHECK } from "../check/coordinator.ts";
 import type { SetupOptions } from "./server.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
 import type { EngineCheck } from "../../engine/requirements.ts";
@@ -15,6 +15,13 @@ import { formatTasks, type Task } from "./tasks.ts";
 /** Throws a SetupError if the agent would not even start. */
 export function checkTrialConfig(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
   return withTrialFile(host, values, token, host.check);
+}
+
+/** Throws if the coordinator would refuse this version's agent. The agent that runs now is then left running. */
+export function assertCoordinatorIsCurrent(checks: readonly EngineCheck[]): void {
+  const tasks = checksToTasks(checks.filter(({ code }) => code === VERSION_CHECK));
+  if (tasks.length > 0)
+    throw new SetupError(["the coordinator must be upgraded first. Nothing was changed.", ...formatTasks(tasks)]);
 }
 
 /**

@@ -23,7 +23,7 @@ export function onHosts(
   title: string,
   engine: Engine,
   declare: (company: () => Company) => void,
-  options: HostOptions = {},
+  { findSources, ...options }: HostOptions & { findSources?: (company: Company) => Promise<string> } = {},
 ): void {
   const why = whyNoHosts();
   describe.skipIf(why !== null)(`${title}${why === null ? "" : ` (no test hosts: ${why})`}`, () => {
@@ -34,7 +34,7 @@ export function onHosts(
       const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "test/support/harness/hosts/make-image.ts")];
       await promisify(execFile)(process.execPath, image, { maxBuffer: 2 ** 26 });
       company = new Company(engine, options);
-      await company.powerOn();
+      await company.powerOn(await findSources?.(company));
     }, 1_200_000);
     afterAll(() => company?.remove());
     beforeEach(({ skip, onTestFailed }) => {

@@ -429,12 +429,19 @@ describe("members and ping", () => {
     const screens = async (...words: string[]) => [await run(["ls", ...words]), await run(["members", ...words])];
     const before = await screens();
     const withNote = (note: string) => before.map((each) => ({ ...each, err: each.err + note }));
-    api.status.coordinator.version = "0.3.0";
-    for (const { manager } of api.status.datasources) manager.version = "0.3.0";
+    api.status.coordinator.version = "9.3.0";
+    for (const { manager } of api.status.datasources) manager.version = "9.3.0";
     expect(await screens()).toEqual(before);
-    expect(await screens("-l")).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db2, db3.\n"));
+    expect(await screens("-l")).toEqual(withNote("Versions: coordinator 9.3.0; agents 9.3.0 on db1, db2, db3.\n"));
     api.status.datasources[1]!.manager.version = "0.2.0";
-    expect(await screens()).toEqual(withNote("Versions: coordinator 0.3.0; agents 0.3.0 on db1, db3; 0.2.0 on db2.\n"));
+    expect(await screens()).toEqual(withNote("Versions: coordinator 9.3.0; agents 9.3.0 on db1, db3; 0.2.0 on db2.\n"));
+  });
+
+  it("and `ls` names an older coordinator as a reason why an agent does not report", async () => {
+    api.status.coordinator.version = "0.6.0";
+    expect((await run(["ls"])).err).toMatch(/runs 0\.6\.0.*If db2 has been upgraded.*rex coordinator setup --apply/);
+    api.status.datasources[1]!.manager = { state: "online" };
+    expect((await run(["ls"])).err).not.toContain("upgraded");
   });
 
   it("show who is there", async () => {

@@ -24,6 +24,7 @@ let directory: string;
 let coordinator: Server;
 /** What the route for one host answers. */
 let answer: { status: number; body: unknown };
+let protocol: number | undefined;
 let asked: (string | undefined)[] = [];
 
 beforeAll(async () => {
@@ -32,7 +33,7 @@ beforeAll(async () => {
     asked.push(request.headers.authorization);
     const isHealth = request.url === "/healthz";
     response.statusCode = isHealth ? 200 : answer.status;
-    response.end(JSON.stringify(isHealth ? { status: "ok" } : answer.body));
+    response.end(JSON.stringify(isHealth ? { status: "ok", protocol } : answer.body));
   });
   coordinator.listen(0, "127.0.0.1");
   await once(coordinator, "listening");
@@ -99,6 +100,18 @@ test.each([
 test("the administrator's token works, and is warned of", async () => {
   answer = { status: 200, body: view(Date.now()) };
   expect(await checked("token", configured(undefined, "all-the-rights"))).toMatchObject({ level: "warning", ok: true });
+});
+
+test("a coordinator that would refuse this agent's protocol fails the check, and a newer one does not", async () => {
+  onTestFinished(() => void (protocol = undefined));
+  answer = { status: 200, body: view(Date.now()) };
+  protocol = 6;
+  expect(await checked("coordinator's version")).toMatchObject({
+    level: "fail",
+    detail: expect.stringMatching(/older than this agent.*rex coordinator setup --apply.*npm run deploy/),
+  });
+  protocol = 1_000;
+  expect(await checked("coordinator's version")).toBeUndefined();
 });
 
 test("a clock that is wrong is told with its distance", async () => {
