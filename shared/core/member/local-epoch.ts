@@ -17,6 +17,7 @@ import {
   withoutLocalWrites,
 } from "../../domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "../../domain/settings.ts";
+import { parseStoredVoucher } from "../../domain/voucher.ts";
 import { beginOpening } from "./commands.ts";
 import { hasNoUsableData, isExcluded, mayBeCopy, setDurable, wasLastPrimary, type StepContext } from "./context.ts";
 import { mayOpenWith } from "./lease-firewall.ts";
@@ -110,6 +111,8 @@ export function compareLog(
 export function recordLogOfPeer(ctx: StepContext, log: PeerLog | undefined): void {
   const { position: has } = ctx.live.view;
   if (!has || !log || findLocalEpochBlocker(ctx) !== null || compareLog(ctx, log) !== "ahead") return;
+  // If its promotion has failed, this is still the log of the primary before it, which may well have more.
+  if (has.timeline < (parseStoredVoucher(ctx.durable.mac)?.timeline ?? 0)) return;
   const ends = log.ends.filter(({ timeline }) => timeline === has.timeline).map(withoutLocalWrites);
   const had = ends.reduce(furtherPosition, ctx.durable.furthest);
   if (!had || hasReached(has, had)) return;

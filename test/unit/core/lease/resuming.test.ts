@@ -168,6 +168,13 @@ describe("the last primary", () => {
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
   });
 
+  test("has lost nothing if it was never promoted, and the primary before it has more", () => {
+    const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
+    const { furthest } = member.state.durable;
+    expect(listTasks(wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] })))).toEqual([]);
+    expect(member.state.durable.furthest).toEqual(furthest);
+  });
+
   test.each<Partial<MemberDurable>>([
     { policy: "manual" },
     { members: ["db1"], electorate: { version: 1, members: ["db1"] } },
