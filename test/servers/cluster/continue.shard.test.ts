@@ -49,7 +49,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
       return /"released".*"task":"start".*"task":"sync"/s.test(text) ? text : null;
     });
     expect(log).toMatch(new RegExp(`${gone}\\b.* not promised.*rex agent continue`));
-    expect((await cluster.rex(["ls"])).stderr).toContain("rex agent continue");
+    expect((await cluster.rex(["ls"])).stderr).toContain("rex agent status");
     expect((await order(left, "--without", gone)).stderr).toContain("not-the-primary");
     expect((await order(host.name)).stderr).toContain(`--without ${gone}`);
     expect(await order(host.name, "--without", gone)).toMatchObject({
