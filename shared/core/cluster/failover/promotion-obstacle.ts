@@ -10,10 +10,10 @@ const FIRST_PAUSE_MS = 5_000;
 const MAX_PAUSE_MS = 600_000;
 
 /**
- * The errors of an SQL thread that say nothing about its data: a lock, a `KILL`, or a write to a full disk. A promotion
- * starts that thread again, and may well succeed.
+ * The errors of an SQL thread that say nothing about its data: a lock, a `KILL`, a write to a full disk, or a stop
+ * in the middle of a transaction (1756). A promotion starts that thread again, and may well succeed.
  */
-const PASSING_ERROR = /^(?:1205|1213|1317|1927|3|1021|1026|1030|1114|1180) /;
+const PASSING_ERROR = /^(?:1205|1213|1317|1756|1927|3|1021|1026|1030|1114|1180) /;
 
 export interface PromotionObstacle {
   /** The rest of a sentence that begins with "It cannot be promoted, because". */

@@ -81,8 +81,11 @@ test("it is not tried, and the old primary continues as soon as it is back", () 
   expectQuickReturn(cluster);
 });
 
-test("an error that a lock has caused is worth an attempt", () => {
-  const cluster = pair(stopped("1205 Lock wait timeout exceeded"));
+test.each([
+  ["a lock", "1205 Lock wait timeout exceeded"],
+  ["a stop within a transaction", "1756 The replica coordinator and worker threads are stopped"],
+])("an error that %s has caused is worth an attempt", (_, error) => {
+  const cluster = pair(stopped(error));
   expect(evaluateReadiness(cluster.state).successor).toBe("db2");
   killServer(cluster, "db1");
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2", DB1_STAYS_DOWN);
