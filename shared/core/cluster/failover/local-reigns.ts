@@ -37,7 +37,7 @@ import { markForReclone } from "./restored-coordinator.ts";
  * added to the table of reigns. A member that the operator has excused from promising is removed from the electorate,
  * because the primary writes without its promise.
  *
- * A restored coordinator believes such epochs only with `restored --force` (ID-12). Spec: ALONE-9
+ * A restored coordinator learns of them in `checkVoucher` instead. Spec: ALONE-9
  */
 export function recordLocalDecisions(ctx: StepContext, poll: Poll): void {
   const { host, localReigns, witnessed, waived = [] } = poll;

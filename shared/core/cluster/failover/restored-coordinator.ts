@@ -16,7 +16,7 @@ import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Position, withoutLocalWrites } from "../../../domain/position.ts";
-import { type Epoch, type Reign, toOpenedReign } from "../../../domain/reign.ts";
+import { type Epoch, type Reign, toOpenedReign, TIMELINE_LEEWAY } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isPairActive } from "../../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
@@ -62,10 +62,25 @@ export function checkVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | nu
   if (voucher && isStaleRouterVoucher(ctx, poll, voucher)) return;
   if (voucher && isHarmlessLateVoucher(ctx, voucher)) return raiseVersion(ctx, voucher);
   if (voucher && isVoucherAhead(ctx.durable, voucher)) learnFromVoucher(ctx, poll, voucher);
-  if (!isRestoring(ctx) || !isLeaseHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
+  if (!isRestoring(ctx)) return;
+  const vouched = voucher && extendByLocalEpochs(voucher, poll);
+  if (vouched !== voucher && vouched) raiseCounters(ctx, vouched);
+  if (!isLeaseHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
   // The agent's own word that it is the primary is not enough. Its signed voucher, or this coordinator's table of
   // reigns, must confirm the epoch.
-  if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
+  if (poll.attempted <= (vouched?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
+}
+
+/**
+ * No voucher can confirm the epochs that a primary has started by itself since. They count if they continue its voucher
+ * and all members have agreed to the last one, so that no other member can have been promoted. Spec: ALONE-11
+ */
+function extendByLocalEpochs(voucher: Voucher, { localReigns = [], attempted }: Poll): Voucher {
+  const last = localReigns.at(-1);
+  if (!last?.isCompared || last.epoch !== attempted || attempted <= voucher.epoch) return voucher;
+  if (attempted - localReigns.length > voucher.epoch || last.timeline > voucher.timeline + TIMELINE_LEEWAY)
+    return voucher;
+  return { ...voucher, epoch: attempted, timeline: Math.max(voucher.timeline, last.timeline), mintedWallMs: 0 };
 }
 
 /**
