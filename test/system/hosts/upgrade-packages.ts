@@ -79,6 +79,7 @@ export function testUpgrade(version: string, commit: string): void {
         await company.at.db1.type("kill -9 $(pgrep -ox postgres)");
         await company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
       });
+      await company.rex("datasource db1 recover");
       await company.settled();
     });
   };
