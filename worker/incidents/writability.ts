@@ -219,7 +219,11 @@ function findReplicaSymptom(state: ClusterState, primary: string): Symptom | nul
         (receiver.state === "streaming" && receiver.upstream === primary)
       );
     });
-  const seen = possible.filter((host) => host && isOnTime(state, host) && host.poll.server?.report.state === "running");
+  // A replica that hears no replies slows its polls down. The primary reports it if commits wait for that replica.
+  const isHeard = (host: LiveHost): boolean =>
+    isOnTime(state, host) ||
+    (host.poll.unansweredMs !== undefined && at - host.handledAt < state.durable.settings.silentMs);
+  const seen = possible.filter((host) => host && isHeard(host) && host.poll.server?.report.state === "running");
   if (seen.length >= k) return null;
   const isProof = possible.length < k;
   return {
