@@ -165,7 +165,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     service?.handlePollOutcome(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
       routes.requestRoutesFromPeers();
-      return then(null, isErrorResponse(outcome));
+      return then(null, isErrorResponse(outcome), outcome.kind === "problem" ? outcome.code : undefined);
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);

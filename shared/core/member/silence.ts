@@ -13,7 +13,10 @@ export function computeSilenceMs({ live }: Pick<MemberState, "live">, clocks: Cl
 
 /** The time until this member acts without the coordinator; 0 if it does. Spec: ALONE-10 */
 export function msUntilAlone(state: Pick<MemberState, "live">, clocks: Clocks): number {
-  return Math.max(0, state.live.nextPollMs + ALONE_AFTER_MS - computeSilenceMs(state, clocks));
+  // A coordinator that turns this agent away is not silent, and may have promoted the other agent of that name.
+  const turnedAwayMs = clocks.monoMs - (state.live.turnedAwayAt?.monoMs ?? -Infinity);
+  const silenceMs = Math.min(computeSilenceMs(state, clocks), turnedAwayMs);
+  return Math.max(0, state.live.nextPollMs + ALONE_AFTER_MS - silenceMs);
 }
 
 /** Whether a reply is so late that the coordinator may have missed something. */

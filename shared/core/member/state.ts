@@ -400,6 +400,8 @@ export interface MemberLive {
   lastAnsweredAt: Clocks | null;
   /** The newest reply came from a coordinator that is still taking over, and extends no lease. */
   isUndecided: boolean;
+  /** When the coordinator last refused this agent as one of two with the same name. */
+  turnedAwayAt: Clocks | null;
   /**
    * When the server was last seen to write or receive log. If an outage began while the coordinator was unreachable,
    * this tells it when.
@@ -466,6 +468,8 @@ export type MemberEvent =
   | { kind: "observed"; clocks: Clocks; view: ServerView; after: string | null }
   /** The reply to a poll that was sent at `sent`. */
   | { kind: "replied"; clocks: Clocks; sent: Clocks; reply: Reply }
+  /** The coordinator has refused a poll, because another agent reports under this host's name. */
+  | { kind: "turned-away"; clocks: Clocks }
   /** A primary requests a promise. The same step produces the response. */
   | { kind: "asked-to-promise"; clocks: Clocks; request: PromiseRequest }
   /**
@@ -638,6 +642,7 @@ export function freshLive(
     wasDamaged: false,
     lastAnsweredAt: null,
     isUndecided: false,
+    turnedAwayAt: null,
     promisesRequestedAt: null,
     promised: { epoch: 0, by: {} },
     promisesGiven: 0,

@@ -100,6 +100,9 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
     case "replied":
       recordReply(ctx, event.sent, event.reply);
       break;
+    case "turned-away":
+      ctx.live = { ...ctx.live, turnedAwayAt: ctx.clocks };
+      break;
     case "asked-to-promise":
       handlePromiseRequest(ctx, event.request);
       break;

@@ -35,6 +35,9 @@ const RARE_DETOURS = { afterMs: 600_000, oneIn: 4 };
 /** After a late reply, the next one is awaited for this multiple of its delay, before the poll counts as lost. */
 const LATE_REPLY_FACTOR = 1.5;
 
+/** With these codes the coordinator refuses one of two agents that report under the same name. */
+const DUPLICATE_CODES: ReadonlySet<string> = new Set(["forked-identity", "second-agent"]);
+
 /** Why a poll is sent. */
 interface PollReason {
   /** There is news for the coordinator that may concern other hosts. */
@@ -177,9 +180,10 @@ export class Polls {
           ...this.#givenRoutes.report(sent),
         }
       : buildRouterPoll(state, inputs);
-    const onEnd = (reply: Reply | null, isRefused = false): void => {
+    const onEnd = (reply: Reply | null, isRefused = false, code = ""): void => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
+      if (DUPLICATE_CODES.has(code)) this.#member.handle({ kind: "turned-away", clocks: clocks() });
       this.#failingSinceMs = reply ? null : (this.#failingSinceMs ?? sent.monoMs);
       this.#silentSinceMs = reply || isRefused ? null : (this.#silentSinceMs ?? sent.monoMs);
       this.#updateUnansweredSince(reply, sent);

@@ -44,7 +44,8 @@ export type AskPromises = (
   onRefusal: (by: string, refusal: string) => void,
 ) => void;
 
-export type OnPollEnd = (reply: Reply | null, isRefused?: boolean) => void;
+/** `code` is that of the coordinator's own refusal. */
+export type OnPollEnd = (reply: Reply | null, isRefused?: boolean, code?: string) => void;
 
 /** No function here calls its `then` synchronously. */
 export interface ShellPorts {

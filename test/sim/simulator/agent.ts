@@ -411,10 +411,11 @@ export class Agent {
     const { coordinator, network, checkers, scenario } = this.#ports;
     const { name, clock, releasedProtocol } = this.#host;
     let isOver = false;
+    let refusalCode: string | undefined;
     const settle = (reply: Reply | null, isRefused = false): void => {
       isOver = true;
       cancel();
-      this.#hear(poll, reply, (heard) => then(heard, isRefused));
+      this.#hear(poll, reply, (heard) => then(heard, isRefused, refusalCode));
     };
     const hear = (reply: Reply | null): void => {
       if (!isOver) return settle(reply, reply === null);
@@ -433,7 +434,8 @@ export class Agent {
     const polled = coordinator.pair?.polledBy(name, poll) ?? [coordinator];
     const refusing = new Set<Coordinator>();
     for (const each of polled) {
-      const answer = (reply: Reply | null): void => {
+      const answer = (reply: Reply | null, code?: string): void => {
+        refusalCode ??= code;
         if (reply) this.#isDetoured = false;
         if (reply && !isOver) coordinator.pair?.replied(name, each, reply);
         if (reply || refusing.add(each).size === polled.length) hear(reply);
@@ -441,7 +443,7 @@ export class Agent {
       network.send(name, each.node, () =>
         coordinator.rivals
           .polledBy(name, each)
-          .receive(poll, (reply) => network.send(each.node, name, () => this.act(() => answer(reply)))),
+          .receive(poll, (reply, code) => network.send(each.node, name, () => this.act(() => answer(reply, code)))),
       );
     }
     if (!scenario.hasTunnel || !(isAlone || this.#isDetoured)) return;

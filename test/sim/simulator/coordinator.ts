@@ -247,7 +247,7 @@ export class Coordinator {
   }
 
   /** A poll arrives. `respond` sends the answer, null for an error. */
-  receive(poll: Poll, respond: (reply: Reply | null) => void): void {
+  receive(poll: Poll, respond: (reply: Reply | null, code?: string) => void): void {
     this.requests += 1;
     const zombie = this.#zombies[0];
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
@@ -258,7 +258,7 @@ export class Coordinator {
     const result = this.#step(incarnation, { kind: "poll", poll, voucher, installation });
     if (!result) return;
     if (result.answer.kind === "reply") respond(replyOf(result.answer.reply));
-    else respond(null);
+    else respond(null, result.answer.kind === "refused" ? result.answer.refusal.code : undefined);
   }
 
   /** An operator's command. */

@@ -1,4 +1,5 @@
 /** Members with known defects. They change whom the coordinator prefers, and no guarantee may depend on that. Spec: DEFECT-1 */
+import { lastPrimary } from "#shared/core/cluster/sites.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import type { IndexCollation, ProfileReport } from "#shared/domain/server-profile.ts";
@@ -30,11 +31,13 @@ export function drawDefects({ random }: FaultPorts, { server: { defects } }: Hos
 }
 
 /** What a reply does against the agents' last reports; null if nothing. Spec: DEFECT-3, DEFECT-4 */
-export function ignoredDefect({ state: { durable, live }, answer }: ClusterStep): string | null {
+export function ignoredDefect({ state, answer }: ClusterStep): string | null {
+  const { durable, live } = state;
   for (const route of answer.kind === "reply" ? answer.reply.routes : []) {
     if (route.service === "read-only") {
-      const wrong = route.targets.find(({ member }) => live.hosts[member]?.poll.profile?.collations);
-      if (wrong) return `readers are sent to ${wrong.member}, which misses rows`;
+      const hasOther = (member: string): boolean => live.hosts[member]?.poll.profile?.collations !== undefined;
+      const wrong = route.targets.find(({ member }) => hasOther(member));
+      if (wrong && !hasOther(lastPrimary(state))) return `readers are sent to ${wrong.member}, which misses rows`;
     } else if (route.hold && durable.plan?.kind === "switch" && durable.plan.step.kind === "holding") {
       const { target } = durable.plan;
       const server = live.hosts[target]?.poll.server;

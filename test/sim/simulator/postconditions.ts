@@ -95,7 +95,15 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
     membersOf(typed).flatMap((host) => {
       const { phase } = typed.before;
       if (phase.kind === "reigning" && phase.primary === host.name)
-        return [{ what: `${host.name} accepts no writes`, holds: () => !host.server.accepts, of: [host] }];
+        return [
+          {
+            what: `${host.name} accepts no writes`,
+            holds: () => !host.server.accepts,
+            of: [host],
+            // It has resumed because the order reached no member, which is a documented limit. Spec: ALONE-11
+            isReplaced: ({ identities }: DurableState) => identities[host.name]?.isStray === true,
+          },
+        ];
       return typed.hosts.map((router) => ({
         what: `the connector of ${router.name} sends no readers to ${host.name}`,
         holds: () => !router.agent?.isAlive || !router.agent.connector?.leadsReadersTo(host.name),

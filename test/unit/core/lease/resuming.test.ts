@@ -168,6 +168,14 @@ describe("the last primary", () => {
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
   });
 
+  test("stays closed while the coordinator turns it away as one of two agents", () => {
+    const member = restarted();
+    for (let turn = 0; turn < 10; turn += 1) {
+      give(member, { kind: "turned-away", clocks: clocksAt(member.atMs) });
+      expect(listTasks(wait(member, 5_000, () => SAME_LOG))).toEqual([]);
+    }
+  });
+
   test("has lost nothing if it was never promoted, and the primary before it has more", () => {
     const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
     const { furthest } = member.state.durable;
