@@ -53,8 +53,9 @@ export function testUpgrade(version: string, commit: string): void {
       const { db3, mon1 } = company.at;
       await db3.type("systemctl restart interrex-agent");
       await mon1.type("apt-get install interrex interrex-coordinator");
-      for (const command of ["ls", "validate"])
-        await company.shows(mon1, `rex ${command} 2>&1 || true`, /If db3 has been upgraded, that is why/);
+      const cause = /If db3 has been upgraded, that is why/;
+      await company.shows(mon1, "rex ls 2>&1", cause);
+      expect(await mon1.type("! rex validate 2>&1")).toMatch(cause);
     });
 
     test("the page's steps replace every process of Interrex, and no server", { timeout: 600_000 }, async () => {
@@ -80,7 +81,7 @@ export function testUpgrade(version: string, commit: string): void {
         await company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
       });
       await company.rex("datasource db1 recover");
-      await company.settled();
+      expect((await company.settled()).primary.name).not.toBe("db1");
     });
   };
   onHosts(`an upgrade from the packages of ${version}`, "postgres", declare, { findSources });
