@@ -52,7 +52,7 @@ export const ALONE_WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   "alone-flapping": FLAPPING,
   "alone-flapping-async": { ...FLAPPING, durability: "async", members: THREE, answersUpstream: false },
   "alone-old-image": { ...ABSENT, script: bootOldImage },
-  "alone-released": { ...ABSENT, keepsEveryCommit: undefined, script: releaseCommits },
+  "alone-released": { ...ABSENT, keepsEveryCommit: false, script: releaseCommits },
 };
 
 function withRandom(script: Script): FaultPorts {

@@ -231,7 +231,7 @@ export interface Scenario {
   /** Whether the time for which commits wait with `degrade` is checked. That needs a network that loses nothing. */
   checksDegrade?: true;
   /** Whether every acknowledged commit must survive, also one that no replica has confirmed. */
-  keepsEveryCommit?: true;
+  keepsEveryCommit?: boolean;
   /** Whether agents can read the end of a dead server's log. */
   readsTails: boolean;
   /** The longest delay of log on its way to a replica. The longer it is, the more only the primary's disk holds. */
