@@ -21,7 +21,7 @@ const BY_FORCE: Partial<Scenario> = {
 const outcomes: Outcome[] = Array.from({ length: 230 }, (_, index) => runSeed(index + 1));
 
 /** Operators who vouch and welcome by force: rare enough in the seeds to be looked for in a world of their own. */
-const byForce: Outcome[] = Array.from({ length: 100 }, (_, index) => runSeed(index + 1, { scenario: BY_FORCE }));
+const byForce: Outcome[] = Array.from({ length: 200 }, (_, index) => runSeed(index + 1, { scenario: BY_FORCE }));
 
 /** How many seeds' traces tell of something. */
 function seedsWith(text: string, among = outcomes): number {

@@ -68,19 +68,27 @@ const BEHIND_FIREWALLS: Partial<Scenario> = {
   taskFailureP: 0,
 };
 
+/** Operations follow each other quickly, so that a reply of an earlier one can arrive during the next. */
+const LATE_REPLIES: Partial<Scenario> = {
+  hasLateReplies: true,
+  reignStays: null,
+  faults: ["operator-switch", "server-crash", "agent-partition", "operator-recover", "agent-pause"],
+  faultEveryMs: 1_000,
+};
+
 const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   "the coordinator believes its own clock alone": { from: 1, by: ["G1"], scenario: UNDER_WRONG_CLOCK },
   "the coordinator waits for the lease, not for the fence": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder counts its lease from the receipt of the reply": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder takes the smallest of its clocks": { from: 1, by: ["G1", "L1"] },
-  "a member obeys late replies and lower operations": { from: 21_900, by: ["G3", "L1", "switch"] },
+  "a member obeys late replies and lower operations": { from: 500, by: ["G3", "L1", "switch"], scenario: LATE_REPLIES },
   "what a member vouched for is not synced": { from: 1, by: ["G3"] },
   "an epoch is called released as soon as its fence begins": { from: 1, by: ["G3"] },
   "a switch elects its target without a look at what the old primary wrote last": { from: 1, by: ["switch"] },
   "a lease without an end has one as soon as MAINTENANCE is over": { from: 1, by: ["G1"], scenario: POLICIES },
   "a reopening in MAINTENANCE that fails hands over": { from: 2050, by: ["policy"] },
   "nobody's log is compared with the line that reigns": {
-    from: 3500,
+    from: 1100,
     by: ["G5", "L1"],
     scenario: LIVING_SERVERS["promoted-by-hand"],
   },
