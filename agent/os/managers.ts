@@ -2,11 +2,11 @@
  * Finds other failover managers, such as Patroni, that control a server on this host. Two managers of one server undo
  * each other's decisions.
  */
-import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { listIfExists, listIfReadable } from "./files.ts";
-import { readProcessTitle, readSystemdUnit } from "./processes.ts";
+import { listPids, readProcessTitle, readSystemdUnit } from "./processes.ts";
 
 export interface Manager {
   title: string;
@@ -177,9 +177,8 @@ const CANDIDATE_NAMES = /^(python|perl|patroni|pg_autoctl|repmgrd|orchestrator|m
 
 /** Lists the processes that might belong to a manager. */
 export function listCandidateProcesses(): RunningProcess[] {
-  return readdirSync("/proc")
-    .map(Number)
-    .filter((pid) => Number.isInteger(pid) && CANDIDATE_NAMES.test(readSmallFile(`/proc/${pid}/comm`) ?? ""))
+  return listPids()
+    .filter((pid) => CANDIDATE_NAMES.test(readSmallFile(`/proc/${pid}/comm`) ?? ""))
     .flatMap((pid) => {
       try {
         return { pid, title: readProcessTitle(pid) };

@@ -1,9 +1,9 @@
 /** Finds the database servers of this host: those that a package defines, and those that run without one. */
-import { readdirSync, readlinkSync } from "node:fs";
+import { readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isManagerUnit } from "../../os/managers.ts";
-import { readParentPid, readSystemdUnit } from "../../os/processes.ts";
+import { listPids, readParentPid, readSystemdUnit } from "../../os/processes.ts";
 import { getDirectoryId, type Host } from "./host.ts";
 import { MARIADB } from "./binlog/mariadb.ts";
 import { MYSQL } from "./binlog/mysql.ts";
@@ -66,7 +66,7 @@ function withRunningProcess(host: Host, server: LocalServer): LocalServer {
  * not a server process.
  */
 function runningServers(): LocalServer[] {
-  const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
+  const pids = listPids();
   return pids.flatMap((pid) => {
     try {
       const engine = detectEngine(pid);

@@ -10,14 +10,14 @@
  * SIGUSR1 it abandons a running command. Only the server process has this setting; the operator's files keep the
  * original. Spec: FREEZE-2, CHOOSE-8
  */
-import { closeSync, constants, existsSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
+import { closeSync, constants, existsSync, openSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { chownToDirectoryOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { isAlive, signal, readParentPid } from "../../../os/processes.ts";
+import { listPids, isAlive, signal, readParentPid } from "../../../os/processes.ts";
 import { problemReport } from "../../engine.ts";
 import { listRecoveryProcesses } from "../host/recovery-progress.ts";
 import { until } from "../../../os/wait.ts";
@@ -119,10 +119,6 @@ function findCommandPids(dataDirectory: string): number[] {
   return listPids().filter((pid) => readProcFile(pid, "environ").split("\0").includes(marker));
 }
 
-function listPids(): number[] {
-  return readdirSync("/proc").map(Number).filter(Number.isInteger);
-}
-
 function catchesUsr1(pid: number): boolean {
   const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(readProcFile(pid, "status"))?.[1];
   return caught !== undefined && (BigInt(`0x${caught}`) & SIGUSR1_MASK) !== 0n;
@@ -186,7 +182,7 @@ function findRunningCommand(dataDirectory: string): number | null {
   try {
     const startup = listRecoveryProcesses(dataDirectory).find(({ title }) => /\bstartup\b/.test(title));
     if (!startup) return null;
-    const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
+    const pids = listPids();
     return pids.find((pid) => readParentPid(pid) === startup.pid) ?? null;
   } catch {
     return null;

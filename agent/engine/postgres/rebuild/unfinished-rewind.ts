@@ -12,7 +12,7 @@ import { readIfExists } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { writeDurably } from "../../../os/files.ts";
-import { isAlive, signal } from "../../../os/processes.ts";
+import { listPids, isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";
 import { savedConfigurationPath } from "./keep-wal.ts";
@@ -92,9 +92,7 @@ function hasControlFile(dataDirectory: string): boolean {
  */
 export function findRewindProcesses(dataDirectory: string): number[] {
   const { dev, ino } = statSync(dataDirectory);
-  return readdirSync("/proc")
-    .map(Number)
-    .filter((pid) => Number.isInteger(pid) && isRewindProcess(pid, { dev, ino }));
+  return listPids().filter((pid) => isRewindProcess(pid, { dev, ino }));
 }
 
 function isRewindProcess(pid: number, directory: { dev: number; ino: number }): boolean {

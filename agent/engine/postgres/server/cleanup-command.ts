@@ -5,8 +5,7 @@
  *
  * Killing the command is harmless: the server only logs a warning, and runs it again at the next restartpoint.
  */
-import { readdirSync } from "node:fs";
-import { readParentPid, serverProcesses, signal } from "../../../os/processes.ts";
+import { listPids, readParentPid, serverProcesses, signal } from "../../../os/processes.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isCheckpointer } from "./shutdown-checkpoint.ts";
 
@@ -43,7 +42,7 @@ export async function withCleanupWatchdog<T>(
 /** Parents come before their children. */
 function listDescendants(parents: number[]): number[] {
   if (parents.length === 0) return [];
-  const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
+  const pids = listPids();
   const children = pids.filter((pid) => parents.includes(readParentPid(pid) ?? 0));
   return [...children, ...listDescendants(children)];
 }
