@@ -18,6 +18,7 @@ import { restartExpiryWait } from "./lease.ts";
 import { isProofByTimeout } from "./promises.ts";
 import type { ClusterState, Identity, PhaseOf } from "../state.ts";
 import { type StepContext, emitOnce, member, setIdentity } from "../context.ts";
+import { lastPrimary } from "../sites.ts";
 
 /** Adds and removes members, as far as the phase allows. Spec: ALONE-6 */
 export function updateElectorate(ctx: StepContext): void {
@@ -63,9 +64,8 @@ export function markAsNewcomer({ durable }: StepContext): Pick<Identity, "joined
 
 /** Every reply lists the members and their addresses. So a primary knows those that joined before its version. */
 export function recordKnownNewcomers(ctx: StepContext, { host, version }: Poll): void {
-  const { phase, identities } = ctx.durable;
-  if (host !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
-  for (const [name, { joinedVersion = Infinity }] of Object.entries(identities))
+  if (host !== lastPrimary(ctx)) return;
+  for (const [name, { joinedVersion = Infinity }] of Object.entries(ctx.durable.identities))
     if (joinedVersion <= version) setIdentity(ctx, name, { joinedVersion: undefined });
 }
 
