@@ -1025,7 +1025,8 @@ export class Connection {
     kept.moves.logFailure({ step: "snapshot", member: destination.target.member, why });
     this.#countCut(destination);
     this.#context.failed(destination.target.member, why);
-    this.#closeWith(kept.keeper.buildCutError(SERVER_LEFT));
+    const reason = this.#context.covers(destination) ? SERVER_LEFT : this.#describeEnd(destination);
+    this.#closeWith(kept.keeper.buildCutError(reason));
   }
 
   /**

@@ -42,6 +42,7 @@ export class Session {
   readonly #up: Flow;
   readonly #down: Flow;
   #termination: TerminationDetector | null = null;
+  #wasReset = false;
   /** Whether the server ended the session before the client did. */
   #hasServerLeft = false;
   #isClosingClient = false;
@@ -113,6 +114,7 @@ export class Session {
    * Spec: DOOR-3
    */
   resetServer(): void {
+    this.#wasReset = true;
     resetLink(this.server, this.#up.hasForwarded);
   }
 
@@ -162,7 +164,8 @@ export class Session {
     if (!readableEnded && this.#options.outlivesServer()) return;
     // A server that has closed responds to further client bytes with a reset, so a reset after EOF is no new failure.
     if (hadError && !readableEnded) this.#reportServerLeft("reset");
-    if (hadError || !readableEnded) this.closeClient(SERVER_LEFT);
+    // A TLS stream closes during `resetServer`, whose caller then closes the client with the real reason.
+    if (!this.#wasReset && (hadError || !readableEnded)) this.closeClient(SERVER_LEFT);
     this.#options.onServerClosed();
   };
 

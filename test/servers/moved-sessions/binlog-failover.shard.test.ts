@@ -7,7 +7,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 import { describeOutcome, sample } from "../../tools/moved-sessions/compare.ts";
 import { DISTURBANCES, ONE_FAILOVER, ONLY_SNAPSHOTS } from "../../tools/moved-sessions/disturbances.ts";
-import type { Subject } from "../../tools/moved-sessions/history.ts";
+import type { Answer, Subject } from "../../tools/moved-sessions/history.ts";
 import { Client } from "../../tools/moved-sessions/mysql/client.ts";
 import { LATER, prepared } from "../../tools/moved-sessions/mysql/found.ts";
 import type { Step } from "../../tools/moved-sessions/mysql/generate.ts";
@@ -121,6 +121,45 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await session.end();
     await rig.untilEmpty();
   });
+
+  // Spec: DOOR-8
+  describe.each(["wait_timeout", "KILL"])(
+    "a session that its server ends by %s looks as without a connector",
+    (how) => {
+      /** Returns the answer to the first request after the end. */
+      async function askAfterEnd(port: number, { first = START, isLate = false } = {}): Promise<Answer> {
+        const { rig, server } = subject;
+        const open = (at: number) => Client.open({ host: "127.0.0.1", port: at }, "plain");
+        const [session, other] = [await open(port), await open(server.port)];
+        onTestFinished(() => other.end());
+        const [[id] = []] = await session.must("select connection_id()");
+        await session.must(`set wait_timeout = ${how === "KILL" ? 600 : 2}; ${first}`);
+        await rig.takeSnapshots();
+        if (how === "KILL") await other.must(`kill ${id}`);
+        await until("the end of the session", async () => {
+          const isGone = (await other.must("show processlist")).every(([each]) => each !== id);
+          return isGone && rig.connector.report().targets.every(({ active }) => active === 0);
+        });
+        if (isLate) rig.reportPrimaryRunning();
+        const answer = session.query("select 1");
+        // The request must reach the connector before the report does.
+        await pause(200);
+        rig.reportPrimaryRunning();
+        await answer;
+        await session.end();
+        await rig.untilEmpty();
+        return answer;
+      }
+
+      test.each([
+        ["while the connector holds it for a failover", {}],
+        ["when the server is known to be running", { isLate: true }],
+        ["in a transaction", { first: "begin" }],
+      ])("%s", async (_, options) => {
+        expect(await askAfterEnd(subject.rig.port, options)).toEqual(await askAfterEnd(subject.server.port, options));
+      });
+    },
+  );
 
   test("no generated history differs, and not by cutting every session", { timeout: 600_000 }, async () => {
     const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);

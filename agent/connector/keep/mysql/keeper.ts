@@ -4,6 +4,7 @@ import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, buildPacket } from "../../protocol/mysql-packets.ts";
 import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
+import { SERVER_LEFT } from "../../session.ts";
 import type { Channel } from "../channel.ts";
 import {
   type SessionAccount,
@@ -262,16 +263,16 @@ class MysqlKeeper implements Keeper {
 
   /** After the login, the packet has sequence id 1, so the client reads it as the response to its next command. */
   buildCutError(text: string): Buffer {
-    return errorPacket(this.#client?.sequence ?? 1, { ...SERVER_SHUTDOWN, text: `${text}. ${RECONNECT_HINT}` });
+    return buildFinalPacket(this.#client?.sequence ?? 1, text);
   }
 
   /**
    * No error is sent while a request is open, because the client would conclude that the request has failed. Sequence
-   * id 0 marks an unsolicited packet, which drivers treat as a lost connection.
+   * id 0 marks an unsolicited packet, which most drivers treat as a lost connection.
    */
   buildMidstreamError(text: string): Buffer | null {
     if (!this.#session?.activity.mayInterrupt) return null;
-    return errorPacket(0, { ...SERVER_SHUTDOWN, text: `The session is closed: ${text}. ${RECONNECT_HINT}` });
+    return buildFinalPacket(0, text, "The session is closed: ");
   }
 
   close(): void {
@@ -280,6 +281,15 @@ class MysqlKeeper implements Keeper {
     this.#session?.kills.close();
     if (this.#idEntry) this.#shared.ids.remove(this.#idEntry, this.#session?.kills.isRunning === true);
   }
+}
+
+/**
+ * Adds no error if the server has closed the connection, as after `wait_timeout` or KILL. Pools such as SQLAlchemy's
+ * reconnect after a lost connection, but not after error 1053. Spec: DOOR-8
+ */
+function buildFinalPacket(sequence: number, why: string, prefix = ""): Buffer {
+  if (why === SERVER_LEFT) return NOTHING;
+  return errorPacket(sequence, { ...SERVER_SHUTDOWN, text: `${prefix}${why}. ${RECONNECT_HINT}` });
 }
 
 function toAccount({ user, database }: HandshakeResponse): SessionAccount {
