@@ -90,6 +90,14 @@ export const DIFFERENCE_PROBLEMS = {
     },
     { shown: ["work_mem: '4MB' on db2, '64MB' on db1"], names: ["work_mem"] },
   ),
+  "replica-older": defineRows({ member: "db1", version: "10.11", primary: "db2", primaryVersion: "11.8" })({
+    detail: ({ member, version, primary, primaryVersion }) =>
+      `${member} runs version ${version}, and replicates from ${primary}, which runs ${primaryVersion}. A new feature can stop its replication, and a new table or column can silently get another collation there.`,
+    remedy: ({ member }) =>
+      `Upgrade ${member} next (docs/operate/upgrade-mysql.md). Until then, avoid schema changes and new features.`,
+    severity: "warning",
+    note: "MariaDB and MySQL, during [an upgrade](../operate/upgrade-mysql.md). Releases of the same series do not count.",
+  }),
   "not-compared": defineRows({ member: "db2", why: "the server did not answer within 3000 ms" })({
     detail: ({ member, why }) => `The configuration of ${member} could not be read for comparison: ${why}.`,
     remedy: () => "Run `rex agent --check` there.",

@@ -1,20 +1,19 @@
-/** The upgrade from MySQL 8.0 to 8.4 of docs/operate/upgrades.md, member by member, while applications write. */
+/** The upgrade from MySQL 8.0 to 8.4 of docs/operate/upgrade-mysql.md, member by member, while applications write. */
 import { appendFileSync, renameSync, symlinkSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { WritingClients } from "../../support/harness/clients.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { withClient } from "../../support/harness/database.ts";
 import { CLIENT, optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { MYSQL, mysqlDirectory } from "../../support/harness/mysql.ts";
 import { MEMBERS } from "../../support/harness/pristine.ts";
 import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { notYet, until } from "../../support/harness/until.ts";
 import { mysqlOfVersion } from "../../support/harness/versions.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
-import { clientsOf, expectWritesKept, POLL_LIMITS } from "./serving.ts";
+import { clientsOf, expectWritesKept } from "./serving.ts";
+import { expectOlderReplica, expectRowsOn, untilVersions } from "./upgrading.ts";
 
 const [OLD, NEW] = [mysqlOfVersion("8.0"), mysqlDirectory()];
 
@@ -69,34 +68,23 @@ async function upgrade(name: string): Promise<void> {
   const ended = await runRex(words, { environment: cluster.rexEnvironment(), timeoutMs: UPGRADE_MS });
   expect(ended).toMatchObject({ status: 0 });
   await cluster.untilOnline();
-  await expectWritesKept(clients);
-  // It has missed all that was written meanwhile.
-  const written = clients.ackCount;
-  await until(`${written} rows on ${name}`, POLL_LIMITS, async () => {
-    const where = { port: cluster.member(name).port, deadlineMs: POLL_LIMITS.deadlineMs };
-    const { rows } = await withClient(MYSQL, where, (client) => client.query("SELECT n FROM writes"));
-    return rows.length >= written || notYet(`it has ${rows.length}`);
-  });
-}
-
-function untilVersions(...wanted: string[]): Promise<unknown> {
-  return until(`versions ${wanted.join()}`, POLL_LIMITS, async () => {
-    const found = (await cluster.status()).datasources.map(({ dataserver }) => dataserver.version.slice(0, 3));
-    return found.join() === wanted.join() ? found : notYet(found.join());
-  });
+  await expectRowsOn(cluster, clients, name);
 }
 
 test("the replica is upgraded, and follows the older primary", async () => {
-  await untilVersions("8.0", "8.0");
+  await untilVersions(cluster, "8.0", "8.0");
   await upgrade("db2");
-  await untilVersions("8.0", "8.4");
+  await untilVersions(cluster, "8.0", "8.4");
   expect(await cluster.status()).toMatchObject({ primary: "db1" });
+  await expectOlderReplica(cluster, null);
 });
 
 test("after a switch the former primary follows the newer one, and is upgraded too", async () => {
   expect(await cluster.rex(["switch", "to", "db2"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   await expectWritesKept(clients);
+  await expectOlderReplica(cluster, "db1 runs version 8.0, and replicates from db2, which runs 8.4");
   await upgrade("db1");
-  await untilVersions("8.4", "8.4");
+  await untilVersions(cluster, "8.4", "8.4");
+  await expectOlderReplica(cluster, null);
 });

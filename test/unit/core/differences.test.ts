@@ -70,7 +70,7 @@ function compared(servers: Servers = {}): Cluster {
   return cluster;
 }
 
-const OF_DIFFERENCES = /^(?:members-differ|not-compared)/;
+const OF_DIFFERENCES = /^(?:members-differ|not-compared|replica-older)/;
 function said({ state }: Cluster) {
   const { findings, warnings } = evaluateReadiness(state);
   const codes = (problems: typeof findings) =>
@@ -98,6 +98,20 @@ describe("a difference", () => {
     );
     answer(cluster);
     expect(said(cluster)).toEqual(NOTHING);
+  });
+
+  test.each([
+    ["11.8.9", "10.11.19", true],
+    ["10.11.19", "10.6.4", true],
+    ["8.4.2", "8.0.33", true],
+    ["10.11.19", "11.8.9", false],
+    ["11.8.9", "11.8.2", false],
+    ["180006", "180001", false],
+  ])("between a primary of %s and a replica of %s is a problem: %s", (newer, version, isProblem) => {
+    const same = { ...USUAL, version: newer };
+    const cluster = compared({ db1: same, db2: { ...USUAL, version }, db3: same, db4: same });
+    const problem = isProblem ? ["db2 replica-older"] : [];
+    expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: [] });
   });
 
   test("can be allowed for one member, or for all", () => {

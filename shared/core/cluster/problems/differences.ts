@@ -34,7 +34,7 @@ export function differenceProblems(state: ClusterState): { failures: Problem[]; 
     if (!isProfileReadable(state, member)) continue;
     const why = knownProfile(state, member).failure;
     if (why !== null) found.warnings.push(buildProblem(DIFFERENCE_PROBLEMS, "not-compared", { member, why }));
-    found.failures.push(...collationProblems(state, member));
+    found.failures.push(...collationProblems(state, member), ...listVersionProblems(state, { primary, member }));
     // After a configuration change, the known profile (server configuration) of the member or of the primary may be
     // stale. The comparison waits for the new one, for at most `profileWaitMs`.
     if (member === primary || isRereadPending(state, member)) continue;
@@ -48,6 +48,14 @@ export function differenceProblems(state: ClusterState): { failures: Problem[]; 
       found.warnings.push(buildDifferenceProblem("members-differ-slightly", slight, { primary, member }));
   }
   return found;
+}
+
+/** PostgreSQL replicates only within a major version. Its profile's version has no dot, so it has no series here. */
+function listVersionProblems(state: ClusterState, pair: { primary: MemberName; member: MemberName }): Problem[] {
+  const findSeries = (name: MemberName) => /^\d+\.\d+/.exec(knownProfile(state, name).profile?.version ?? "")?.[0];
+  const [version, primaryVersion] = [findSeries(pair.member), findSeries(pair.primary)];
+  if (!version || !primaryVersion || version.localeCompare(primaryVersion, "en", { numeric: true }) >= 0) return [];
+  return [buildProblem(DIFFERENCE_PROBLEMS, "replica-older", { ...pair, version, primaryVersion })];
 }
 
 function isRereadPending(state: ClusterState, member: MemberName): boolean {
