@@ -18,4 +18,4 @@ export const USER_AGENT = {
 
 /** What to do about a coordinator that is older than its agents. */
 export const UPGRADE_COORDINATOR =
-  "upgrade the coordinator first, by `apt-get install interrex interrex-coordinator` and `rex coordinator setup --apply` on its host, or by `npm run deploy` for Cloudflare";
+  "upgrade the coordinator first, by installing the new packages `interrex` and `interrex-coordinator` and running `rex coordinator setup --apply` on its host, or by `npm run deploy` for Cloudflare";

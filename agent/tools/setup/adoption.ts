@@ -4,6 +4,7 @@ import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { readHostFacts, type Configuration } from "../../engine/configuration.ts";
+import { detectPackageManager, type Host } from "./host.ts";
 import type { Task } from "./tasks.ts";
 
 const MAX_SHOWN_CHARS = 100;
@@ -43,13 +44,15 @@ export function checkVersionSeries({ primary }: AdoptionInput, series: string | 
   return [{ why, lines: [] }];
 }
 
-export function checkLibraries({ primary }: AdoptionInput, isInstalled: (name: string) => boolean): Task[] {
+export function checkLibraries(host: Host, { primary }: AdoptionInput, isInstalled: (name: string) => boolean): Task[] {
   const missing = primary.libraries.filter(({ name }) => !isInstalled(name));
   if (missing.length === 0) return [];
   // The operator pastes this line into a root shell, so only well-formed package names are included.
   const packages = new Set(missing.flatMap((each) => /^[a-z0-9][a-z0-9+.-]*$/.exec(each.package ?? "") ?? []));
   const why = `The primary uses ${missing.map(({ name }) => name).join(", ")}, which this host lacks. Install what is missing`;
-  return [{ why, lines: packages.size === 0 ? [] : [`apt-get install ${[...packages].join(" ")}`] }];
+  // The names come from dpkg on the primary, so they are of no use to dnf.
+  const isUsable = packages.size > 0 && detectPackageManager(host) === "apt-get";
+  return [{ why, lines: isUsable ? [`apt-get install ${[...packages].join(" ")}`] : [] }];
 }
 
 /**

@@ -4,7 +4,7 @@ import { join, resolve } from "node:path";
 import { agentChecks } from "../check/check.ts";
 import { readConfig } from "../../config/config.ts";
 import { runQuick } from "../../os/programs.ts";
-import { hostPath } from "../../os/file-changes.ts";
+import { hostPath, SetupError } from "../../os/file-changes.ts";
 import type { EngineCheck } from "../../engine/requirements.ts";
 
 const COMMAND_TIMEOUT_MS = 120_000;
@@ -75,6 +75,18 @@ export async function runProgram(file: string, args: readonly string[]): Promise
   const env = { ...process.env, LC_ALL: "C" };
   const { status, stdout, stderr, how } = await runQuick({ file, args, env }, { timeoutMs: COMMAND_TIMEOUT_MS });
   return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
+}
+
+/** Debian can have dnf too, so apt-get is preferred. */
+export function detectPackageManager(host: Host): "apt-get" | "dnf" {
+  const has = (program: string) => existsSync(hostPath(host, `/usr/bin/${program}`));
+  return has("dnf") && !has("apt-get") ? "dnf" : "apt-get";
+}
+
+/** `packages` must have the same names on Debian and Red Hat. */
+export function buildNotInstalledError(host: Host, program: string, packages: string): SetupError {
+  const command = `${detectPackageManager(host)} install ${packages}`;
+  return new SetupError([`${program} is not installed: run \`${command}\`, then run this command again`]);
 }
 
 /** Runs a program as the server's account. In a container this process already runs as that account. */

@@ -59,11 +59,11 @@ export function inherit(host: Host, legacy: InheritedConfig): Inherited {
  * Configures the replaced host's pgBackRest stanza on this host. The server gets the primary's `archive_command` and
  * `restore_command`, which need that stanza.
  */
-export function inheritStanza(
+export async function inheritStanza(
   host: Host,
   found: FoundServer,
   { keys }: InheritedConfig = { keys: {}, hasTimer: false },
-): Change[] {
+): Promise<Change[]> {
   const [stanza, directory, days] = ["server.backup_stanza", STANZA_KEYS.directory, STANZA_KEYS.days].map(
     (key) => keys[key],
   );

@@ -234,7 +234,7 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   // A host that adopts the primary's `pg_hba.conf` admits the same clients as the primary, so its socket is not
   // restricted by default.
   const restrictsSocket = options.hasFirewall === true || (isCopied && !adopted?.hasRules);
-  const stanza = inheritStanza(host, found, options.legacy);
+  const stanza = await inheritStanza(host, found, options.legacy);
   const changes = [
     ...files(),
     ...(adopted?.hasRules ? [] : await software.restrictSocket(host, found, restrictsSocket)),

@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { type Change, hostPath, putFile, SetupError, writeFile } from "../../os/file-changes.ts";
-import { type Host, rcloneFile, runAs } from "./host.ts";
+import { buildNotInstalledError, type Host, rcloneFile, runAs } from "./host.ts";
 import type { FoundServer } from "./server.ts";
 
 const PGBACKREST_FILE = "/etc/pgbackrest/conf.d/interrex-s3.conf";
@@ -70,9 +70,7 @@ export function planPgbackrestKeys(
 export async function planRcloneKeys(host: Host, found: FoundServer, location: string): Promise<Change[]> {
   for (const program of ["rclone", "zstd"])
     if ((await host.run(program, ["--version"])).status !== 0)
-      throw new SetupError([
-        `${program} is not installed: run \`apt-get install rclone zstd\`, then run this command again`,
-      ]);
+      throw buildNotInstalledError(host, program, "rclone zstd");
   const path = rcloneFile(host);
   const access = readAccess(path);
   if (access === null) return [];

@@ -94,7 +94,7 @@ export async function adopt(
   );
   const managed = primary.managed.filter(isAdopted);
   const plugins = own.get("plugin_dir") ?? running["plugin_dir"] ?? primary.running["plugin_dir"] ?? "";
-  const libraries = checkLibraries(input, (name) => existsSync(join(plugins, name)));
+  const libraries = checkLibraries(host, input, (name) => existsSync(join(plugins, name)));
   const { stdout } = await host.run(join(found.server.binDirectory ?? "", dialect.program), [
     "--no-defaults",
     "--version",

@@ -95,7 +95,7 @@ export async function adopt(host: Host, found: FoundServer, input: AdoptionInput
   const next: SettingValues = new Map(keepsAll ? [...own, ...altered] : [...ownValues(own, isOwn), ...common]);
   const isInstalled = (name: string) =>
     !!findLibraryFile(name, server.binDirectory ?? "", own.get("dynamic_library_path"));
-  const libraries = checkLibraries(input, isInstalled);
+  const libraries = checkLibraries(host, input, isInstalled);
   const blockers = [
     ...checkVersionSeries(input, await readMajorVersion(host, found)),
     ...(keepsAll ? [] : libraries),

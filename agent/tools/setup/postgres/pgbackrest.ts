@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { getBlockLines, putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk } from "../changes.ts";
-import { type Host, runAs } from "../host.ts";
+import { buildNotInstalledError, type Host, runAs } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { findSettingValue, readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { withReload } from "./arrange.ts";
@@ -15,6 +15,8 @@ const QUERY_TIMEOUT_MS = 10_000;
 const TITLE = "backups and the WAL archive";
 /** pgBackRest reads the first that exists. */
 const CONFIG_FILES = ["/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest.conf"] as const;
+/** The first version with `repo1-bundle`. An older one could not restore the other members' backups either. */
+const MIN_VERSION = "2.39";
 
 interface Stanza {
   stanza: string;
@@ -31,11 +33,9 @@ interface Stanza {
  */
 export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: Stanza): Promise<Change[]> {
   if ((await host.run("pgbackrest", ["version"])).status !== 0)
-    throw new SetupError([
-      "pgBackRest is not installed: run `apt-get install pgbackrest`, then run this command again",
-    ]);
+    throw buildNotInstalledError(host, "pgBackRest", "pgbackrest");
   const settings = settingChanges(host, found, wanted.stanza);
-  const config = [...(wanted.s3?.keys ?? []), ...configChanges(host, found, wanted)];
+  const config = [...(wanted.s3?.keys ?? []), ...(await configChanges(host, found, wanted))];
   const { directory, stanza, s3 } = wanted;
   // The settings are written after the stanza is created, so they tell of a stanza that cannot be seen from here.
   const hasStanza = s3
@@ -44,11 +44,11 @@ export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: 
   return [...config, ...(hasStanza ? [] : [createStanza(host, found, stanza)]), ...settings];
 }
 
-export function configChanges(
+export async function configChanges(
   host: Host,
   { server, facts }: FoundServer,
   { stanza, directory, days, s3 }: Stanza,
-): Change[] {
+): Promise<Change[]> {
   const path = hostPath(host, CONFIG_FILES.find((file) => existsSync(hostPath(host, file))) ?? CONFIG_FILES[1]);
   const text = readIfExistsForSetup(path) ?? "";
   const heading = `[${stanza}]`;
@@ -58,6 +58,11 @@ export function configChanges(
   const repository = [...(s3 ? ["repo1-type=s3", `repo1-s3-bucket=${s3.bucket}`] : []), `repo1-path=${directory}`];
   // Only the locations are compared, because the operator may have changed the other lines.
   if ([...repository, `pg1-path=${server.dataDirectory}`].every((line) => block.includes(line))) return [];
+  const version = /\d+\.\d+/.exec((await host.run("pgbackrest", ["version"])).stdout)?.[0];
+  if (version && version.localeCompare(MIN_VERSION, "en", { numeric: true }) < 0) {
+    const remedy = `install ${MIN_VERSION} or later from postgresql.org's repository, then run this command again`;
+    throw new SetupError([`pgBackRest ${version} is too old: ${remedy}`]);
+  }
   const lines = [
     heading,
     `pg1-path=${server.dataDirectory}`,
