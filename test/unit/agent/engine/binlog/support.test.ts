@@ -18,6 +18,13 @@ test.each([
   expect(evaluateVersion(MARIADB_NEEDS, version).level).toBe(level);
 });
 
+test("the refusal of Ubuntu 22.04's MariaDB says what to use", () => {
+  expect(evaluateVariables(MARIADB_NEEDS, { version: "10.6.22-MariaDB-0ubuntu0.22.04.1" })).toMatchObject({
+    found: expect.stringContaining("is too old"),
+    remedy: expect.stringContaining("use MariaDB 10.11"),
+  });
+});
+
 test.each([
   ["5.7.44-log", "fail"],
   ["8.0.4", "fail"],
