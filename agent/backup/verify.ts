@@ -39,13 +39,13 @@ export async function discardVerification(server: ServerConfig): Promise<void> {
 export function scratchDirectory(server: ServerConfig | null, parent = server?.backup_verify_directory): string {
   if (!server) return join(parent ?? TEMPORARY, "interrex-verify");
   const { data_directory: data, port } = server;
-  const confinement = server.engine === "mysql" ? readAppArmorProfiles(data) : "";
+  const confinement = server.engine === "postgres" ? "" : readAppArmorProfiles(data);
   return join(parent ?? defaultScratchParent(data, confinement), `interrex-verify-${basename(data)}-${port}`);
 }
 
 /**
- * MySQL's AppArmor profile forbids a new directory next to the data directory, but allows the server's own files in
- * /var/tmp.
+ * The AppArmor profiles of MySQL and MariaDB forbid a new directory next to the data directory, but allow the server's
+ * own files in /var/tmp.
  */
 export function defaultScratchParent(dataDirectory: string, confinement: string): string {
   return confinesMysql(confinement) ? TEMPORARY : dirname(dataDirectory);

@@ -1,4 +1,4 @@
-/** Detects whether AppArmor restricts where a MySQL server can read and write. */
+/** Detects whether AppArmor restricts where a MySQL or MariaDB server can read and write. */
 import { readFileSync } from "node:fs";
 import { serverProcesses } from "./processes.ts";
 
@@ -19,5 +19,5 @@ export function readAppArmorProfiles(dataDirectory: string): string {
 }
 
 export function confinesMysql(confinement: string): boolean {
-  return /mysqld.* \(enforce\)/.test(confinement);
+  return /(?:mysqld|mariadbd).* \(enforce\)/.test(confinement);
 }

@@ -20,7 +20,8 @@ test("only a server that AppArmor confines writes it to the directory that its p
     expect(findStagingDirectory(data, label)).toBeNull();
 });
 
-test("and only its backups are verified in /var/tmp", () => {
+test("only the backups of a confined MySQL or MariaDB are verified in /var/tmp", () => {
+  expect(defaultScratchParent("/var/lib/mysql", "mariadbd (enforce)\n")).toBe("/var/tmp");
   expect(defaultScratchParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
   expect(defaultScratchParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");
 });
