@@ -12,7 +12,7 @@ const ENCRYPTION_VARIABLES =
   /^(?:file_key_management_(?:filename|encryption_algorithm|digest|use_pbkdf2)|innodb_encrypt_(?:log|tables)|keyring_(?:encrypted_)?file_data)$/;
 
 /** Lists the plugins without which some table might be unreadable. */
-const PLUGINS_SQL = `SELECT plugin_name AS name, plugin_type AS type, plugin_library AS library FROM information_schema.plugins
+const PLUGINS_SQL = `SELECT plugin_name AS name, plugin_type AS type, plugin_library AS file FROM information_schema.plugins
   WHERE plugin_status = 'ACTIVE' AND plugin_library IS NOT NULL
     AND (plugin_type IN ('ENCRYPTION', 'KEYRING', 'STORAGE ENGINE', 'DATA TYPE', 'FTPARSER') OR plugin_name LIKE 'provider%')`;
 const COMPONENT_SQL =
@@ -30,7 +30,7 @@ export async function describeServer(query: QueryFn, engine: Dialect["engine"]):
   const plugins = await query(PLUGINS_SQL);
   const components = isMysql ? await query(COMPONENT_SQL).catch(() => []) : [];
   const loadOptions = plugins.map(
-    ({ type, library }) => `--${type === "KEYRING" ? "early-plugin-load" : "plugin-load-add"}=${columnText(library)}`,
+    ({ type, file }) => `--${type === "KEYRING" ? "early-plugin-load" : "plugin-load-add"}=${columnText(file)}`,
   );
   const settings = (await query("SHOW GLOBAL VARIABLES")).flatMap((row) =>
     toServerOption(columnText(row["Variable_name"]), columnText(row["Value"])),
