@@ -50,6 +50,8 @@ export interface Dialect {
   promote: (control: Control, promotion: PromotionContext) => Promise<void>;
   /** Clean-up that runs in the background after a promotion. */
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
+  /** Stops a server that a package's script has started, and is waiting for in vain. */
+  releasePackageScript?: (options: BinlogOptions) => Promise<void>;
   /** Prepares a running server so that it exits quickly on SIGTERM. Null if it does so anyway. */
   beforeStop: ((connection: ServerConnection, ms: number) => Promise<void>) | null;
   /** Replaces `beforeStop` when a switch stops the server while it is keeping client sessions out. */

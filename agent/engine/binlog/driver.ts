@@ -308,6 +308,11 @@ class BinlogDriver implements Driver {
         start: () => this.#commitLock.hold(),
         risk: "the binary log has stopped, and commits may not be held back",
       };
+    if (report.state !== "stopped" && !isWritable && !observation.receiver.streaming)
+      yield {
+        start: async () => this.#dialect.releasePackageScript?.(this.#options),
+        risk: "an update of the server's package may hang",
+      };
     if (isRunning && dirtyLimits)
       yield {
         start: () => this.#fence.bufferPool.restoreLimits((sql) => this.#probe.query(sql)),

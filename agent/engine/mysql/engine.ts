@@ -13,6 +13,7 @@ import { MYSQL_GTIDS } from "./errant.ts";
 import { countGtids, type GtidSet, parseGtidSet, union } from "./gtid.ts";
 import { readPreviousGtids, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
+import { finishInitFile } from "./package-script.ts";
 import { MYSQLD, readPersisted } from "./start.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { RECEIVING } from "./relay-log.ts";
@@ -56,6 +57,7 @@ export const MYSQL: Dialect = {
   adopt,
   promote,
   afterPromotion: (_, connection, timeoutMs) => preparePrimary((sql) => connection.query(sql, timeoutMs)),
+  releasePackageScript: finishInitFile,
   beforeStop: endAllSessions,
   endCommits,
   demotion: { barrier: ["SET GLOBAL super_read_only = 1"], holdsLock: false },

@@ -305,6 +305,7 @@ describe.skipIf(process.getuid?.() !== 0)(
         expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
         expect(readFileSync(server.optionFile, "utf8")).not.toContain("read-only");
         expect(persisted().includes("read_only")).toBe(name === primary);
+        expect(persisted()).toContain("super_read_only");
         await server.sql(...statementsIn(said).filter((sql) => sql.startsWith("RESET")));
         expect(persisted()).toEqual(["read_only", "super_read_only", "skip_replica_start"]);
       }

@@ -10,7 +10,7 @@ import { basename, dirname, join } from "node:path";
 import { parseArgs } from "node:util";
 import { POSTGRES_VARIABLE, findPostgres } from "../../support/harness/binaries.ts";
 import { baseTestName, matchTestFiles as findTestFiles } from "../../support/runner/suites.ts";
-import { BINLOG_VERSIONS, type BinlogVersion, versionOf } from "./binlog.ts";
+import { BINLOG_VERSIONS, type BinlogVersion } from "./binlog.ts";
 import { binDirectoryOf, isPrerelease, MAJORS, ON_PRERELEASE } from "./packages.ts";
 import {
   outcomeOfFile,
@@ -107,7 +107,7 @@ function runsOn(major: number, file: string): boolean {
 }
 
 function pathOf(name: string): string {
-  const [file] = findTestFiles([`test/servers/${name}.*`]);
+  const [file] = findTestFiles([join("test/servers", `${name}.*`)]);
   if (file === undefined) throw new Error(`test/servers/ has no test ${name}`);
   return file;
 }
@@ -117,7 +117,7 @@ function tryBinlog(version: BinlogVersion): Outcome[] {
   if (files.length === 0) return [];
   try {
     const environment = { ...process.env, ...version.provide() };
-    const server = outcomeOfServer(version.name, versionOf(version, environment));
+    const server = outcomeOfServer(version.name, version.readVersion(environment));
     return [server, ...files.map((file) => testFile(version.name, file, environment))];
   } catch (error) {
     return [outcomeOfNoServer(version.name, { error: error as Error, names: files.map(nameOf) })];

@@ -130,15 +130,14 @@ function afterCopy(host: Host): Task[] {
 }
 
 /**
- * Plans to reset the variables that the agent has set with SET PERSIST. `read_only` and `super_read_only` are reset
- * only on a server that is known to be the primary. Whatever is not reset becomes a task for the operator.
+ * Plans to reset the variables that the agent has set with SET PERSIST. `read_only` is reset only on a server that is
+ * known to be the primary. `super_read_only` is reset on a replica too, because without an agent it would make an
+ * update of Debian's package hang. Whatever is not reset becomes a task for the operator. Spec: SERVICE-4
  */
 function resetPersisted(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
   const resetStatements = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);
   const isReachable = facts.role !== "down" && facts.queryError === null;
-  const toReset = PERSISTED_AS_ON.filter(
-    (name) => isReachable && (facts.role === "primary" || !name.endsWith("read_only")),
-  );
+  const toReset = PERSISTED_AS_ON.filter((name) => isReachable && (facts.role === "primary" || name !== "read_only"));
   const remaining = PERSISTED_AS_ON.filter((name) => !toReset.includes(name));
   const apply = async (): Promise<void> => void (await queryAsAdmin(facts, ...resetStatements(toReset)));
   const why = `The server keeps starting with ${remaining.join(", ")}. To change that, run this while the server is up`;

@@ -1,17 +1,29 @@
-/** The root file system of the test hosts: Debian 13 with systemd, made once and kept in the cache. */
+/** The root file system of the test hosts: Debian with systemd, made once and kept in the cache. */
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
 
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
-/** These packages are downloaded into apt's cache, so that hosts without internet access can install them. */
-const CACHED =
-  "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd curl haproxy prometheus";
+/**
+ * These packages are downloaded into apt's cache, so that hosts without internet access can install them. Those of one
+ * line can be installed together. Debian 13 is `trixie`. Ubuntu takes its servers' packages from `unstable`.
+ */
+const CACHED = {
+  trixie: [
+    "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd curl haproxy prometheus",
+  ],
+  unstable: ["mysql-server zstd curl openssh-server openssh-client", "mariadb-server mariadb-backup"],
+};
+type Suite = keyof typeof CACHED;
+
+/** `test:versions` sets this variable to `unstable`. */
+export const SUITE_VARIABLE = "INTERREX_HOSTS_SUITE";
+export const SUITE: Suite = process.env[SUITE_VARIABLE] === "unstable" ? "unstable" : "trixie";
 
 const LISTS = "var/lib/apt/lists";
 
-/** The image's name in the cache. */
+/** The name of Debian 13's image in the cache. */
 export const IMAGE = "hosts-trixie-4";
 
 export const ENVIRONMENT = {
@@ -22,17 +34,17 @@ export const ENVIRONMENT = {
 };
 
 /** Returns the image's directory. The first call takes minutes, and 1 GB of disk space. */
-export function hostImage(): string {
+export function hostImage(suite: Suite = SUITE): string {
   return join(
-    fetchOnce(IMAGE, (directory: string) => makeImage(join(directory, "root"))),
+    fetchOnce(IMAGE.replace("trixie", suite), (directory: string) => makeImage(join(directory, "root"), suite)),
     "root",
   );
 }
 
-function makeImage(root: string): void {
+function makeImage(root: string, suite: Suite): void {
   process.stderr.write(`Making the image of the test hosts in ${root} ...\n`);
   mkdirSync(root, { recursive: true });
-  runWithProgress("unshare", ["--mount", "debootstrap", "--variant=minbase", "trixie", root, ...mirror()]);
+  runWithProgress("unshare", ["--mount", "debootstrap", "--variant=minbase", suite, root, ...mirror()]);
   const runInChroot = (line: string): void => {
     const chroot = ["--mount", "--pid", "--fork", `--mount-proc=${root}/proc`, "chroot", root];
     runWithProgress("unshare", [...chroot, "sh", "-c", line], ENVIRONMENT);
@@ -42,8 +54,11 @@ function makeImage(root: string): void {
   copyFileSync("/etc/hosts", join(root, "etc/hosts"));
   writeFileSync(join(root, "etc/dpkg/dpkg.cfg.d/fast"), "force-unsafe-io\n");
   writeFileSync(join(root, "etc/apt/apt.conf.d/50small"), 'APT::Install-Recommends "false";\n');
+  // The image uses this machine's mirror, and so also its rule for a mirror that is a snapshot.
+  const validity = execFileSync("apt-config", ["dump", "Acquire::Check-Valid-Until"], { timeout: 30_000 });
+  writeFileSync(join(root, "etc/apt/apt.conf.d/50mirror"), validity);
   runInChroot(`apt-get update -qq && apt-get install -y -qq ${INSTALLED} && apt-get clean`);
-  runInChroot(`apt-get install -y -qq --download-only ${CACHED}`);
+  for (const packages of CACHED[suite]) runInChroot(`apt-get install -y -qq --download-only ${packages}`);
   trimPackageIndex(root);
   runInChroot("apt-cache gencaches");
   runInChroot("systemctl mask apt-daily.timer apt-daily-upgrade.timer console-getty.service");

@@ -1,0 +1,3 @@
+import { testPackageUpdates } from "./package-updates.ts";
+
+testPackageUpdates("mariadb");
