@@ -1,5 +1,6 @@
 /** The data that `validate` collects: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { createHttpTarget } from "#shared/net/http-target.ts";
@@ -52,7 +53,7 @@ export function ignoreNotFound(error: unknown): undefined {
 
 function addTimeoutFinding(readiness: Readiness, hosts: string): Readiness {
   const detail = `${hosts}: no check has reported within ${MAX_WAIT_MS / 1_000} s.`;
-  const finding = { member: null, code: "check-timed-out", detail, remedy: "Run `rex agent --check` there." };
+  const finding = { member: null, code: "check-timed-out" as const, detail, remedy: "Run `rex agent --check` there." };
   return { ...readiness, ready: false, findings: [...readiness.findings, finding] };
 }
 
@@ -65,7 +66,7 @@ const EXPIRY_WARNING_DAYS = 14;
 
 interface ConsoleFinding {
   member: null;
-  code: string;
+  code: ProblemCode;
   detail: string;
   remedy: string;
 }

@@ -3,6 +3,7 @@
  * the agent's knowledge. Each engine has a table of them. `ConditionMonitor` compares the table with the running
  * server, restores the settings that the agent manages, and reports the rest.
  */
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import {
   type Guarantee,
   MAX_HEALTH_REPORT,
@@ -39,6 +40,7 @@ export interface Deviation {
  * is violated, and the record of its repair.
  */
 export interface Condition<Facts, Actions> extends RequirementInfo {
+  code: ProblemCode;
   /**
    * The guarantees that depend on this condition. G2 (no acknowledged commit is lost) holds only with synchronous
    * durability, so breaking only G2 is not a problem in an asynchronous dataservice.
@@ -117,7 +119,7 @@ interface FactsSnapshot<Facts> {
 
 export class ConditionMonitor<ProbeFacts, SlowFacts, Actions> {
   readonly #options: ConditionMonitorOptions<ProbeFacts, SlowFacts, Actions>;
-  readonly #violations = new Map<string, Violation>();
+  readonly #violations = new Map<ProblemCode, Violation>();
   readonly #heldMs = new Map<string, number>();
   readonly #startMs = performance.now();
   #repairs: Repair[] = [];
@@ -191,7 +193,7 @@ export class ConditionMonitor<ProbeFacts, SlowFacts, Actions> {
     }
   }
 
-  #recordViolation({ code, guarantees }: { code: string; guarantees: Guarantee[] }): Violation {
+  #recordViolation({ code, guarantees }: { code: ProblemCode; guarantees: Guarantee[] }): Violation {
     const heldMs = this.#heldMs.get(code) ?? this.#startMs;
     const attempt = { attempts: 0, nextAttemptMs: 0, attemptEndMs: 0, failure: null };
     const violation = { found: "", remedy: "", breaks: guarantees, heldMs, ...attempt };
@@ -200,7 +202,7 @@ export class ConditionMonitor<ProbeFacts, SlowFacts, Actions> {
   }
 
   /** Records that the condition holds. A repair is only counted here, once its effect has been observed. */
-  #recordHeld(code: string, atMs: number): void {
+  #recordHeld(code: ProblemCode, atMs: number): void {
     const violation = this.#violations.get(code);
     this.#violations.delete(code);
     this.#heldMs.set(code, atMs);
@@ -285,7 +287,7 @@ function isSame(one: DesiredState, other: DesiredState | null): boolean {
   return one === other || JSON.stringify(one) === JSON.stringify(other);
 }
 
-function toProblemReport(code: string, { found, remedy, breaks, names, failure }: Violation): ProblemReport {
+function toProblemReport(code: ProblemCode, { found, remedy, breaks, names, failure }: Violation): ProblemReport {
   const detail = failure === null ? found : `${found}; the agent could not restore it (${failure.message})`;
   return { code, detail: truncate(detail), remedy: truncate(remedy), breaks, ...(names && { names }) };
 }

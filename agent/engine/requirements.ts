@@ -3,6 +3,7 @@
  * Setup, `rex agent --check` and `validate` print the same rows, and the agent monitors those that are conditions
  * (`conditions.ts`).
  */
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { pluralize } from "#shared/domain/plural.ts";
 import { isTimeout } from "../os/deadline.ts";
 
@@ -37,9 +38,9 @@ export interface RequirementInfo {
    * The codes of problems that already explain why the requirement is not met. If this member or the finding's subject
    * has such a problem, `validate` prints the problem instead of this finding.
    */
-  sameAs?: readonly string[];
+  sameAs?: readonly (ProblemCode | "streaming-from")[];
   /** Like `sameAs`, but only for warnings. */
-  warningSameAs?: readonly string[];
+  warningSameAs?: readonly ProblemCode[];
 }
 
 export interface Requirement<Facts> extends RequirementInfo {

@@ -87,7 +87,7 @@ export class RoleHook {
    */
   withFailure(view: ServerView): ServerView {
     if (this.#failure === null) return view;
-    const troubles = [...view.health.troubles, { code: "hook-failed", detail: this.#failure }];
+    const troubles = [...view.health.troubles, { code: "hook-failed" as const, detail: this.#failure }];
     return { ...view, health: { ...view.health, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
   }
 

@@ -1,4 +1,5 @@
 /** The results of `rex agent --check` on a host, as its agent reports them to the coordinator. */
+import { hasTrait, listCodes } from "./problems/meanings.ts";
 
 export interface CheckResult {
   /** The stable code of the requirement. */
@@ -23,17 +24,10 @@ export interface CheckResult {
  * This and the following lists are problem codes for `CheckResult.sameAs`. They include the states that a failover
  * leaves, because a former primary's server stays down until it is recovered.
  */
-export const NO_DATA_CODES = ["needs-provision", "provisioning"];
-const SERVER_DOWN_CODES = [...NO_DATA_CODES, "dataserver-stopped", "server-stopping"];
-export const AGENT_DOWN_CODES = ["agent-silent", "manager-stopped", "primary-silent"];
-export const OTHER_MEMBER_DOWN_CODES = [...SERVER_DOWN_CODES, ...AGENT_DOWN_CODES];
-export const NO_RESPONSE_CODES = [
-  ...SERVER_DOWN_CODES,
-  "failed-over-to",
-  "manually-failed",
-  "login-refused",
-  "no-connection-free",
-];
+export const NO_DATA_CODES = listCodes((each) => hasTrait(each, "no-data"));
+export const AGENT_DOWN_CODES = listCodes((each) => hasTrait(each, "agent-down"));
+export const OTHER_MEMBER_DOWN_CODES = listCodes((each) => hasTrait(each, "no-data", "server-down", "agent-down"));
+export const NO_RESPONSE_CODES = listCodes((each) => hasTrait(each, "no-data", "server-down", "no-response"));
 
 /**
  * The limits of a report: the number of results, and the length in characters of a name, of any other text, and of all

@@ -6,6 +6,7 @@
  * Every time in a reply is a duration that the agent counts from when it sent the poll. Clock times of different hosts
  * are never compared.
  */
+import type { ReceivedCode } from "./problems/meanings.ts";
 import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
 import type { CutForecast } from "./cut-forecast.ts";
@@ -240,7 +241,7 @@ export interface PromiseTerms {
 /** A problem that an agent has found with its server. The message texts are in `problems/servers.ts`. */
 export interface ProblemReport {
   /** A stable code, such as `login-refused` or `replay-paused`. */
-  code: string;
+  code: ReceivedCode;
   /** What was observed, for people; the server's own message if there is one. */
   detail: string;
   /** The settings, standbys or slots that the problem is about. Protocol version 3. */

@@ -1,6 +1,7 @@
 /**
  * The request and response bodies of the HTTP API, which operators, consoles and scripts exchange with the coordinator.
  */
+import type { ReceivedCode } from "../domain/problems/meanings.ts";
 import * as z from "zod";
 import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
@@ -176,7 +177,7 @@ export const zProblemLine = z.strictObject({
   /** Null if the problem concerns the whole dataservice. */
   member: zName.nullable(),
   /** A stable code. */
-  code: z.string(),
+  code: z.string() as z.ZodType<ReceivedCode>,
   /** Missing from a coordinator before version 0.4. */
   severity: z.enum(SEVERITIES).optional(),
   detail: z.string(),

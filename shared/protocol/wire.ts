@@ -4,6 +4,7 @@
  * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
  * never compared.
  */
+import type { ReceivedCode } from "../domain/problems/meanings.ts";
 import * as z from "zod";
 import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/host-replacement.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
@@ -186,6 +187,7 @@ export const zHealth = z.strictObject({
     .array(
       z.strictObject({
         ...zFinding,
+        code: zFinding.code as z.ZodType<ReceivedCode>,
         names: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
         remedy: z.string().max(MAX_HEALTH_REPORT.detail).optional(),
         breaks: zGuarantees.optional(),

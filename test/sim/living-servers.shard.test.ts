@@ -64,7 +64,7 @@ describe("a server", () => {
 
   test("that refuses its agent serves its clients, and names the refusal", () => {
     const { primary, pass } = twoServers();
-    const refusal = { code: "login-refused", detail: "no" };
+    const refusal = { code: "login-refused" as const, detail: "no" };
     primary.refuseAgent(refusal);
     const { length } = primary.acknowledged;
     pass(1_000);

@@ -1,4 +1,5 @@
 /** Computes the page's headline, which answers an operator's first question: can clients write? */
+import { meaningOf } from "#shared/domain/problems/meanings.ts";
 import { isOutage } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { summarizeLossProblem } from "./losses.ts";
@@ -8,11 +9,6 @@ export interface WriteVerdict {
   tone: "good" | "busy" | "bad";
   headline: string;
 }
-
-/** With these problems clients can reach a primary, but their commits hang. */
-const HANGING_PROBLEMS = new Set(["commits-wait", "commit-stalled", "own-standby-names", "disk-full"]);
-/** These problems mean that the primary is gone or going, and a failover resolves them by itself. */
-const TRANSIENT_PROBLEMS = new Set(["failover-under-way", "primary-opening", "primary-ending"]);
 
 /** A coordinator that is not active does not know whether clients can write. */
 const INACTIVE_VERDICTS: Record<NonNullable<Status["coordinator"]["standing"]>, WriteVerdict> = {
@@ -32,7 +28,7 @@ export function computeWriteVerdict(status: Status): WriteVerdict {
     return { tone: "bad", headline: "No member is reporting to the coordinator" };
   if (operation?.kind === "switch") return { tone: "busy", headline: "The primary is being moved" };
   if (primary === null) {
-    if (operation !== null || problems.some(({ code }) => TRANSIENT_PROBLEMS.has(code)))
+    if (operation !== null || problems.some(({ code }) => meaningOf(code).writes === "wait"))
       return { tone: "busy", headline: "Clients wait for a new primary" };
     return { tone: "bad", headline: "Nobody can write" };
   }
@@ -44,7 +40,9 @@ export function computeWriteVerdict(status: Status): WriteVerdict {
   if (problems.some(({ code }) => code === "not-accepting")) {
     return { tone: "bad", headline: `New connections to ${primary} hang` };
   }
-  if (problems.some(({ code, member }) => HANGING_PROBLEMS.has(code) && (member === null || member === primary))) {
+  if (
+    problems.some(({ code, member }) => meaningOf(code).writes === "hang" && (member === null || member === primary))
+  ) {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }
   if (problems.some(isOutage)) return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };

@@ -8,6 +8,7 @@
  * accepts writes again. All messages in between belong to the same outage, however many failovers are tried, and no
  * message is repeated. Spec: PROBLEM-4
  */
+import { listCodes, meaningOf } from "#shared/domain/problems/meanings.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
@@ -82,7 +83,7 @@ function describeOutageEnd(event: KnownEvent, dataservice: string): string | nul
   return isOver ? problemText(event, dataservice) : null;
 }
 
-const FAILOVER_PROBLEMS = ["primary-silent", "primary-ending", "failover-under-way", "primary-opening"];
+const FAILOVER_PROBLEMS = listCodes(({ code }) => code === "primary-silent" || meaningOf(code).writes === "wait");
 
 /** Returns the message if the event starts or continues an outage, and null otherwise. */
 function describeOutageEvent(event: KnownEvent, dataservice: string): Omit<Outage, "since"> | null {

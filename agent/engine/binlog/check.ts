@@ -144,7 +144,7 @@ export const LOG_BIN_CONFIGURED = {
   line: "log_bin",
   must: "The option files have the server log what it replicates.",
   sameAs: ["log-incomplete"],
-};
+} as const;
 
 export const RUNNING_SERVER_REQUIREMENTS: readonly Requirement<ServerCheckContext>[] = [
   DATA_FILES,

@@ -6,6 +6,8 @@
 import { type Difference, formatDifference } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
+import { type DefectConsequences, type DefectKind, type Harm, HARMS } from "../../domain/problems/harms.ts";
+import { meaningOf, MEANINGS } from "../../domain/problems/meanings.ts";
 import { unsharedCollationProblems } from "./collations.ts";
 import { getMemberEngine } from "./engines.ts";
 import { isOwnDurability, waitsForNobody } from "./own-durability.ts";
@@ -15,29 +17,6 @@ import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 import { countUnlogged } from "./unlogged.ts";
 
-interface DefectConsequences {
-  /** How much the defect counts among the preferences of an election (CHOOSE-4). */
-  grade: "grave" | "noticeable" | "slight";
-  switch: "refused" | "needs-force" | "allowed";
-  /** `avoid`: new readers go to another replica, if there is one. */
-  readers: "none" | "avoid" | "allowed";
-}
-
-/** The ways in which a defect can hurt clients, the worst first, and what follows from each. */
-const HARMS = {
-  "stopped-replay": { grade: "grave", switch: "refused", readers: "avoid" },
-  "wrong-results": { grade: "grave", switch: "needs-force", readers: "none" },
-  // A replication filter may be intended, and may leave out nothing that readers need.
-  "may-lack-rows": { grade: "grave", switch: "needs-force", readers: "avoid" },
-  "fails-as-primary": { grade: "grave", switch: "needs-force", readers: "allowed" },
-  "refuses-logins": { grade: "noticeable", switch: "needs-force", readers: "avoid" },
-  // This harm ends with a promotion, which cuts the readers' sessions and starts the SQL thread. So a switch is
-  // allowed.
-  "fails-as-replica": { grade: "noticeable", switch: "allowed", readers: "avoid" },
-  "other-settings": { grade: "noticeable", switch: "allowed", readers: "allowed" },
-  "may-fail-later": { grade: "slight", switch: "allowed", readers: "allowed" },
-} as const satisfies Record<string, DefectConsequences>;
-type Harm = keyof typeof HARMS;
 const MILDEST_FIRST = Object.keys(HARMS).toReversed();
 
 export interface Defect extends DefectConsequences {
@@ -50,36 +29,8 @@ export interface Defect extends DefectConsequences {
   advice: string | null;
 }
 
-type DefectKind = readonly [harm: Harm, summary: string];
-
-const HANGS: DefectKind = ["fails-as-primary", "would let commits wait for nobody"];
-const READ_ONLY: DefectKind = ["fails-as-primary", "would refuse writes"];
-const UNSAFE: DefectKind = ["may-fail-later", "may lose commits in a crash"];
 const NO_STREAMS: DefectKind = ["fails-as-primary", "would let no replica stream"];
 const NO_START: DefectKind = ["may-fail-later", "may not start again"];
-
-/**
- * The defect for each code that an agent reports. The other codes either make a member ineligible or do not affect its
- * clients.
- */
-const REPORTED: ReadonlyMap<string, DefectKind> = new Map([
-  ["replay-failed", ["stopped-replay", "has stopped applying at an error"]],
-  ["replay-paused", ["stopped-replay", "does not apply what it receives"]],
-  ["replication-filters", ["may-lack-rows", "has replication filters"]],
-  ["was-filtered", ["may-lack-rows", "has replicated with a filter"]],
-  ["disk-full", ["fails-as-primary", "has a full disk"]],
-  ["read-only-default", READ_ONLY],
-  ["own-standby-names", HANGS],
-  ["own-semi-sync", HANGS],
-  ["gtid-domain-id", ["fails-as-primary", "would write in a second GTID domain"]],
-  ["no-connection-free", ["fails-as-replica", "has no free connection"]],
-  ["offline-mode", ["fails-as-replica", "is in offline_mode"]],
-  ["certificate-ends", ["may-fail-later", "has a certificate that expires soon"]],
-  ["disk-low", ["may-fail-later", "has a nearly full disk"]],
-  ["fsync-off", UNSAFE],
-  ["sync-binlog", UNSAFE],
-  ["innodb-flush-log-at-trx-commit", UNSAFE],
-]);
 
 /**
  * The defect for each requirement of the host check (`rex agent --check`). It applies if the host's last check has
@@ -136,9 +87,9 @@ function reportedDefects(state: ClusterState, member: MemberName): Defect[] {
   });
 }
 
-function classifyReport(state: ClusterState, member: MemberName, report: ProblemReport): DefectKind | undefined {
+function classifyReport(state: ClusterState, member: MemberName, report: ProblemReport): DefectKind | null {
   const { code, names } = report;
-  if (isOwnDurability(report) && !waitsForNobody(state, member)) return undefined;
+  if (isOwnDurability(report) && !waitsForNobody(state, member)) return null;
   if (code === "certificate-ends" && names?.includes("expired"))
     return ["refuses-logins", "has an expired certificate"];
   // On MariaDB and MySQL a stopped SQL thread is a milder defect while there is nothing to apply. Such a replica can
@@ -146,21 +97,16 @@ function classifyReport(state: ClusterState, member: MemberName, report: Problem
   const hasAppliedAll =
     getMemberEngine(state, member) !== "postgres" && state.live.hosts[member]?.poll.server?.latencyMs === 0;
   if (code === "replay-paused" && hasAppliedAll) return ["fails-as-replica", "has a stopped SQL thread"];
-  return REPORTED.get(code);
+  return meaningOf(code).defect;
 }
 
 function dataDefects(state: ClusterState, member: MemberName): Defect[] {
   const found = unsharedCollationProblems(state, member).map(({ code, detail, remedy }) =>
-    createDefect(
-      code,
-      ["wrong-results", "has indexes that another version of a collation has built"],
-      `${detail} ${remedy}`,
-    ),
+    createDefect(code, MEANINGS["collation-mismatch"].defect, `${detail} ${remedy}`),
   );
   if (countUnlogged(state, member) === 0) return found;
-  const summary = "lacks transactions that the primary has not logged";
-  const advice = `${member} ${summary}. \`ls\` says how to clone it.`;
-  return [...found, createDefect("unlogged-transactions", ["wrong-results", summary], advice)];
+  const kind = MEANINGS["unlogged-transactions"].defect;
+  return [...found, createDefect("unlogged-transactions", kind, `${member} ${kind[1]}. \`ls\` says how to clone it.`)];
 }
 
 function checkDefects({ durable, live }: ClusterState, member: MemberName): Defect[] {
@@ -187,17 +133,21 @@ function checkDefects({ durable, live }: ClusterState, member: MemberName): Defe
  * differences if this member were promoted. Spec: ALIKE-4
  */
 function settingDefects(state: ClusterState, member: MemberName): Defect[] {
-  const summary = "is not configured like the primary";
+  const [, summary] = MEANINGS["members-differ"].defect;
   const defects = unintendedDifferences(state, member).flatMap((difference) => {
     const { name, effect } = difference;
     if (isReadOnlyByDefault(difference)) {
       const text = formatDifference(difference, { primary: lastPrimary(state), member });
-      return createDefect(name, READ_ONLY, `${member} would refuse writes (${text}). Make them the same.`);
+      return createDefect(
+        name,
+        MEANINGS["read-only-default"].defect,
+        `${member} would refuse writes (${text}). Make them the same.`,
+      );
     }
     // A `max_connections` that is too low for the primary's sessions may well be enough for readers.
     if (effect === "logins")
       return createDefect(name, [name === "max_connections" ? "fails-as-primary" : "refuses-logins", summary], null);
-    return effect === "results" ? createDefect("members-differ", ["other-settings", summary], null) : [];
+    return effect === "results" ? createDefect("members-differ", MEANINGS["members-differ"].defect, null) : [];
   });
   return [...new Map(defects.map((each) => [each.code, each])).values()];
 }

@@ -1,7 +1,8 @@
 /**
  * Lists what is wrong in a dataservice, for its operator: each problem with its cause and its remedy. problem-list.ts
- * adds what would only hurt a failover. No decision depends on either list.
+ * adds what would only hurt a failover. Decisions do not read these lists, but the same meanings (defects.ts).
  */
+import { hasTrait, meaningOf } from "../../domain/problems/meanings.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { activePrimary, isReporting, isStoppedByHost } from "./datasources.ts";
 import {
@@ -79,7 +80,7 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
         !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait" || "disk" in facts,
     ),
     ...refused,
-    ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
+    ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...losses,
     ...hostBlockers(state),
     ...configProblems(state),
@@ -104,12 +105,11 @@ function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
   );
 }
 
-const STOPS_REPLAY = new Set(["not-streaming", "replay-paused", "replay-failed", "replicator-offline", "no-answer"]);
-
-/** Adds `replica-behind` to a member's problems, unless one of them already explains the lag. */
-function withLag(state: ClusterState, record: MemberRecord, found: (Problem | null)[]): (Problem | null)[] {
-  const isExplained = record.state !== "online" || found.some((problem) => STOPS_REPLAY.has(problem?.code ?? ""));
-  return isExplained ? found : [...found, behindProblem(state, record)];
+/** Leaves out each problem that another one of the same member has caused. */
+function withoutExplained(problems: readonly Problem[]): Problem[] {
+  return problems.filter(
+    ({ code }) => !problems.some((cause) => meaningOf(cause.code).explains?.some((each) => each === code)),
+  );
 }
 
 const URGENCY: Record<MemberRecord["state"], number> = { failed: 0, shunned: 1, offline: 2, online: 3 };
@@ -122,17 +122,16 @@ function memberProblems(
   state: ClusterState,
   record: MemberRecord,
   { refused, failures }: { refused: readonly Problem[]; failures: readonly FailedRecovery[] },
-): (Problem | null)[] {
+): Problem[] {
   if (isStoppedByHost(state, record.name) && isReporting(state, record.name))
     return [buildProblem(MEMBER_PROBLEMS, "stopped-by-host", { member: record.name })];
   const reported = serverProblems(state, record.name);
   const stateIssue = stateProblem(state, record) ?? (reported.length === 0 ? unmarkedProblem(state, record) : null);
   const isExplained =
-    stateIssue !== null && EXPLAINED_BY_REFUSAL.has(stateIssue.code) && hasProblemFor(refused, record.name);
+    stateIssue !== null && hasTrait(stateIssue, "follows-refusal") && hasProblemFor(refused, record.name);
   const isNew =
     stateIssue !== null &&
     !isExplained &&
-    !(stateIssue.code === "not-replicating" && reported.some(({ code }) => code === "replay-failed")) &&
     !isCoveredBySuccession(state, stateIssue) &&
     !lacksMemoryRows(state, record.name);
   const isOrderedOff = record.replicator === "offline";
@@ -146,7 +145,8 @@ function memberProblems(
       ? { ...problem, remedy: "", commands: [] }
       : problem;
   const others = [...reported, unreachableProblem(state, record.name), ordered, isNew ? stateIssue : null];
-  return [...others.map(withoutRefused), failed];
+  const lag = record.state === "online" ? behindProblem(state, record) : null;
+  return withoutExplained([...others.map(withoutRefused), failed, lag].filter((problem) => problem !== null));
 }
 
 /** Whether `successionProblem` already says what has happened to the last primary. */
@@ -154,8 +154,6 @@ function isCoveredBySuccession({ durable: { phase } }: ClusterState, { member, r
   const primary = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
   return primary === member && remedy === "" && facts["found"] === undefined;
 }
-
-const EXPLAINED_BY_REFUSAL: ReadonlySet<string> = new Set(["manager-stopped", "agent-silent", "identity-forked"]);
 
 function hasProblemFor(problems: readonly Problem[], name: MemberName): boolean {
   return problems.some(({ member }) => member === name);

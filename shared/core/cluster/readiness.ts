@@ -2,6 +2,7 @@
  * The view behind `validate`: whether a failover would succeed now, everything that would stop or hurt it, and what it
  * would do.
  */
+import { meaningOf } from "../../domain/problems/meanings.ts";
 import { describeStandby } from "./identity/standby.ts";
 import { type Outlook, computeOutlook } from "./outlook.ts";
 import { listProblems } from "./problems.ts";
@@ -11,7 +12,6 @@ import type { FailedRecovery } from "./problems/member.ts";
 import { isBriefPromise, listRisks } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
-import { BACKUP_WARNINGS } from "../../domain/problems/disasters.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
 import { type CoordinatorSite, evaluatePlacement } from "./problems/sites.ts";
@@ -36,21 +36,12 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   findings: CheckedProblem[];
 }
 
-const HARMLESS = new Set([
-  ...Object.keys(BACKUP_WARNINGS),
-  "archive-failing",
-  "archive-lacks-wal",
-  "archive-foreign-timeline",
-  "replica-behind",
-  "wraparound-near",
-]);
-
 /**
  * Whether a problem makes `validate` fail. The others are only warnings. Lost writes make it fail only if an automatic
  * rebuild has saved them, because such losses count towards the limit on automatic rebuilds.
  */
 function hurtsFailover({ code, facts }: Problem): boolean {
-  return code === "writes-lost" ? facts["isHeld"] === true : !HARMLESS.has(code);
+  return meaningOf(code).validate === "fails" || (code === "writes-lost" && facts["isHeld"] === true);
 }
 
 /** Builds the result of `validate`. `failures` are the last failed recoveries, newest first. */

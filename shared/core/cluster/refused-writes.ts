@@ -2,11 +2,10 @@
  * Detects a primary that runs and answers its agent, but refuses its clients' writes. This is only reported, and causes
  * no failover.
  */
+import { meaningOf } from "../../domain/problems/meanings.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { reportedProblem } from "./reported-problem.ts";
 import type { ClusterState } from "./state.ts";
-
-const REFUSALS = new Set(["wraparound", "storage-read-only", "read-only-default", "offline-mode"]);
 
 export interface WriteRefusal {
   /** The code and the description of the problem. */
@@ -25,7 +24,7 @@ export interface WriteRefusal {
 export function writeRefusal(state: ClusterState, primary: MemberName): WriteRefusal | null {
   const host = state.live.hosts[primary];
   for (const report of host?.poll.server?.health.troubles ?? []) {
-    if (!host || !REFUSALS.has(report.code)) continue;
+    if (!host || meaningOf(report.code).writes !== "refused") continue;
     const { code, detail, severity } = reportedProblem(state, primary, report);
     const isTotal = code === "storage-read-only" || (code === "wraparound" && report.names?.[0] === "transaction");
     if (severity === "critical") return { code, detail, seenAt: host.handledAt, isTotal };

@@ -15,6 +15,7 @@
  *
  * A new instance of the coordinator has no history, so all these times begin when it first sees the replica.
  */
+import { hasTrait } from "../../domain/problems/meanings.ts";
 import type { MemberServerReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { isAtPageBoundary, parseLsn, type Position, recordsEnd } from "../../domain/position.ts";
@@ -194,9 +195,6 @@ function isPrimaryUnresponsive(state: ClusterState): boolean {
   return primaryServer(state)?.report.state === "unresponsive" && isPrimaryReporting(state);
 }
 
-/** The ways in which a running server refuses its agent. Other clients may still be able to connect. */
-const REFUSALS: ReadonlySet<string> = new Set(["login-refused", "no-connection-free", "question-refused"]);
-
 /**
  * Whether the primary actively refuses its own agent, for example by `pg_hba.conf`. The refusal shows that the server
  * does not hang.
@@ -207,7 +205,7 @@ function isPrimaryRefusing(state: ClusterState): boolean {
 }
 
 export function refusesAgent({ health }: MemberServerReport): boolean {
-  return health.troubles.some(({ code }) => REFUSALS.has(code));
+  return health.troubles.some((report) => hasTrait(report, "refuses-agent"));
 }
 
 /**

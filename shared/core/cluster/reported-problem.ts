@@ -1,8 +1,8 @@
 /** Turns what an agent reports about its server into a problem, with a description and a remedy. */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
-import { AS_REPORTED, SERVER_PROBLEMS } from "../../domain/problems/servers.ts";
+import { type Problem, buildFromRow } from "../../domain/problems/declare.ts";
+import { AS_REPORTED, SERVER_PROBLEMS, type ServerProblemCode } from "../../domain/problems/servers.ts";
 import { activePrimary } from "./datasources.ts";
 import { repairFacts } from "./durability/too-few.ts";
 import { getEngineFacts, withNames } from "./engines.ts";
@@ -26,10 +26,10 @@ export function reportedProblem(state: ClusterState, member: MemberName, report:
   const needsClone = code === "was-filtered" || isMemoryTableLost(report);
   const needed =
     (needsClone || code === "replay-failed") && repairFacts(state, member, needsClone ? "provision" : "recover");
-  const rows = Object.hasOwn(SERVER_PROBLEMS, code)
-    ? SERVER_PROBLEMS
-    : { [code]: { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} } };
-  const problem = buildProblem(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
+  const row = Object.hasOwn(SERVER_PROBLEMS, code)
+    ? SERVER_PROBLEMS[code as ServerProblemCode]
+    : { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} };
+  const problem = buildFromRow(row, code, { ...facts, ...stuck, ...onPrimary, ...needed });
   // Its repairs need a primary.
   return code === "replay-failed" && primary === null ? { ...problem, remedy: "", commands: [] } : problem;
 }

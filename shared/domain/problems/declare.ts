@@ -1,11 +1,12 @@
 /**
- * The types and helpers with which problems are declared. Each problem is one row of a table in this folder. The row
- * yields the types of its code and facts, its texts in `ls`, the API and the status page, and its entry in
- * docs/reference/. Problems are detected in `shared/core/cluster/problems/`.
+ * The types and helpers with which problems are declared. Each problem has a row in meanings.ts, and one with its texts
+ * in another table of this folder. The latter yields the types of its facts, what `ls`, the API and the status page
+ * show, and its entry in docs/reference/. Problems are detected in `shared/core/cluster/problems/`.
  *
  * The rows are kept apart from the detection because agents and the manual need them, and must not import the
  * coordinator's state machine.
  */
+import { meaningOf, type ProblemCode, type ReceivedCode } from "./meanings.ts";
 import type { MemberName } from "../names.ts";
 
 export type ProblemFacts = Readonly<Record<string, string | number | boolean | null | readonly string[]>>;
@@ -23,7 +24,7 @@ export interface Problem {
   /** The member concerned; null if it is the whole dataservice. */
   member: MemberName | null;
   /** A stable identifier. */
-  code: string;
+  code: ReceivedCode;
   severity: Severity;
   /** What is wrong, as a sentence. */
   detail: string;
@@ -36,8 +37,8 @@ export interface Problem {
 }
 
 /** Whether a problem keeps clients from writing. An older coordinator reports no severity. */
-export function isOutage({ code, severity }: { code: string; severity?: Severity | undefined }): boolean {
-  return severity === "critical" && code !== "writes-lost";
+export function isOutage({ code, severity }: { code: ReceivedCode; severity?: Severity | undefined }): boolean {
+  return severity === "critical" && meaningOf(code).writes !== "continue";
 }
 
 /** A text, with the console commands that it mentions. */
@@ -87,12 +88,20 @@ export function defineRows<F extends ProblemFacts>(example: F) {
 }
 
 /** Builds the problem for a row of a table. The fact `member` says which member it concerns. */
-export function buildProblem<Code extends string, F extends ProblemFacts>(
+export function buildProblem<Code extends ProblemCode, F extends ProblemFacts>(
   table: Readonly<Record<NoInfer<Code>, ProblemRow<NoInfer<F>>>>,
   code: Code,
   facts: F,
 ): Problem {
-  const row = table[code];
+  return buildFromRow(table[code], code, facts);
+}
+
+/** For a code that may have no row in any table, because a later release has sent or stored it. */
+export function buildFromRow<F extends ProblemFacts>(
+  row: ProblemRow<NoInfer<F>>,
+  code: ReceivedCode,
+  facts: F,
+): Problem {
   const { text, commands } = toRemedy(row.remedy?.(facts) ?? "");
   const member = typeof facts["member"] === "string" ? facts["member"] : null;
   const severity = typeof row.severity === "string" ? row.severity : row.severity(facts);

@@ -355,9 +355,9 @@ export class Server {
   }
 
   #troubles(): ProblemReport[] {
-    const paused = this.#heldReplay?.isPaused ? [{ code: "replay-paused", detail: "" }] : [];
+    const paused = this.#heldReplay?.isPaused ? [{ code: "replay-paused" as const, detail: "" }] : [];
     const isPrimary = this.process.kind === "running" && !this.process.inRecovery;
-    const full = this.#fullSinceMs === null ? [] : [{ code: "disk-full", detail: "" }];
+    const full = this.#fullSinceMs === null ? [] : [{ code: "disk-full" as const, detail: "" }];
     return [
       ...(this.refusal ? [this.refusal] : []),
       ...paused,

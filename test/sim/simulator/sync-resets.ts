@@ -11,7 +11,7 @@ export interface SyncReset {
   isSeen: boolean;
 }
 
-const CODE = "standby-names";
+const CODE = "standby-names-changed";
 
 export class SyncResets {
   /** The reset that is in force. */

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { parseRemedy } from "./remedy.ts";
 
 function parse(remedy: string, commands: string[] = [], mayForce = false) {
-  return parseRemedy({ member: "db2", code: "any", detail: "", remedy, commands }, { mayForce });
+  return parseRemedy({ member: "db2", code: "(unknown)", detail: "", remedy, commands }, { mayForce });
 }
 
 test("the operator types the first sentence's commands, and not the alternatives", () => {

@@ -46,7 +46,7 @@ it("is what the durability is being changed to, until that is done", () => {
 });
 
 describe("what is wrong", () => {
-  const wrong = { member: "db1", code: "dataserver-stopped", detail: "The server of db1 is stopped." };
+  const wrong = { member: "db1", code: "dataserver-stopped" as const, detail: "The server of db1 is stopped." };
 
   it("stands in a sentence each, with what to type below it", () => {
     const problems = [

@@ -4,6 +4,7 @@
  * Spec: STATE-6
  */
 import { afterEach, expect, test, vi } from "vitest";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { listProblems } from "#shared/core/cluster/problems.ts";
@@ -122,7 +123,7 @@ const policy = (cluster: Cluster, to: "manual" | "maintenance") => {
   ask(cluster, { kind: "set-policy", policy: to });
   live(cluster, 2_000);
 };
-const trouble = (cluster: Cluster, host: string, code: string | null, detail = "") =>
+const trouble = (cluster: Cluster, host: string, code: ProblemCode | null, detail = "") =>
   say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail }] } } });
 
 /** The host's server has written `bytes` that nobody has received, and dies. The failover does not try to save them. */
@@ -663,7 +664,7 @@ const CASES: Case[] = [
       policy(cluster, "manual");
       killServer(cluster, "db3");
       const logStart = "0/9000000";
-      const troubles = [{ code: "slot-let-go", detail: "" }];
+      const troubles = [{ code: "slot-let-go" as const, detail: "" }];
       say(cluster, "db1", {
         server: { position: position("0/A000000"), health: { ...UNKNOWN_HEALTH, logStart, troubles } },
       });

@@ -72,7 +72,7 @@ describe("ls", () => {
   });
 
   it("shows one member, and what is wrong with it and with the dataservice", async () => {
-    const wrong = { code: "x", remedy: "" };
+    const wrong = { code: "(unknown)" as const, remedy: "" };
     api.status.problems = [
       { ...wrong, member: null, detail: "Of all." },
       { ...wrong, member: "db1", detail: "Of db1." },
@@ -803,7 +803,12 @@ describe.skipIf(oldNode === undefined)("under an old Node", () => {
 });
 
 describe("why and validate", () => {
-  const FINDING = { member: "db3", code: "silent", detail: "db3 is not reporting.", remedy: "Start its agent." };
+  const FINDING = {
+    member: "db3",
+    code: "agent-silent" as const,
+    detail: "db3 is not reporting.",
+    remedy: "Start its agent.",
+  };
   const READINESS: Readiness = {
     dataservice: "alpha",
     ready: true,

@@ -69,7 +69,7 @@ test("a removed standby says that it is one, and blames no agent that still poll
 
 test("`validate` does not promise a takeover while a host does not reach the standby", () => {
   const ready = { ...evaluateReadiness(paired().state), findings: [], warnings: [] };
-  const warning = { member: "db2", code: "host-check", check: STANDBY_CHECK, detail: "refused", remedy: "" };
+  const warning = { member: "db2", code: "host-check" as const, check: STANDBY_CHECK, detail: "refused", remedy: "" };
   expect(renderReadiness(ready, 80)).toContain("takes over.\nIf the coordinator fails");
   expect(renderReadiness({ ...ready, warnings: [warning] }, 80)).not.toContain("If the coordinator fails");
 });

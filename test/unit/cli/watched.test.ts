@@ -23,7 +23,9 @@ it("`ls` names no policy, and says beside whom it watches", () => {
 
 it("the page is never green", () => {
   expect(computeWriteVerdict(WATCHED)).toEqual({ tone: "busy", headline: "Only watching: db1 is the primary" });
-  const problems = [{ member: null, code: "several-writable", severity: "critical" as const, detail: "", remedy: "" }];
+  const problems = [
+    { member: null, code: "several-writable" as const, severity: "critical" as const, detail: "", remedy: "" },
+  ];
   expect(
     computeWriteVerdict({ ...WATCHED, primary: null, problems, watch: { ...WATCH, writable: ["db1", "db2"] } }),
   ).toEqual({

@@ -1,5 +1,6 @@
 /** Members with known defects: who is elected, which switch is refused, and where readers go. */
 import { describe, expect, test } from "vitest";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import { profileOrder } from "#shared/core/cluster/profiles.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
@@ -22,7 +23,11 @@ import { endOf, listen, reasonsOf } from "./listening.ts";
 import { killServer, live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
 import { nameSites } from "./placed.ts";
 
-const trouble = (code: string, ...names: string[]): ProblemReport => ({ code, detail: "1062 Duplicate entry", names });
+const trouble = (code: ProblemCode, ...names: string[]): ProblemReport => ({
+  code,
+  detail: "1062 Duplicate entry",
+  names,
+});
 const EXPIRED = trouble("certificate-ends", "expired");
 const STOPPED_AT_ERROR = trouble("replay-failed");
 const MISMATCH: IndexCollation = { database: "shop", collation: "", locale: "en_US", built: "2.27", actual: "2.36" };

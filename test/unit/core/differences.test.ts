@@ -124,7 +124,7 @@ describe("a difference", () => {
 
   test("from `rex config` is a problem although all members are alike, unless it is allowed", () => {
     const cluster = compared();
-    const troubles = [{ code: "config-overridden", detail: "work_mem", names: ["work_mem"] }];
+    const troubles = [{ code: "config-overridden" as const, detail: "work_mem", names: ["work_mem"] }];
     for (const host of MEMBERS) say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
     live(cluster, 50);
     const listed = () =>
@@ -145,7 +145,7 @@ describe("a difference", () => {
 
   test("is none while the setting awaits a restart, or the agents hash with different keys", () => {
     const cluster = compared({ db2: ABROAD, db3: { ...ABROAD, key: "another" } });
-    const troubles = [{ code: "restart-pending", detail: "TimeZone", names: ["TimeZone"] }];
+    const troubles = [{ code: "restart-pending" as const, detail: "TimeZone", names: ["TimeZone"] }];
     say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
     answer(cluster, { db2: ABROAD, db3: { ...ABROAD, key: "another" } });
     expect(said(cluster)).toEqual(NOTHING);
@@ -223,7 +223,9 @@ describe("a switch", () => {
   test("continues if the primary only awaits its restart for the same setting, as at the end of a rolling one", () => {
     const servers = { db1: having({ skip_name_resolve: "OFF" }), db2: having({ skip_name_resolve: "ON" }) };
     const awaiting = (host: string) => (cluster: Cluster) => {
-      const troubles = [{ code: "restart-pending", detail: "skip_name_resolve", names: ["skip_name_resolve"] }];
+      const troubles = [
+        { code: "restart-pending" as const, detail: "skip_name_resolve", names: ["skip_name_resolve"] },
+      ];
       say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
       toDb2(cluster);
     };

@@ -8,7 +8,11 @@ import { endOf, listen } from "./listening.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf } from "./living.ts";
 import { round, synchronous } from "./synchronous.ts";
 
-const FULL = { ...UNKNOWN_HEALTH, wasDiskFull: true, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+const FULL = {
+  ...UNKNOWN_HEALTH,
+  wasDiskFull: true,
+  troubles: [{ code: "disk-full" as const, detail: "/var/lib/mysql" }],
+};
 const FREED = { ...UNKNOWN_HEALTH, wasDiskFull: true };
 
 test("a server that did not start on a full disk is started as soon as there is room", () => {

@@ -19,7 +19,11 @@ function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport
   const cluster = runningCluster();
   for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
   const { position } = serverOf(cluster, "db2");
-  const health = { ...UNKNOWN_HEALTH, errant, troubles: [{ code: "replay-failed", detail: "1950 out of order" }] };
+  const health = {
+    ...UNKNOWN_HEALTH,
+    errant,
+    troubles: [{ code: "replay-failed" as const, detail: "1950 out of order" }],
+  };
   say(cluster, "db2", {
     server: { position: position && { ...position, own: "0-2-11" }, receiver: { state: "none" }, health, ...more },
   });
@@ -73,7 +77,7 @@ test("no problem of a member that can be repaired asks for a copy", () => {
 });
 
 test("a member that lacks rows of a MEMORY table is promised no repair, and is told what works", () => {
-  const troubles = [{ code: "replay-failed", detail: "1032 Can't find record", names: ["app.cache"] }];
+  const troubles = [{ code: "replay-failed" as const, detail: "1032 Can't find record", names: ["app.cache"] }];
   const { state } = withErrant(FLUSHED, { health: { ...UNKNOWN_HEALTH, errant: FLUSHED, troubles } });
   expect(listProblems(state)).toMatchObject([
     {

@@ -6,7 +6,10 @@ import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders
 import { killServer, live, say } from "./living.ts";
 import { synchronous } from "./synchronous.ts";
 
-const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+const health = {
+  ...UNKNOWN_HEALTH,
+  troubles: [{ code: "several-domains" as const, detail: "it has GTID domains 0 and 7" }],
+};
 
 function write(cluster: Cluster): Cluster {
   live(cluster, 2_000);
@@ -45,7 +48,7 @@ describe.each([
 
 test("a switch passes over a replica with a domain of its own, and is refused if it names that one", () => {
   const cluster = runningCluster();
-  const trouble = { code: "gtid-domain-id", detail: "gtid_domain_id is 2", remedy: "Set it to 0." };
+  const trouble = { code: "gtid-domain-id" as const, detail: "gtid_domain_id is 2", remedy: "Set it to 0." };
   say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, troubles: [trouble] } } });
   live(cluster, 2_000);
   expect(JSON.stringify(ask(cluster, { kind: "switch", to: "db2" }).answer)).toContain("is 2. Set it to 0.");

@@ -182,7 +182,7 @@ describe("readiness", () => {
 
   test("does not repeat a problem, nor what both ends of a connection find", () => {
     const it = new Checked();
-    const troubles = [{ code: "login-refused", detail: "no entry" }];
+    const troubles = [{ code: "login-refused" as const, detail: "no entry" }];
     it.change("db2", (poll) => ({
       ...poll,
       server: { ...poll.server!, health: { ...poll.server!.health, troubles } },
@@ -202,7 +202,7 @@ describe("readiness", () => {
 
   test("knows a repetition by its code, whatever the line is called", () => {
     const it = new Checked();
-    const troubles = [{ code: "fsync-off", detail: "fsync is off" }];
+    const troubles = [{ code: "fsync-off" as const, detail: "fsync is off" }];
     it.change("db2", (poll) => ({
       ...poll,
       server: { ...poll.server!, health: { ...poll.server!.health, troubles } },

@@ -131,7 +131,7 @@ describe("of a primary", () => {
     const cluster = healthy();
     const health = {
       ...UNKNOWN_HEALTH,
-      troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 5" }],
+      troubles: [{ code: "several-domains" as const, detail: "it has GTID domains 0 and 5" }],
     };
     const toldWith = (receiver: MemberServerReport["receiver"]) => {
       poll(cluster, "db2", { server: { position: null, health, receiver } });
@@ -265,7 +265,7 @@ describe("of a member", () => {
     cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts: Object.fromEntries(hosts) } };
     expect(first(cluster).remedy).toContain('has rebuild = "clone".');
     expect(first(cluster).remedy).not.toContain("rewind");
-    const full = { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+    const full = { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full" as const, detail: "/var/lib/mysql" }] };
     say(cluster, "db2", { server: { engine: "mariadb", health: full } });
     live(cluster, 100);
     const said = listProblems(cluster.state).find(({ code }) => code === "disk-full");
@@ -275,8 +275,8 @@ describe("of a member", () => {
   test("what its agent found is told in words that are known, else in the agent's own", () => {
     const cluster = healthy();
     const troubles = [
-      { code: "login-refused", detail: "no pg_hba.conf entry" },
-      { code: "constructor", detail: "of a later version" },
+      { code: "login-refused" as const, detail: "no pg_hba.conf entry" },
+      { code: "constructor" as "(unknown)", detail: "of a later version" },
     ];
     find(cluster, "db2", { troubles });
     expect(listProblems(cluster.state)).toMatchObject([
@@ -362,7 +362,7 @@ test.each([
   ["replay-paused", "pg_wal_replay_pause() was called", []],
   ["slot-holds-log", "physical slot b holds back 7 MiB of the log: SELECT pg_drop_replication_slot('b')", ["b"]],
   ["own-standby-names", '"db2", *', ["db2", "*"]],
-])("the facts of an older agent's %s are read from its sentence", (code, detail, names) => {
+] as const)("the facts of an older agent's %s are read from its sentence", (code, detail, names) => {
   expect(withNames({ code, detail }).names).toEqual(names);
   expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
 });

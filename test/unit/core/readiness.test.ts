@@ -1,5 +1,6 @@
 /** What operators are told of a failover that has not happened. Spec: STATE-7 */
 import { describe, expect, test } from "vitest";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { changeHosts } from "#shared/core/cluster/hosts.ts";
 import { newContext } from "#shared/core/cluster/context.ts";
 import { evaluateReadiness, type ReadinessView } from "#shared/core/cluster/readiness.ts";
@@ -178,12 +179,12 @@ describe("a risk", () => {
 
   test("is a replica with much to apply; a paused one is a problem already", () => {
     const cluster = healthy();
-    const late = (troubles: { code: string; detail: string }[]) =>
+    const late = (troubles: { code: ProblemCode; detail: string }[]) =>
       nextPoll(cluster, "db2", { server: { applied: 1, health: { ...UNKNOWN_HEALTH, troubles } } });
     send(cluster, { kind: "poll", poll: late([]) });
     expect(readiness(cluster).findings).toMatchObject([{ code: "replay-late", member: "db2" }]);
     pass(cluster, 10);
-    const again = late([{ code: "replay-paused", detail: "pg_wal_replay_pause() was called" }]);
+    const again = late([{ code: "replay-paused" as const, detail: "pg_wal_replay_pause() was called" }]);
     send(cluster, { kind: "poll", poll: { ...again, seq: again.seq + 1 } });
     expect(readiness(cluster).findings).toMatchObject([{ code: "replay-paused", member: "db2" }]);
   });

@@ -1,12 +1,13 @@
 /** A primary that runs and refuses writes is an outage, and no reason for a failover. */
 import { expect, test } from "vitest";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { type Cluster, runningCluster } from "./builders.ts";
 import { live, say } from "./living.ts";
 
-function reporting(code: string, names: string[]): Cluster {
+function reporting(code: ProblemCode, names: string[]): Cluster {
   const cluster = runningCluster();
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "", names }] } } });
   live(cluster, 30_000);

@@ -21,7 +21,7 @@ test.each([
 
 test("a gap that samples have shown is a problem until a good backup begins after it was found", () => {
   const cluster = runningCluster();
-  const troubles = [{ code: "archive-lacks-wal", detail: "000000010000000000000007", names: ["5000"] }];
+  const troubles = [{ code: "archive-lacks-wal" as const, detail: "000000010000000000000007", names: ["5000"] }];
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
   live(cluster, 1_000);
   const isListedAfter = (state: "done" | "failed", startedWallMs: number) => {

@@ -230,7 +230,7 @@ describe("a loss of the primary", () => {
 
   test("a stop that ends without a shutdown checkpoint is a failure, although it began like a planned one", () => {
     const cluster = watchedCluster();
-    const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping", detail: "" }] };
+    const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping" as const, detail: "" }] };
     poll(cluster, "db1", { server: { report: { state: "starting" }, health } });
     const steps = [poll(cluster, "db1", { server: { report: STOPPED, health: UNKNOWN_HEALTH } })];
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)));

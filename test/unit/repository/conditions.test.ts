@@ -1,6 +1,7 @@
 /** docs/reference/conditions.md lists each engine's conditions as the code has them. `npm run docs` rewrites it. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
+import { MEANINGS } from "#shared/domain/problems/meanings.ts";
 import type { Condition } from "../../../agent/engine/conditions.ts";
 import { MARIADB_CONDITIONS } from "../../../agent/engine/mariadb/conditions.ts";
 import { MYSQL_CONDITIONS } from "../../../agent/engine/mysql/conditions.ts";
@@ -29,6 +30,11 @@ function bodyOf(rows: Rows, shown: Set<string>): string {
   for (const line of lines) shown.add(line);
   return lines.join("") + (repeated.length === 0 ? "" : `| ${repeated.join(", ")} | As in the table above. | | |\n`);
 }
+
+test("each condition has a row in the table of problems", () => {
+  const rows = Object.values(TABLES).flatMap(({ everyProbe, periodic }) => [...everyProbe, ...periodic]);
+  expect(rows.map(({ code }) => code).filter((code) => !Object.hasOwn(MEANINGS, code))).toEqual([]);
+});
 
 test("the page has the rows of the code", async () => {
   let page = readFileSync(PAGE, "utf8");

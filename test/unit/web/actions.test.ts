@@ -1,5 +1,6 @@
 /** What the page offers: each command as the console types it, and none that forces anything. */
 import { describe, expect, it } from "vitest";
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { buildProblem } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "#shared/domain/problems/members.ts";
 import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
@@ -65,7 +66,7 @@ describe("the page offers", () => {
   });
 });
 
-const problem = (code: string, member: string | null = null) => ({ code, member, detail: "", remedy: "" });
+const problem = (code: ProblemCode, member: string | null = null) => ({ code, member, detail: "", remedy: "" });
 
 describe("the first line of the page", () => {
   it.each<[string, string, Partial<Status>]>([

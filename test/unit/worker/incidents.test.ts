@@ -231,7 +231,7 @@ it("an outage that began while the coordinator was away counts from the last wri
 it("a primary that refuses all writes is an incident for as long as it does", async ({ service }) => {
   await rest(service, 2);
   const { server } = service.members.db1;
-  const troubles = [{ code: "wraparound", detail: "database app", names: ["transaction"] }];
+  const troubles = [{ code: "wraparound" as const, detail: "database app", names: ["transaction"] }];
   server.health = { ...UNKNOWN_HEALTH, troubles };
   await write(service, 6);
   expect(await report(1)).toMatchObject({
@@ -259,7 +259,7 @@ it("a doubt is withdrawn although its member has an earlier loss", async ({ serv
 });
 
 it("a failover to a replica with replication filters does not say that nothing was lost", async ({ service }) => {
-  const troubles = [{ code: "replication-filters", detail: "replicate_ignore_table" }];
+  const troubles = [{ code: "replication-filters" as const, detail: "replicate_ignore_table" }];
   for (const { server } of [service.members.db2, service.members.db3]) server.health = { ...UNKNOWN_HEALTH, troubles };
   await rest(service, 2);
   killPrimary(service);

@@ -94,7 +94,7 @@ it("an outage that the primary could not report at once counts from its previous
 
 it("refused writes count from the last poll that did not show them", async () => {
   const pair = await foundPair();
-  const troubles = [{ code: "wraparound", detail: "database app", names: ["transaction"] }];
+  const troubles = [{ code: "wraparound" as const, detail: "database app", names: ["transaction"] }];
   const refusedMs = Date.now();
   pair.members.db1.server.health = { ...UNKNOWN_HEALTH, troubles };
   await rest(pair, 1);

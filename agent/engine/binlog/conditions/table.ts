@@ -2,6 +2,7 @@
  * The conditions that MariaDB and MySQL share, and the types of their inputs and repair actions. A condition is a
  * requirement on the server that the agent checks continuously, and restores if it can.
  */
+import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row } from "../connection/connection.ts";
@@ -65,7 +66,8 @@ export interface ConditionSet extends ConditionTable<ProbeSample, PeriodicSample
 export function watchedSettings(engine: BinlogEngine): { rows: PeriodicCondition[]; variables: string[] } {
   const watched = listRequiredSettings(engine).filter(({ guarantees }) => guarantees);
   const rows = watched.map(({ name, wanted, harm, guarantees = [], remedy }): PeriodicCondition => ({
-    code: name.replaceAll("_", "-"),
+    // A test checks that each of these has a meaning.
+    code: name.replaceAll("_", "-") as ProblemCode,
     line: name,
     guarantees,
     must: `\`${name}\` is ${wanted}. Otherwise ${harm}.`,

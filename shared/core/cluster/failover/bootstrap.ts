@@ -4,6 +4,7 @@
  * restored. Only the named primary may be writable. If it is still read-only, it must have all the log that the others
  * have. Until the bootstrap, agents only observe their servers.
  */
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
 import type { BootstrapFacts } from "../../../domain/problems/dataservice.ts";
@@ -98,7 +99,7 @@ export function bootstrapFacts(
   const withoutPosition = members.flatMap((member) => {
     const server = state.live.hosts[member]?.poll.server;
     if (!server || server.position || !isFresh(state, member)) return [];
-    const cause = server.health.troubles.find(({ code }) => WITHOUT_POSITION.has(code));
+    const cause = server.health.troubles.find((report) => hasTrait(report, "no-position"));
     return cause ? { member, said: cause.detail } : [];
   });
   return {
@@ -112,15 +113,6 @@ export function bootstrapFacts(
     }),
   };
 }
-
-/** With these problems an agent reports, but cannot give its server's position. */
-const WITHOUT_POSITION: ReadonlySet<string> = new Set([
-  "several-domains",
-  "log-incomplete",
-  "log-stopped",
-  "named-connection",
-  "no-service-table",
-]);
 
 /** Whether the member has polled recently. An old report does not show which server is writable now. Spec: FOUND-2 */
 function isFresh(state: ClusterState, name: MemberName): boolean {

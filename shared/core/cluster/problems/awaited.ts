@@ -1,4 +1,5 @@
 /** Says what the coordinator waits for while there is no working primary, and for how much longer. Spec: PROBLEM-7 */
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
@@ -118,14 +119,6 @@ function describeMissing(state: ClusterState, phase: PhaseOf<"collecting" | "vac
   return eligible.length === 0 ? "a member that can take over" : null;
 }
 
-/** In AUTOMATIC these outages end when a member returns that has enough log. */
-const ENDED_BY_RETURN = new Set([
-  "no-candidate-in-site",
-  "loss-not-accepted",
-  "loss-exceeds-limit",
-  "promotion-failed",
-]);
-
 function waitWithoutPrimary(state: ClusterState, phase: PhaseOf<"vacant">): Wait | null {
   const { durable, live } = state;
   const { code } = phase;
@@ -138,7 +131,7 @@ function waitWithoutPrimary(state: ClusterState, phase: PhaseOf<"vacant">): Wait
   }
   const blocked = code === "promotion-failed" ? findBlockedWinner(state, phase) : null;
   if (blocked?.retryInMs) return { what: `the next attempt with ${blocked.member}`, leftMs: blocked.retryInMs };
-  if (ENDED_BY_RETURN.has(code)) return { what: "a member that can take over", leftMs: null };
+  if (hasTrait({ code }, "ends-by-return")) return { what: "a member that can take over", leftMs: null };
   const what = code === "no-candidate" || code === "read-quorum-missing" ? describeMissing(state, phase) : null;
   return { what: what ?? "an operator's decision", leftMs: null };
 }

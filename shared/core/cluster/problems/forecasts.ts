@@ -2,15 +2,14 @@
  * Turns what would block a failover into problems. It also decides which of these risks are worth listing, because no
  * current problem explains them already. Spec: PROBLEM-5
  */
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
-import { REFUSAL_PROBLEMS } from "../../../domain/problems/members.ts";
 import { activePrimary } from "../datasources.ts";
 import { buildForecast, computeOutlook } from "../outlook.ts";
 import { mayWin } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
-import { OUT_OF_SERVICE_CODES } from "./raised.ts";
 
 /**
  * Returns the first thing that would block a failover, and also the policy if it is not AUTOMATIC. Returns nothing
@@ -25,21 +24,6 @@ export function listForecasts(state: ClusterState): Problem[] {
   return isPolicyAlsoBlocking ? [obstacle, buildForecast(state, primary, "not-automatic")] : [obstacle];
 }
 
-/** The codes of problems that keep a member from taking over, or make it lag. */
-const CANDIDATE_PROBLEMS: ReadonlySet<string> = new Set([
-  ...OUT_OF_SERVICE_CODES,
-  ...Object.keys(REFUSAL_PROBLEMS),
-  "token-revoked",
-  "unreachable",
-  "login-refused",
-  "question-refused",
-  "no-connection-free",
-  "disk-full",
-  "several-domains",
-  "primary-not-sending",
-  "unlogged-transactions",
-]);
-
 /**
  * Whether a risk to a future failover is only a consequence of one of the current `problems`. Problems of severity
  * `info`, such as an operator's shun, do not count: they alert nobody, so they must not hide a risk. Spec: PROBLEM-5
@@ -52,7 +36,7 @@ export function isRiskExplained(state: ClusterState, risk: Problem, problems: re
   return problems.some(
     (problem) =>
       problem.severity !== "info" &&
-      CANDIDATE_PROBLEMS.has(problem.code) &&
+      hasTrait(problem, "out-of-service", "unfit") &&
       listNamedMembers(problem).some((name) => affected.includes(name)),
   );
 }

@@ -3,10 +3,10 @@
  * once it has lasted long enough. Problems with the same cause share an entry, so that only one of them is raised at a
  * time. No decision about the cluster depends on this. Spec: PROBLEM-1, PROBLEM-2
  */
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { FAILOVER_FORECASTS } from "../../../domain/problems/dataservice.ts";
 import { isOutage, type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
-import { STATE_PROBLEMS } from "../../../domain/problems/members.ts";
 import { isReporting, activePrimary } from "../datasources.ts";
 import { recentMs } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
@@ -89,40 +89,13 @@ export interface RaisedProblems {
 
 export const NONE_RAISED: RaisedProblems = { reviewedWallMs: 0, entries: {} };
 
-/** The ways in which a member is out of service, or does not replicate. */
-export const OUT_OF_SERVICE_CODES: ReadonlySet<string> = new Set([
-  ...Object.keys(STATE_PROBLEMS),
-  "agent-silent",
-  "no-answer",
-  "stopped-by-host",
-  "server-stopping",
-  "start-failed",
-  "hot-standby-off",
-  "provisioning",
-  "not-streaming",
-  "replay-paused",
-  "replay-failed",
-  "replica-behind",
-  "replicator-offline",
-  "errant-transactions",
-  "watched-silent",
-  "watched-server-down",
-  "watched-not-replicating",
-]);
-
-/**
- * The codes of problems that are computed from the reports of the member's agent, and so cannot be seen while it is
- * silent. The same holds for every problem with an `advice` fact.
- */
-const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late", "archive-unavailable"]);
-
 function computeCause(problem: Problem): string {
   const { code, member, facts } = problem;
   if (isOutage(problem)) return OUTAGE;
   // All reasons why a failover would be blocked share one cause, because only the first of them is known at any time. A
   // policy other than AUTOMATIC is the exception, and is a cause of its own.
   if (Object.hasOwn(FAILOVER_FORECASTS, code) && code !== "not-automatic") return "takeover";
-  if (member !== null && OUT_OF_SERVICE_CODES.has(code)) return `member/${member}`;
+  if (member !== null && hasTrait(problem, "out-of-service")) return `member/${member}`;
   const subject = facts["check"] ?? member ?? facts["host"];
   return typeof subject === "string" ? `${code}/${subject}` : code;
 }
@@ -205,7 +178,7 @@ function reviewPresent(review: Review, entry: CauseEntry, worst: Problem, all: r
   const details: RaiseDetails = {
     version: computeVersion(worst),
     epoch: openedEpoch(review.state),
-    isReported: "advice" in facts || MEASURED.has(code),
+    isReported: "advice" in facts || hasTrait({ code }, "measured"),
     ...(checked && { checked }),
   };
   return { raised: { ...problem, ...details }, waitingMs: null, goneMs: null };

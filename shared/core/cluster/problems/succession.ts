@@ -1,7 +1,7 @@
 /** Detects that there is no primary, or that it is being replaced. */
 import type { MemberName } from "../../../domain/names.ts";
 import { recordsEnd, getLogUnit } from "../../../domain/position.ts";
-import { type Problem, type ProblemFacts, buildProblem } from "../../../domain/problems/declare.ts";
+import { type Problem, type ProblemFacts, buildFromRow, buildProblem } from "../../../domain/problems/declare.ts";
 import {
   type BacklogFacts,
   describeWait,
@@ -166,9 +166,9 @@ function outageProblem(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   const { code, deposed, cause, welcomed } = phase;
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = getLossLimit(settings, getMemberEngine(state, deposed));
   // A later release may have stored a code that this one does not know.
-  const rows = Object.hasOwn(OUTAGE_PROBLEMS, code) ? OUTAGE_PROBLEMS : { [code]: unknownOutageRow(code) };
+  const row = Object.hasOwn(OUTAGE_PROBLEMS, code) ? OUTAGE_PROBLEMS[code] : unknownOutageRow(code);
   const best = chooseMostAdvanced(buildCandidates(state, eligibleMembers(state, phase), null));
-  return buildProblem(rows, code as string, {
+  return buildFromRow(row, code, {
     dataservice,
     deposed,
     cause,

@@ -1,4 +1,5 @@
 /** The problems of a watched dataservice, and the `watch` field of its status. Spec: TRIAL-2 */
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { WATCH_ONLY_REMEDY } from "../../../domain/problems/watch.ts";
@@ -11,23 +12,11 @@ import { unreachableProblem } from "./access.ts";
 import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";
 
-/**
- * Server problems with these codes are not shown for a watched dataservice. The other manager sets its own synchronous
- * standbys, and `observedProblems` covers the rest.
- */
-const LEFT_OUT: ReadonlySet<string> = new Set([
-  "own-standby-names",
-  "own-semi-sync",
-  "server-id-reset",
-  "not-streaming",
-  "server-stopping",
-]);
-
 export function watchedProblems(state: ClusterState): Problem[] {
   const asManaged = asIfManaged(state);
   const reported = Object.values(asManaged.durable.members).flatMap((record) =>
     [
-      serverProblems(asManaged, record.name).filter(({ code }) => !LEFT_OUT.has(code)),
+      serverProblems(asManaged, record.name).filter((problem) => !hasTrait(problem, "unwatched")),
       unreachableProblem(asManaged, record.name),
       record.state === "online" ? behindProblem(asManaged, record) : null,
     ].flat(),

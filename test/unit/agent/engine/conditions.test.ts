@@ -17,14 +17,14 @@ interface Values {
 }
 
 const OWN: Condition<Values, () => Promise<void>> = {
-  code: "own",
+  code: "standby-names-changed",
   guarantees: ["G6"],
   must: "own is on",
   evaluate: ({ own }) => (own === "on" ? null : { found: `own is ${own}`, remedy: "set own" }),
   restore: (restore) => restore(),
 };
 const THEIRS: Condition<Values, unknown> = {
-  code: "theirs",
+  code: "fsync-off",
   guarantees: ["G2"],
   must: "theirs is on",
   evaluate: ({ theirs }) =>
@@ -68,9 +68,9 @@ test("what is the agent's own is a trouble until it is seen restored, and then a
   expect(await after(1_000)).toEqual(UNKNOWN_HEALTH);
   values.own = "off";
   expect((await after(500)).troubles).toEqual([
-    { code: "own", detail: "own is off", remedy: "set own", breaks: ["G6"] },
+    { code: "standby-names-changed", detail: "own is off", remedy: "set own", breaks: ["G6"] },
   ]);
-  const repairs = [{ seq: 1, code: "own", detail: "own is off", breaks: ["G6"], gapMs: 700 }];
+  const repairs = [{ seq: 1, code: "standby-names-changed", detail: "own is off", breaks: ["G6"], gapMs: 700 }];
   expect(await after(200)).toMatchObject({ troubles: [], repairs });
 });
 
@@ -93,7 +93,7 @@ test("a survey is made every few seconds, and what it finds stands until the nex
   values.theirs = "off";
   await after(100);
   values.theirs = "on";
-  expect((await after(4_000)).troubles).toMatchObject([{ code: "theirs", breaks: ["G2"] }]);
+  expect((await after(4_000)).troubles).toMatchObject([{ code: "fsync-off", breaks: ["G2"] }]);
   await after(1_000);
   expect(await after(100)).toEqual(UNKNOWN_HEALTH);
   expect(survey).toHaveBeenCalledTimes(2);
@@ -112,7 +112,7 @@ test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task
   expect((await after(1_000)).troubles).toEqual([]);
   agent.duringProbe = () => {};
   agent.orders = { ...PRIMARY, isMaintenance: true };
-  expect((await after(1_000)).troubles).toMatchObject([{ code: "own" }]);
+  expect((await after(1_000)).troubles).toMatchObject([{ code: "standby-names-changed" }]);
   expect(restore).not.toHaveBeenCalled();
 });
 

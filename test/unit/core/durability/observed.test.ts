@@ -48,7 +48,7 @@ function statusNow({ state }: Cluster) {
 test.each([
   ["unacknowledged-commits", "sync"],
   [LOCAL.code, "async"],
-])("a change to synchronous that meets %s for a while ends as %s", (code, durability) => {
+] as const)("a change to synchronous that meets %s for a while ends as %s", (code, durability) => {
   const cluster = runningCluster();
   round(cluster);
   ask(cluster, ONE);

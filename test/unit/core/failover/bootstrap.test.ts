@@ -30,7 +30,7 @@ function withNames(detail: string): ServerHealth {
 const VARIABLE = "rpl_semi_sync_source_enabled";
 const SEMI_SYNC = {
   ...UNKNOWN_HEALTH,
-  troubles: [{ code: "own-semi-sync", detail: `${VARIABLE} is 1`, names: [VARIABLE, "2"] }],
+  troubles: [{ code: "own-semi-sync" as const, detail: `${VARIABLE} is 1`, names: [VARIABLE, "2"] }],
 };
 
 /** Everybody reports, in good order but for what is patched; the first primary serves. */
@@ -78,7 +78,10 @@ test("the servers' own durability is named, and the dataservice can be given it"
 });
 
 test("a member that reports without a position is not called silent", () => {
-  const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+  const health = {
+    ...UNKNOWN_HEALTH,
+    troubles: [{ code: "several-domains" as const, detail: "it has GTID domains 0 and 7" }],
+  };
   const [problem] = buildStatus(reported({ db2: { server: { position: null, health } } }).state, "").problems;
   expect(problem).toMatchObject({ detail: expect.stringContaining("db2 has no position (it has GTID"), remedy: "" });
 });
@@ -173,7 +176,7 @@ describe("a dataservice is not bootstrapped", () => {
   });
 
   test("with a primary whose writes would be taken for a replica's, until it is read-only and is promoted", () => {
-    const troubles = [{ code: "server-id-reset", detail: "it writes under server_id 1" }];
+    const troubles = [{ code: "server-id-reset" as const, detail: "it writes under server_id 1" }];
     const cluster = createdCluster();
     const heard = listen(cluster);
     for (const host of REPLICAS) poll(cluster, host);

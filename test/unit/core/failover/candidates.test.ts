@@ -208,7 +208,7 @@ test.each([
     "is paused",
     {
       health: {
-        troubles: [{ code: "replay-paused", detail: "" }],
+        troubles: [{ code: "replay-paused" as const, detail: "" }],
         commitWaitMs: null,
         logStart: null,
         paddingBytes: 0,

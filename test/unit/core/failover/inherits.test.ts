@@ -85,7 +85,9 @@ describe("the next epoch inherits sessions", () => {
 
   test("until the old primary reports that commits did not wait", () => {
     const cluster = failOver(settled(), { isWhole: false });
-    const repairs = [{ seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2" as const], gapMs: 800 }];
+    const repairs = [
+      { seq: 1, code: "standby-names-changed" as const, detail: "", breaks: ["G2" as const], gapMs: 800 },
+    ];
     poll(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, repairs } } });
     expect(inherited(cluster)).toBeUndefined();
   });
@@ -105,7 +107,7 @@ describe("the next epoch inherits no sessions", () => {
     expect(inherited(failOver(runningCluster(), server))).toBeUndefined();
   });
 
-  const filtered = { ...UNKNOWN_HEALTH, troubles: [{ code: "replication-filters", detail: "" }] };
+  const filtered = { ...UNKNOWN_HEALTH, troubles: [{ code: "replication-filters" as const, detail: "" }] };
   test.each<[string, (cluster: Cluster) => void]>([
     ["the election is forced", withPhase({ isForced: true })],
     ["an operator has accepted a loss", withPhase({ mayLose: true })],

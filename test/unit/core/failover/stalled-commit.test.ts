@@ -147,7 +147,7 @@ test("without disk space is succeeded once that has lasted, if the others have s
   expect(causesAfter(runningCluster(), { db2: { troubles: [{ code: "disk-low", detail: "" }] }, db1 })).toEqual([]);
 });
 
-const FULL = { wasDiskFull: true, noSpaceMs: 0, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+const FULL = { wasDiskFull: true, noSpaceMs: 0, troubles: [{ code: "disk-full" as const, detail: "/var/lib/mysql" }] };
 const FREED = { wasDiskFull: true };
 
 // Spec: FENCE-10

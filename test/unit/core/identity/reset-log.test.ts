@@ -9,7 +9,7 @@ import { ask, clocksAt, type Cluster, IN_RECOVERY, MEMBERS, position, runningClu
 import { killServer, live, liveUntil, say, serverOf } from "../living.ts";
 import { finished, give, type Member, memberPhases, viewOf } from "../member-events.ts";
 
-const RESET = { ...UNKNOWN_HEALTH, troubles: [{ code: "log-reset", detail: "it had 0-1-9, and has none" }] };
+const RESET = { ...UNKNOWN_HEALTH, troubles: [{ code: "log-reset" as const, detail: "it had 0-1-9, and has none" }] };
 
 function settle(cluster: Cluster): void {
   liveUntil(cluster, () => cluster.state.durable.operation === null);

@@ -182,7 +182,7 @@ function troublesOf({ state, atMs }: Member) {
 
 describe("a promise that is missing", () => {
   const trouble = {
-    code: "promise-missing",
+    code: "promise-missing" as const,
     detail: "its right to write ended while the coordinator did not answer: no promise of db3",
   };
 
@@ -500,7 +500,10 @@ test("to somebody who never reigned here elects nobody while it runs: a reign ha
 test("that was missing stands in the event log beside the end of the reign", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
-  const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "promise-missing", detail: "db3 has not promised" }] };
+  const health = {
+    ...UNKNOWN_HEALTH,
+    troubles: [{ code: "promise-missing" as const, detail: "db3 has not promised" }],
+  };
   const released = releasedPatch(1);
   poll(cluster, "db1", { ...released, server: { ...released.server, health } });
   expect(reasonsOf(told, "promise-missing")).toMatchObject([

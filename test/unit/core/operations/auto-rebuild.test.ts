@@ -152,7 +152,7 @@ describe("a member", () => {
   test.each([
     ["replay-failed", true],
     ["login-refused", false],
-  ])("that stands still with %s is copied: %s", (code, isCopied) => {
+  ] as const)("that stands still with %s is copied: %s", (code, isCopied) => {
     const cluster = allow(runningCluster());
     const told = listen(cluster);
     const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };

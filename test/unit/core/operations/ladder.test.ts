@@ -7,8 +7,8 @@ import { type Command, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain
 import { ask, type Cluster, MEMBERS, type PollPatch, position, runningCluster } from "../builders.ts";
 import { failing, live, liveUntil, say, serverOf } from "../living.ts";
 
-const DUPLICATE = { code: "replay-failed", detail: "1062 Duplicate entry" };
-const REFUSED = { code: "not-streaming", detail: "1236 Got fatal error", names: [POSITION_REFUSED] };
+const DUPLICATE = { code: "replay-failed" as const, detail: "1062 Duplicate entry" };
+const REFUSED = { code: "not-streaming" as const, detail: "1236 Got fatal error", names: [POSITION_REFUSED] };
 
 function clusterWith(method: RebuildMethod, ...troubles: ProblemReport[]): Cluster {
   const cluster = runningCluster();
@@ -56,8 +56,8 @@ test("a host that forbids clones is not cloned", () => {
 });
 
 test.each([
-  ["a refused login", [{ code: "not-streaming", detail: "1045 Access denied" }]],
-  ["a full disk", [DUPLICATE, { code: "disk-full", detail: "/var/lib/mysql" }]],
+  ["a refused login", [{ code: "not-streaming" as const, detail: "1045 Access denied" }]],
+  ["a full disk", [DUPLICATE, { code: "disk-full" as const, detail: "/var/lib/mysql" }]],
 ])("%s is no reason for a clone", (_, troubles) => {
   expect(recover(clusterWith("clone", ...troubles))).toMatchObject({ commands: ["follow"], state: "failed" });
 });

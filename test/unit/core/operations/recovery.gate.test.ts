@@ -482,7 +482,7 @@ describe("a member is back", () => {
   // Spec: RECOVER-4
   test("and slow, where it streams and its replay is paused: it is said why, and nobody reads there before it is fresh", () => {
     const { writing, told, place } = recovering();
-    const troubles = [{ code: "replay-paused", detail: "pg_wal_replay_pause() was called" }];
+    const troubles = [{ code: "replay-paused" as const, detail: "pg_wal_replay_pause() was called" }];
     const health = { troubles, commitWaitMs: null, logStart: null, paddingBytes: 0 };
     writing.seconds(33, () => ({
       db3: at(writing.ago(-1), place, obeying(writing, { server: { ...streamingPatch("db1").server, health } })),

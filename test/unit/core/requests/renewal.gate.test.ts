@@ -362,7 +362,7 @@ describe("a restart", () => {
     const cluster = healthy();
     const request: OperatorRequest = { kind: "restart", onlyPending: true };
     expect(codeOf(ask(cluster, request).answer)).toBe("wrong-state");
-    const troubles = [{ code: "restart-pending", detail: "shared_buffers" }];
+    const troubles = [{ code: "restart-pending" as const, detail: "shared_buffers" }];
     say(cluster, "db3", { server: { health: { ...serverOf(cluster, "db3").health, troubles } } });
     live(cluster, 1_000);
     expect(listProblems(cluster.state)).toMatchObject([{ member: "db3", code: "restart-pending" }]);
@@ -494,7 +494,12 @@ describe("an upgraded cluster", () => {
     ["cannot tell where", { position: null }],
     [
       "half-done",
-      { health: { ...healthyServer("db1").health, troubles: [{ code: "upgrade-unfinished", detail: "half-done" }] } },
+      {
+        health: {
+          ...healthyServer("db1").health,
+          troubles: [{ code: "upgrade-unfinished" as const, detail: "half-done" }],
+        },
+      },
     ],
   ])("is refused if pg_upgrade has failed, also by a restarted coordinator: %s", (words, server) => {
     const cluster = upgraded(server);
