@@ -69,6 +69,7 @@ type PassThroughMethod =
   | "observe"
   | "fence"
   | "probeUpstream"
+  | "tryLogin"
   | "keepLog"
   | "expectDegrade"
   | "readTail"

@@ -13,6 +13,7 @@ import {
   type LogPoint,
   type SwitchStopOptions,
   type SyncSet,
+  type Upstream,
   MAX_HEALTH_REPORT,
   type ProblemReport,
 } from "#shared/domain/messages.ts";
@@ -20,6 +21,7 @@ import type { Lsn } from "#shared/domain/position.ts";
 import type { Transaction, TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
 import type { GetDesiredState } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
+import type { ReachFinding } from "#shared/domain/reach.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { EngineCheck } from "./requirements.ts";
 import type { RawProfile } from "./raw-profile.ts";
@@ -255,6 +257,11 @@ export interface Engine {
    */
   probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome>;
   /**
+   * Logs in anew, as a replica on another member's server, or with null as the agent on its own, and checks the login's
+   * privileges. It starts no stream, and logs out properly. Never rejects. Spec: REACH-4
+   */
+  tryLogin(server: Upstream | null, deadlineMs: number): Promise<ReachFinding>;
+  /**
    * Rebuilds the data directory from `upstream`, with pg_rewind or the configured clone command. The server's own log
    * beyond `fork` is saved first. Leaves the server stopped, with this host's configuration, and read-only at its next
    * start.
@@ -332,6 +339,16 @@ export function problemReport(code: ServerProblemCode, detail: string, names?: r
     names: names.slice(0, MAX_HEALTH_REPORT.names).map((name) => name.slice(0, MAX_HEALTH_REPORT.name)),
   };
   return { code, detail: detail.slice(0, MAX_HEALTH_REPORT.detail), ...facts };
+}
+
+/** `cause` says whether the fault is in the account, which replicates, or in this one server's login rules. */
+export function refusedStreamReport(
+  { found, remedy = "" }: { found: string; remedy?: string | undefined },
+  cause: "account" | "rule" | "other",
+): ProblemReport {
+  const [detail, advice] = [found, remedy && `${remedy.charAt(0).toUpperCase()}${remedy.slice(1)}`];
+  const { detail: max } = MAX_HEALTH_REPORT;
+  return { code: "replication-refused", detail: detail.slice(0, max), remedy: advice.slice(0, max), names: [cause] };
 }
 
 /** A delayed replica only switches to another upstream after its delay has passed. */

@@ -1,6 +1,7 @@
-/** Checks whether another member's server is reachable at its address. */
+/** Checks whether a member's server is reachable at its address, and accepts a new login. */
 import { connect, isIP } from "node:net";
-import type { Endpoint } from "#shared/domain/messages.ts";
+import type { Endpoint, Upstream } from "#shared/domain/messages.ts";
+import type { ReachFinding } from "#shared/domain/reach.ts";
 import { shellQuote } from "../os/shell-words.ts";
 import type { Engine } from "./engine.ts";
 
@@ -11,11 +12,14 @@ const TIMEOUT_MS = 2_000;
 
 /**
  * Tries a login first, because MariaDB and MySQL block a host that keeps connecting without logging in. Then tries a
- * plain connection, which even a server too busy for a login accepts. Never rejects. Spec: REACH-1
+ * plain connection, which even a server too busy for a login accepts. Null stands for the agent's own server. Never
+ * rejects. Spec: REACH-1, REACH-4
  */
-export async function tryServer(engine: Engine, server: Endpoint): Promise<Reachability> {
-  const outcome = await engine.probeUpstream(server, TIMEOUT_MS);
-  return outcome.ok && outcome.value !== "no-answer" ? "reached" : tryConnection(server);
+export async function tryServer(engine: Engine, server: Upstream | null): Promise<ReachFinding> {
+  const found = await engine.tryLogin(server, TIMEOUT_MS);
+  if (found.isReached || server === null) return found;
+  const reachability = await tryConnection(server);
+  return { isReached: reachability === "reached", ...(reachability === "unresolved" && { isUnresolved: true }) };
 }
 
 export function tryConnection({ host, port }: Endpoint): Promise<Reachability> {

@@ -187,6 +187,10 @@ export class Supervisor implements Engine, Supervision {
     return this.#toOutcome(() => this.#driver.probeUpstream(upstream, deadlineMs));
   }
 
+  tryLogin(...args: Parameters<Engine["tryLogin"]>): ReturnType<Engine["tryLogin"]> {
+    return this.#driver.tryLogin(...args).catch(() => ({ isReached: false }));
+  }
+
   sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
     const request = (this.#syncRequests += 1);
     const signal = this.nextFence;

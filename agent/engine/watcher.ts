@@ -57,6 +57,7 @@ export function makeWatchOnlyEngine(makeObserver: (onLost: () => void) => Server
     blockSessions: refused,
     unblockSessions: refused,
     probeUpstream: refused,
+    tryLogin: async () => ({ isReached: false }),
     rebuild: refused,
     provision: refused,
     restart: refused,

@@ -150,7 +150,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       reach:
         engine && ports.watchesOnly !== true
           ? (server, then) =>
-              void tryServer(engine, server).then((found) => then(found === "reached", found === "unresolved"))
+              void tryServer(engine, server.member === shell.state.durable.host ? null : server).then(then)
           : undefined,
       config: engine?.config && configPort(engine.config),
       onLogEvent: ports.onLogEvent,

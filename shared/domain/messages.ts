@@ -41,7 +41,7 @@ export interface Upstream extends Endpoint {
   member: MemberName;
 }
 
-/** Orders an agent to test a connection to another server: immediately when `id` is new, and then every `everyMs`. */
+/** Orders an agent to test a connection to a server: immediately when `id` is new, and then every `everyMs`. */
 export interface ReachOrder {
   server: Upstream;
   id: string;

@@ -149,8 +149,11 @@ export const KNOWS_OWN_WRITES = 6;
 // - Replies list all members (`members`), and confirm a local epoch to those that have promised for it
 //   (`knownLocalEpoch`). Polls list another member's local epochs (`WitnessedReigns`), and say what happened without the
 //   coordinator (`JournalEntry`).
+// - A `ReachOrder` can name the agent's own server, and its result says why a login was refused (`refusal`).
 
 /** The last primary resumes by itself, and an operator can release its commits without the coordinator. */
 export const KNOWS_RESUMING = 7;
 /** A primary's agent measures how long commits wait for replicas (`ackWaitMs`), and is told the limit (`degradeMs`). */
 export const KNOWS_ACK_WAITS = 7;
+/** An agent tries a new login on its own server when a `ReachOrder` names it. */
+export const KNOWS_OWN_REACH = 7;

@@ -181,19 +181,17 @@ export const zConnectorReport = z.strictObject({
 const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_HEALTH_REPORT.detail) };
 const zGuarantees = z.array(z.enum(GUARANTEES)).max(GUARANTEES.length);
 
+const zProblemReport = z.strictObject({
+  ...zFinding,
+  code: zFinding.code as z.ZodType<ReceivedCode>,
+  names: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
+  remedy: z.string().max(MAX_HEALTH_REPORT.detail).optional(),
+  breaks: zGuarantees.optional(),
+});
+
 /** What an agent knows about its server besides state and position; protocol version 2. */
 export const zHealth = z.strictObject({
-  troubles: z
-    .array(
-      z.strictObject({
-        ...zFinding,
-        code: zFinding.code as z.ZodType<ReceivedCode>,
-        names: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
-        remedy: z.string().max(MAX_HEALTH_REPORT.detail).optional(),
-        breaks: zGuarantees.optional(),
-      }),
-    )
-    .max(MAX_HEALTH_REPORT.count),
+  troubles: z.array(zProblemReport).max(MAX_HEALTH_REPORT.count),
   commitWaitMs: z.number().min(0).nullable(),
   ackWaitMs: zCount.optional(),
   acceptWaitMs: zCount.optional(),
@@ -407,6 +405,7 @@ export const zPoll = z.strictObject({
         id: z.string().max(64),
         isReached: z.boolean(),
         isUnresolved: z.literal(true).optional(),
+        refusal: zProblemReport.optional(),
         forMs: zCount,
       }),
     )

@@ -107,6 +107,7 @@ export const PREREQUISITES: readonly Requirement<
     line: "rights of the agent",
     must: "`server.user` has the privileges that the agent uses.",
     setup: "stops",
+    sameAs: ["question-refused"],
     evaluate: async ({ query, own }) => {
       const missing = await findMissingPrivileges(query, own.rights);
       if (missing.length === 0) return passing("all that it needs");
@@ -177,6 +178,7 @@ export const RUNNING_SERVER_REQUIREMENTS: readonly Requirement<ServerCheckContex
     code: "replication-account",
     line: "replication account",
     must: "`server.replication_user` can log in at the server's port, replicate and copy.",
+    sameAs: ["replication-refused"],
     evaluate: checkReplicationAccount,
   },
   {
@@ -262,7 +264,7 @@ async function checkServiceTable({ query, own }: ServerCheckContext): Promise<Ch
 /**
  * Returns those of `rights` that the current account does not have on `*.*`, either directly or through an active role.
  */
-async function findMissingPrivileges(query: QueryFn, rights: readonly string[]): Promise<string[]> {
+export async function findMissingPrivileges(query: QueryFn, rights: readonly string[]): Promise<string[]> {
   const own = await query(
     "SELECT privilege_type AS name FROM information_schema.user_privileges WHERE grantee = CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')",
   );
@@ -358,7 +360,7 @@ function checkTls({ replica, version, options: { passwordFile, replicationUser }
   return failing("this replica uses it, and would not after a failover", remedy);
 }
 
-const REPLICATION_PRIVILEGE = "REPLICATION SLAVE";
+export const REPLICATION_PRIVILEGE = "REPLICATION SLAVE";
 
 async function checkReplicationAccount({
   targets: { replicator: target },

@@ -29,6 +29,8 @@ export interface Dialect {
    */
   columns: string;
   conditions: ConditionSet;
+  /** The privileges that the agent's account needs. */
+  rights: readonly string[];
   /**
    * The statement that shows the status of the binary log. It returns no row if the server writes no binary log, and it
    * waits for a write to the log that is in progress.

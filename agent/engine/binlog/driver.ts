@@ -48,6 +48,7 @@ import { ErrantWatch } from "./errant/watch.ts";
 import { assertOptions, type BinlogOptions } from "./options.ts";
 import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
+import { tryOwnLogin, tryReplicaLogin } from "./probe/new-logins.ts";
 import { Probe } from "./probe/probe.ts";
 import type { RebuildContext } from "./rebuild/rebuild.ts";
 import { refreshMemberAccounts, createMemberAccounts, ownAcknowledger } from "./replication/acknowledgers.ts";
@@ -476,6 +477,11 @@ class BinlogDriver implements Driver {
 
   async probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
     return { ok: true, ...(await queryUpstreamStatus(new ServerConnection(this.#remoteTarget(upstream)), deadlineMs)) };
+  }
+
+  tryLogin(...[server, ms]: Parameters<Engine["tryLogin"]>): ReturnType<Engine["tryLogin"]> {
+    if (server === null) return tryOwnLogin(this.#localTarget(), this.#dialect.rights, ms);
+    return tryReplicaLogin(this.#remoteTarget(server), this.#options, ms);
   }
 
   rebuild(task: CopyTask): Promise<string> {

@@ -36,6 +36,7 @@ export const MARIADB: Dialect = {
   program: MARIADBD,
   columns: `${logsAllSql("mariadb")}, @@global.tx_read_only AS tx_read_only`,
   conditions: MARIADB_CONDITIONS,
+  rights: MARIADB_CHECKS.rights,
   logStatusSql: () => "SHOW MASTER STATUS",
   committingSql:
     "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",

@@ -38,6 +38,7 @@ export const MYSQL: Dialect = {
   columns: `${logsAllSql("mysql")}, @@global.super_read_only AS super_read_only,
     @@global.transaction_read_only AS transaction_read_only`,
   conditions: MYSQL_CONDITIONS,
+  rights: MYSQL_CHECKS.rights,
   logStatusSql,
   // The query returns nothing while any commit waits for a replica. The commits queued behind that one would otherwise
   // look as if they were waiting for the disk.

@@ -75,6 +75,7 @@ import { withPages } from "./wal/pages.ts";
 import { assertOptions, serverDirectories, getSocketPath, type PostgresOptions } from "./options.ts";
 import { TornRecordDetector } from "./wal/torn-record.ts";
 import { raiseStandbyLimits, restartStandby } from "./replication/standby-limits.ts";
+import { tryOwnLogin, tryReplicaLogin } from "./probe/new-logins.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerPid } from "../../os/processes.ts";
 import { isReceiver, findRunningPostmaster } from "./host/postmaster.ts";
@@ -553,6 +554,11 @@ class PostgresDriver implements Driver {
       ok: true,
       ...(await queryUpstreamWritability(new ServerConnection(this.#remoteTarget(upstream, "ask")), deadlineMs)),
     };
+  }
+
+  tryLogin(...[server, ms]: Parameters<Engine["tryLogin"]>): ReturnType<Engine["tryLogin"]> {
+    if (server === null) return tryOwnLogin(this.#localTarget("interrex-check"), this.#options.dataDirectory, ms);
+    return tryReplicaLogin({ ...this.#remoteTarget(server, "ask"), member: server.member }, this.#options, ms);
   }
 
   rebuild(task: CopyTask, log: Parameters<Driver["rebuild"]>[1]): Promise<string> {

@@ -9,10 +9,13 @@ import type { MemberName } from "../../domain/names.ts";
 import { type DefectConsequences, type DefectKind, type Harm, HARMS } from "../../domain/problems/harms.ts";
 import { meaningOf, MEANINGS } from "../../domain/problems/meanings.ts";
 import { unsharedCollationProblems } from "./collations.ts";
+import { activePrimary } from "./datasources.ts";
 import { getMemberEngine } from "./engines.ts";
 import { isOwnDurability, waitsForNobody } from "./own-durability.ts";
 import { unintendedDifferences } from "./profiles.ts";
-import { reportedProblem } from "./reported-problem.ts";
+import { refusedStreamsProblem } from "./refused-streams.ts";
+import { findReachResult } from "./reach.ts";
+import { listReports, reportedProblem } from "./reported-problem.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 import { countUnlogged } from "./unlogged.ts";
@@ -29,7 +32,8 @@ export interface Defect extends DefectConsequences {
   advice: string | null;
 }
 
-const NO_STREAMS: DefectKind = ["fails-as-primary", "would let no replica stream"];
+const NO_STREAMS = MEANINGS["replication-refused"].defect;
+const FEW_STREAMS: DefectKind = ["may-fail-later", "would not let every replica stream"];
 const NO_START: DefectKind = ["may-fail-later", "may not start again"];
 
 /**
@@ -60,6 +64,7 @@ function createDefect(code: string, [harm, summary]: DefectKind, advice: string 
 export function listDefects(state: ClusterState, member: MemberName): Defect[] {
   return [
     ...reportedDefects(state, member),
+    ...streamDefects(state, member),
     ...dataDefects(state, member),
     ...checkDefects(state, member),
     ...settingDefects(state, member),
@@ -75,7 +80,7 @@ export function scoreDefects(defects: readonly Defect[]): number {
 }
 
 function reportedDefects(state: ClusterState, member: MemberName): Defect[] {
-  return (state.live.hosts[member]?.poll.server?.health.troubles ?? []).flatMap((report) => {
+  return listReports(state, member).flatMap((report) => {
     const kind = classifyReport(state, member, report);
     if (!kind) return [];
     const { detail, remedy } = reportedProblem(state, member, report);
@@ -92,12 +97,28 @@ function classifyReport(state: ClusterState, member: MemberName, report: Problem
   if (isOwnDurability(report) && !waitsForNobody(state, member)) return null;
   if (code === "certificate-ends" && names?.includes("expired"))
     return ["refuses-logins", "has an expired certificate"];
+  const isPostgres = getMemberEngine(state, member) === "postgres";
+  // PostgreSQL can be promoted on a session that its agent has open.
+  if (isPostgres && meaningOf(code).defect?.[0] === "cannot-open") return ["fails-as-primary", "refuses its agent"];
   // On MariaDB and MySQL a stopped SQL thread is a milder defect while there is nothing to apply. Such a replica can
   // still be promoted, so a switch to it works.
-  const hasAppliedAll =
-    getMemberEngine(state, member) !== "postgres" && state.live.hosts[member]?.poll.server?.latencyMs === 0;
+  const hasAppliedAll = !isPostgres && state.live.hosts[member]?.poll.server?.latencyMs === 0;
   if (code === "replay-paused" && hasAppliedAll) return ["fails-as-replica", "has a stopped SQL thread"];
   return meaningOf(code).defect;
+}
+
+/**
+ * The primary never has this defect. Its replicas' streams are open already, so it must not excuse the same defect in
+ * the target of a switch. Spec: REACH-4
+ */
+function streamDefects(state: ClusterState, member: MemberName): Defect[] {
+  const problem = member === activePrimary(state) ? null : refusedStreamsProblem(state, member);
+  if (problem === null) return [];
+  const isPartial = Object.keys(state.durable.members).some((name) => {
+    const found = name === member ? null : findReachResult(state, name, member);
+    return found?.isReached === true && !found.refusal;
+  });
+  return [createDefect(problem.code, isPartial ? FEW_STREAMS : NO_STREAMS, `${problem.detail} ${problem.remedy}`)];
 }
 
 function dataDefects(state: ClusterState, member: MemberName): Defect[] {
@@ -118,12 +139,9 @@ function checkDefects({ durable, live }: ClusterState, member: MemberName): Defe
     // may still be served, so the defect is milder.
     const isPartial = code === "streaming-to" && same.length < Object.keys(durable.members).length - 1;
     const advice = `The last check of ${member} has failed at '${name}': ${finding}: ${remedy}. \`validate\` checks again.`;
-    const found = createDefect(
-      code,
-      isPartial ? ["may-fail-later", "would not let every replica stream"] : kind,
-      advice,
-    );
+    const found = createDefect(code, isPartial ? FEW_STREAMS : kind, advice);
     // The check is minutes old and the operator may have fixed the cause since, so it must not block a switch.
+    // The switch tries the logins again itself (REACH-3).
     return Object.assign(found, { switch: "allowed" as const });
   });
 }

@@ -26,7 +26,7 @@ import {
 import { revokedProblems, unreachableProblem } from "./problems/access.ts";
 import { lacksMemoryRows, serverProblems } from "./problems/server.ts";
 import { backupWarnings } from "./problems/backups.ts";
-import { behindProblem, mergeStreamProblems } from "./problems/streams.ts";
+import { behindProblem, mergeStreamProblems, refusedStreamProblems } from "./problems/streams.ts";
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
@@ -80,6 +80,7 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
         !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait" || "disk" in facts,
     ),
     ...refused,
+    ...refusedStreamProblems(state),
     ...others.flatMap((record) => memberProblems(state, record, { refused, failures })),
     ...losses,
     ...hostBlockers(state),

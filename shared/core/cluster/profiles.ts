@@ -27,7 +27,7 @@ import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
 /** For this long after a primary has opened, its reconnecting clients need the CPU, so optional work waits. */
-export const RECONNECT_MS = 1_000;
+const RECONNECT_MS = 1_000;
 
 const UNKNOWN: KnownProfile = {
   answered: 0,

@@ -1,18 +1,17 @@
 /**
- * Tests which members can connect to which servers. Replicas connect to the primary, but nobody connects to a replica.
- * So a replica's wrong address or closed port would show only after its promotion. The primary therefore probes each
- * replica now and then. The other members probe only when a decision depends on the result, because each attempt costs
- * the server a login.
+ * Has the members try, on new connections, what a failover would need: each agent's login on its own server, and
+ * replication between any two members. Open sessions and streams prove neither. A replica's wrong address, a changed
+ * password or a lost login rule would otherwise show only at a promotion.
  *
  * Hosts with only a connector do not probe, nor do agents before protocol version 4. Any server that answers at a
- * member's address counts as that member's. Spec: REACH-1
+ * member's address counts as that member's. Spec: REACH-1, REACH-4
  */
 import type { MemberName } from "../../domain/names.ts";
-import type { ReachOrder } from "../../domain/messages.ts";
+import type { ProblemReport, ReachOrder } from "../../domain/messages.ts";
+import { KNOWS_OWN_REACH } from "../../domain/protocol-history.ts";
 import type { ReachResult } from "../../domain/reach.ts";
 import { isReporting, streamsFrom } from "./datasources.ts";
 import { possibleAcknowledgers, expectedAcknowledgers } from "./durability/placement.ts";
-import { RECONNECT_MS } from "./profiles.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -49,9 +48,34 @@ export function evaluateReach(state: ClusterState, name: MemberName): "reached" 
   return results.includes(null) ? "unknown" : "unreached";
 }
 
-/** Whether every other reporting member has failed to connect to a replica's server. */
+/** Whether every other reporting member has failed to connect to a replica's server. FENCE-9 judges the primary's. */
 export function isMemberUnreachable(state: ClusterState, name: MemberName): boolean {
-  return evaluateReach(state, name) === "unreached";
+  return name !== lastPrimary(state) && evaluateReach(state, name) === "unreached";
+}
+
+/**
+ * Returns why the server of `to` refuses the agent of `from`, or null. A single refusal may be a moment in the rotation
+ * of a password, so it counts only for a switch, which is harmless to refuse. Spec: REACH-4
+ */
+export function findRefusal(state: ClusterState, from: MemberName, to: MemberName): ProblemReport | null {
+  const found = isReporting(state, from) ? lastResult(state, from, to) : null;
+  return found?.refusal && (found.forMs > 0 || isSwitchTarget(state, to)) ? found.refusal : null;
+}
+
+/** Lists the other members that could not stream from `to` if it were the primary. */
+export function listRefusedMembers(state: ClusterState, to: MemberName): MemberName[] {
+  return Object.keys(state.durable.members).filter((from) => from !== to && findRefusal(state, from, to) !== null);
+}
+
+/** Whether a login on the target of a switch has yet to be tried again. Spec: REACH-3 */
+export function awaitsLogins(state: ClusterState, primary: MemberName, target: MemberName): boolean {
+  return [primary, target, ...listRefusedMembers(state, target)].some(
+    (from) => canProbe(state, from) && buildReachOrder(state, from, target) && !findReachResult(state, from, target),
+  );
+}
+
+function isSwitchTarget({ durable: { plan } }: ClusterState, name: MemberName): boolean {
+  return plan?.kind === "switch" && plan.target === name;
 }
 
 /**
@@ -81,10 +105,6 @@ function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
   return awaited.includes(name) && streaming.length < syncPolicy.k;
 }
 
-function isReconnectOver({ durable: { reigns }, live }: ClusterState): boolean {
-  return reigns.length < 2 || live.at - live.phaseAt >= RECONNECT_MS;
-}
-
 function isReplacingCutOffPrimary({ durable: { phase } }: ClusterState): boolean {
   return (phase.kind === "deposing" || phase.kind === "collecting") && phase.cause === "cut-off";
 }
@@ -104,10 +124,10 @@ function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): R
  */
 function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
   const poll = state.live.hosts[to]?.poll;
-  if (from === to || poll?.server?.report.state !== "running") return null;
-  if (to === lastPrimary(state) && !isAwaitedRemote(state, from)) return null;
+  if (poll?.server?.report.state !== "running" || !isReporting(state, to)) return null;
+  if (state.durable.phase.kind === "founding") return null;
+  if (from === to && poll.protocol < KNOWS_OWN_REACH) return null;
   const reason = findProbeReason(state, from, to);
-  if (reason === null || !isReporting(state, to)) return null;
   const server = { member: to, ...poll.server.endpoint };
   return {
     server,
@@ -117,21 +137,29 @@ function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName):
 }
 
 /**
- * Returns why `from` should probe `to` now, or null. `rest` is the routine probe. The reason is part of the probe's id,
- * so a new reason discards older results.
+ * Returns why `from` should probe `to` now. `rest` is the routine probe. The reason is part of the probe's id, so a new
+ * reason makes the agent probe at once.
  */
-function findProbeReason(state: ClusterState, from: MemberName, to: MemberName): string | null {
-  const { plan, phase, durability } = state.durable;
+function findProbeReason(state: ClusterState, from: MemberName, to: MemberName): string {
+  const { plan, phase } = state.durable;
   if (plan?.kind === "switch" && plan.target === to) return `switch-${plan.op}`;
-  // A synchronous replica that has lost the primary probes the other replicas, to find a successor that it can reach.
-  // Spec: FENCE-9
-  const isCutOff = state.live.hosts[from]?.poll.server?.health.upstreamWaitMs !== undefined;
-  if ((isCutOff && durability === "sync" && phase.kind === "reigning") || isAwaitedRemote(state, from))
-    return "cut-off";
+  if (from !== to && isCutOffProbe(state, from, to)) return "cut-off";
+  if (!lastResult(state, from, to)?.refusal) return "rest";
+  // The operator may have removed the cause, so a refusal is tried again for each `validate` and each election.
+  const check = state.live.checks[from];
+  return `${phase.kind}-${(check?.running ?? check?.last)?.at ?? 0}`;
+}
+
+/**
+ * A synchronous replica that has lost the primary probes the other replicas often, to find a successor that it can
+ * reach. Spec: FENCE-9
+ */
+function isCutOffProbe(state: ClusterState, from: MemberName, to: MemberName): boolean {
+  const { phase, durability } = state.durable;
   const primary = lastPrimary(state);
-  if (isReplacingCutOffPrimary(state) && from !== primary) return "cut-off";
-  // The primary starts its routine probes only a moment after it has opened. Their logins would take CPU time from the
-  // promotion, and from the first clients.
-  if (from === primary && phase.kind === "reigning" && phase.opened) return isReconnectOver(state) ? "rest" : null;
-  return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;
+  if (isAwaitedRemote(state, from)) return true;
+  if (to === primary) return false;
+  const isCutOff = state.live.hosts[from]?.poll.server?.health.upstreamWaitMs !== undefined;
+  if (isCutOff && durability === "sync" && phase.kind === "reigning") return true;
+  return isReplacingCutOffPrimary(state) && from !== primary;
 }

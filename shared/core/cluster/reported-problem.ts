@@ -6,7 +6,15 @@ import { AS_REPORTED, SERVER_PROBLEMS, type ServerProblemCode } from "../../doma
 import { activePrimary } from "./datasources.ts";
 import { repairFacts } from "./durability/too-few.ts";
 import { getEngineFacts, withNames } from "./engines.ts";
+import { findRefusal } from "./reach.ts";
 import type { ClusterState } from "./state.ts";
+
+/** Returns what a member's agent has found on its open session, and on a new one. Spec: REACH-4 */
+export function listReports(state: ClusterState, member: MemberName): ProblemReport[] {
+  const troubles = state.live.hosts[member]?.poll.server?.health.troubles ?? [];
+  const refusal = findRefusal(state, member, member);
+  return refusal === null || troubles.some(({ code }) => code === refusal.code) ? troubles : [...troubles, refusal];
+}
 
 /**
  * Builds the problem for one report. A code that is not in `SERVER_PROBLEMS` comes from one of the conditions that the

@@ -5,6 +5,7 @@
 import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Poll, PromiseRequest, PromiseTerms, Reply, Upstream } from "../../domain/messages.ts";
+import type { ReachFinding } from "../../domain/reach.ts";
 import type {
   FirewallRule,
   MemberDurable,
@@ -105,10 +106,8 @@ export interface ShellPorts {
   nudge: (hosts: readonly string[]) => void;
   askPromises: AskPromises;
 
-  /**
-   * Connects to another member's server, and reports whether anything answers. Absent on a host that cannot do that.
-   */
-  reach?: ((server: Upstream, then: (isReached: boolean, isUnresolved?: boolean) => void) => void) | undefined;
+  /** Logs in to a member's server, which may be this host's own. Absent on a host that cannot do that. */
+  reach?: ((server: Upstream, then: (finding: ReachFinding) => void) => void) | undefined;
 
   /** Absent on a host without a server. */
   config?: ConfigPort | undefined;

@@ -1,9 +1,9 @@
 /**
- * Probes whether the other members' servers are reachable, as the coordinator orders, and keeps the results for the
- * polls. Spec: REACH-1
+ * Tries new logins on the members' servers, as the coordinator orders, and keeps the results for the polls.
+ * Spec: REACH-1, REACH-4
  */
 import type { ReachOrder } from "../../domain/messages.ts";
-import type { ReachResult } from "../../domain/reach.ts";
+import type { ReachFinding, ReachResult } from "../../domain/reach.ts";
 import type { ShellPorts } from "./ports.ts";
 
 /** A server that was not reached is tried again after this long at the latest. */
@@ -37,16 +37,21 @@ export class ReachProbes {
     return { reach: [...this.#probes].flatMap(({ found }) => found ?? []) };
   }
 
-  /** Sets the servers to probe. Probes that are no longer listed are cancelled. */
+  /**
+   * Sets the servers to probe. Probes that are no longer listed are cancelled. A refusal is reported, under its old id,
+   * until the new order for that server has a result, so that the problem does not flicker.
+   */
   setOrders(orders: readonly ReachOrder[]): void {
-    for (const probe of this.#probes) {
+    const before = [...this.#probes];
+    for (const probe of before) {
       if (orders.some((order) => isSameOrder(order, probe.order))) continue;
       probe.cancel();
       this.#probes.delete(probe);
     }
     for (const order of orders) {
       if ([...this.#probes].some((probe) => isSameOrder(order, probe.order))) continue;
-      const probe = { order, found: null, sinceMs: 0, cancel: () => {} };
+      const refused = before.find(({ found }) => found?.member === order.server.member && found.refusal);
+      const probe = { order, found: refused?.found ?? null, sinceMs: refused?.sinceMs ?? 0, cancel: () => {} };
       this.#probes.add(probe);
       this.#probe(probe);
     }
@@ -55,22 +60,23 @@ export class ReachProbes {
   #probe(probe: ReachProbe): void {
     const { reach, clocks, after } = this.#ports;
     const { server, id, everyMs } = probe.order;
-    reach?.(server, (isReached, isUnresolved = false) => {
+    reach?.(server, (finding) => {
       if (!this.#probes.has(probe)) return;
-      const nowMs = clocks().monoMs;
-      const hasChanged = probe.found?.isReached !== isReached;
+      const [nowMs, last] = [clocks().monoMs, probe.found];
+      const hasChanged = last?.isReached !== finding.isReached || last.refusal?.code !== finding.refusal?.code;
       if (hasChanged) probe.sinceMs = nowMs;
-      probe.found = {
-        member: server.member,
-        id,
-        isReached,
-        forMs: Math.max(0, Math.floor(nowMs - probe.sinceMs)),
-        ...(isUnresolved && { isUnresolved }),
-      };
-      probe.cancel = after(isReached ? everyMs : Math.min(everyMs, RETRY_MS), () => this.#probe(probe));
-      if (hasChanged) this.#onChange();
+      const forMs = Math.max(0, Math.floor(nowMs - probe.sinceMs));
+      probe.found = { member: server.member, id, ...finding, forMs };
+      probe.cancel = after(Math.min(everyMs, computePauseMs(finding, forMs)), () => this.#probe(probe));
+      if (hasChanged || last.id !== id) this.#onChange();
     });
   }
+}
+
+/** A refusal is tried again soon, because it may pass. Later attempts are rare, because the server logs each. */
+function computePauseMs({ isReached, refusal }: ReachFinding, forMs: number): number {
+  if (!isReached) return RETRY_MS;
+  return refusal ? Math.max(RETRY_MS, forMs) : Infinity;
 }
 
 function isSameOrder(a: ReachOrder, b: ReachOrder): boolean {

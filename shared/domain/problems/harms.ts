@@ -10,6 +10,7 @@ export interface DefectConsequences {
 
 /** The ways in which a defect can hurt clients, the worst first, and what follows from each. */
 export const HARMS = {
+  "cannot-open": { grade: "grave", switch: "refused", readers: "allowed" },
   "stopped-replay": { grade: "grave", switch: "refused", readers: "avoid" },
   "wrong-results": { grade: "grave", switch: "needs-force", readers: "none" },
   // A replication filter may be intended, and may leave out nothing that readers need.

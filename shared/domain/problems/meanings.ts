@@ -43,6 +43,7 @@ export interface Meaning<Code = ProblemCode> {
 }
 
 const HANGS: DefectKind = ["fails-as-primary", "would let commits wait for nobody"];
+const REFUSES_AGENT: DefectKind = ["cannot-open", "refuses its agent"];
 const READ_ONLY: DefectKind = ["fails-as-primary", "would refuse writes"];
 const UNSAFE: DefectKind = ["may-fail-later", "may lose commits in a crash"];
 
@@ -116,6 +117,7 @@ export const MEANINGS = defineMeanings({
   "unsupported-protocol": { writes: "continue", validate: "fails", defect: null, traits: ["unfit"] },
   "unknown-member": { writes: "continue", validate: "fails", defect: null, traits: ["unfit"] },
   "replica-behind": { writes: "continue", validate: "warns", defect: null, traits: ["out-of-service"] },
+  "replication-refused": { writes: "continue", validate: "fails", defect: ["fails-as-primary", "would let no replica stream"] },
   "primary-not-sending": { writes: "continue", validate: "fails", defect: null, traits: ["unfit"] },
 
   // What an agent reports about its server.
@@ -134,8 +136,8 @@ export const MEANINGS = defineMeanings({
   "wraparound-near": { writes: "continue", validate: "warns", defect: null },
   wraparound: { writes: "refused", validate: "fails", defect: null },
   "no-connection-free": { writes: "may-fail", validate: "fails", defect: ["fails-as-replica", "has no free connection"], traits: ["unfit", "refuses-agent", "no-response"] },
-  "login-refused": { writes: "continue", validate: "fails", defect: null, traits: ["unfit", "refuses-agent", "no-response"] },
-  "question-refused": { writes: "continue", validate: "fails", defect: null, traits: ["unfit", "refuses-agent"] },
+  "login-refused": { writes: "continue", validate: "fails", defect: REFUSES_AGENT, traits: ["unfit", "refuses-agent", "no-response"] },
+  "question-refused": { writes: "continue", validate: "fails", defect: REFUSES_AGENT, traits: ["unfit", "refuses-agent"] },
   "not-streaming": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service", "unwatched"], explains: ["replica-behind"] },
   "replay-paused": { writes: "continue", validate: "fails", defect: ["stopped-replay", "does not apply what it receives"], traits: ["out-of-service"], explains: ["replica-behind"] },
   "restart-pending": { writes: "continue", validate: "fails", defect: null },

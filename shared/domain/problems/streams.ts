@@ -16,6 +16,21 @@ export const STREAM_PROBLEMS = {
     severity: ({ neverPrimary }) => (neverPrimary ? "info" : "warning"),
     note: "Its data is more than a minute old. Its readers see old rows, and a failover to it takes longer or loses writes. For a member that is `never-primary` it is only `info`.",
   }),
+  /** `names` has "account" if the fault is in the account, which the replicas get from the primary. */
+  "replication-refused": defineRows({
+    member: "db2",
+    primary: "db1" as string | null,
+    refused: ["db1"] as readonly string[],
+    said: "...",
+    advice: "",
+    names: [] as readonly string[],
+  })({
+    detail: ({ member, refused, said }) =>
+      withFullStop(`The server of ${member} refuses new replication connections of ${joinWithAnd(refused)}: ${said}`),
+    remedy: ({ advice }) => advice,
+    severity: "warning",
+    note: "Open streams continue, but after a restart, a switch or a failover commits would wait or be unprotected. A switch to that member needs `--force`.",
+  }),
   "primary-not-sending": defineRows({
     member: "db1",
     members: ["db2", "db3"] as readonly string[],

@@ -280,7 +280,8 @@ export class Agent {
       },
       reach:
         this.#ports.scenario.hasReachProbes &&
-        (({ member }, then) => void this.#after(5, () => then(answersProbe(network, name, member)))),
+        (({ member }, then) =>
+          void this.#after(5, () => then({ isReached: member === name || answersProbe(network, name, member) }))),
       config: this.#configPort(),
       onLogEvent: () => {},
       onBroken: (error) => checkers.broken(name, error),

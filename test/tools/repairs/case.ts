@@ -9,7 +9,7 @@ import type { Testbed } from "./testbed.ts";
 export type Cleanup = () => Promise<void> | void;
 
 export interface Case {
-  /** Such as `typed/reset-master/primary`. The first part is the family: `typed`, `repair`, `disk`, `outage` or `report`. */
+  /** Such as `typed/reset-master/primary`. The first part is the family: `typed`, `repair`, `disk`, `outage`, `hidden` or `report`. */
   name: string;
   engines: readonly EngineName[];
   /** What the seed may not draw. */

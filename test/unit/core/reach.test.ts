@@ -3,7 +3,9 @@ import { describe, expect, test } from "vitest";
 import { listProblems } from "#shared/core/cluster/problems.ts";
 import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import type { EngineName } from "#shared/domain/position.ts";
+import { KNOWS_OWN_REACH } from "#shared/domain/protocol-history.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -64,9 +66,9 @@ const codesOf = ({ state }: Cluster) => listProblems(state).map(({ member, code 
 
 // Spec: REACH-1
 describe("a replica's address", () => {
-  test("is tried by the primary alone while that reaches it", () => {
+  test("is tried by every other member", () => {
     const { state } = probed(allBut());
-    expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 0, 0, 0]);
+    expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 3, 3, 3]);
   });
 
   test("that nobody reaches is one problem, and `validate` names another successor", () => {
@@ -183,6 +185,70 @@ describe("a switch", () => {
     }
     expect(endOf(told, "switch")).toBe("target-not-serving");
     expect(reasonsOf(told, "switch-completed")).toEqual([]);
+  });
+});
+
+// Spec: REACH-4
+describe("a login that is refused on a new connection", () => {
+  const OWN = { code: "login-refused", detail: "Access denied" } as const;
+  const STREAM = { code: "replication-refused", detail: "Access denied", names: ["account"] } satisfies ProblemReport;
+  type Refuses = (from: string, to: string) => ProblemReport | false;
+
+  function logIn(
+    cluster: Cluster,
+    refuses: Refuses,
+    { forMs = 2_000, engine = "mariadb" as EngineName } = {},
+  ): Cluster {
+    for (let turn = 0; turn < 4; turn += 1) {
+      for (const from of MEMBERS) {
+        const reach = (reachOrdersFor(cluster.state, from).reach ?? []).map(({ server: { member }, id }) => {
+          return { member, id, isReached: true, forMs, refusal: refuses(from, member) || undefined };
+        });
+        say(cluster, from, { reach, protocol: KNOWS_OWN_REACH, server: { engine } });
+      }
+      live(cluster, 50);
+    }
+    return cluster;
+  }
+
+  test("is no problem after a single attempt", () => {
+    expect(codesOf(logIn(probed(allBut()), (from, to) => (from === to ? OWN : STREAM), { forMs: 0 }))).toEqual([]);
+  });
+
+  test("keeps a member from being forecast if it is the agent's own, and stops nothing", () => {
+    const cluster = logIn(probed(allBut()), (from, to) => from === to && to === "db2" && OWN);
+    expect(codesOf(cluster)).toEqual(["db2 login-refused"]);
+    expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
+    logIn(cluster, (from, to) => from === to && OWN);
+    expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: null });
+    live(cluster, 60_000);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1" });
+  });
+
+  test("leaves PostgreSQL its failover, which works on the sessions that are open", () => {
+    const cluster = logIn(probed(allBut()), (from, to) => from === to && OWN, { engine: "postgres" });
+    expect(evaluateReadiness(cluster.state).detail).toBe(
+      "If db1 fails now, db2 takes over, although it refuses its agent.",
+    );
+  });
+
+  test("is one problem of the primary if the replication account is at fault everywhere", () => {
+    const cluster = logIn(probed(allBut()), (from, to) => from !== to && STREAM);
+    expect(codesOf(cluster)).toEqual(["db1 replication-refused"]);
+    expect(evaluateReadiness(cluster.state).detail).toMatch(/although it would let no replica stream/);
+  });
+
+  test.each([
+    ["target-unfit", (from, to) => from !== to && STREAM],
+    ["target-not-applying", (from, to) => from === to && OWN],
+    ["succeeded", () => false],
+  ] as [string, Refuses][])("is tried again by a switch, which ends as %s", (end, refuses) => {
+    const cluster = logIn(probed(allBut()), (from, to) => end === "succeeded" && from !== to && STREAM);
+    const told = listen(cluster);
+    ask(cluster, { kind: "switch", to: "db2" });
+    logIn(cluster, refuses, { forMs: 0 });
+    liveUntil(cluster, () => endOf(told, "switch") !== "running");
+    expect(endOf(told, "switch")).toBe(end);
   });
 });
 

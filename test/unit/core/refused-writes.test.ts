@@ -7,9 +7,11 @@ import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { type Cluster, runningCluster } from "./builders.ts";
 import { live, say } from "./living.ts";
 
-function reporting(code: ProblemCode, names: string[]): Cluster {
+function reporting(code: ProblemCode, names: readonly string[]): Cluster {
   const cluster = runningCluster();
-  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "", names }] } } });
+  say(cluster, "db1", {
+    server: { health: { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "", names: [...names] }] } },
+  });
   live(cluster, 30_000);
   return cluster;
 }
@@ -20,7 +22,7 @@ test.each([
   ["storage-read-only", [], true],
   ["read-only-default", [], false],
   ["offline-mode", [], false],
-])("%s %s", (code, names, isTotal) => {
+] as const)("%s %s", (code, names, isTotal) => {
   const { state } = reporting(code, names);
   expect(state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1" });
   expect(writeRefusal(state, "db1")).toMatchObject({ code, isTotal });
@@ -30,7 +32,7 @@ test.each([
 test.each([
   ["wraparound-near", ["transaction"]],
   ["read-only-default", ["overridden"]],
-])("%s %s is only a warning", (code, names) => {
+] as const)("%s %s is only a warning", (code, names) => {
   const { state } = reporting(code, names);
   expect(writeRefusal(state, "db1")).toBeNull();
   const { findings, warnings } = evaluateReadiness(state);

@@ -149,6 +149,14 @@ export class ServerConnection {
     if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
   }
 
+  /** Like `discard`, but an idle session says goodbye first. The server would otherwise log an aborted connection. */
+  logOut(): void {
+    const connection = this.#connection;
+    if (connection === null || this.#inFlight.size > 0) return this.discard();
+    this.#reset();
+    connection.end(() => connection.destroy());
+  }
+
   #reset(): void {
     this.#connection = null;
     this.#opening = null;

@@ -30,6 +30,7 @@ export const LOGIN_REQUIREMENTS: Requirement<CheckedServer>[] = [
     code: "agent-login",
     line: "the agent's next login",
     must: "`pg_hba.conf` lets the agent in after the next reload",
+    sameAs: ["login-refused"],
     async evaluate({ rules, settings, options }) {
       if (rules === null) return [];
       const { user, database, passwordFile, socketDirectory: host, port } = options;

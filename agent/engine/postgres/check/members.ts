@@ -81,6 +81,7 @@ export const MEMBER_REQUIREMENTS: Requirement<CheckedServer>[] = [
     code: "streaming-from",
     line: "streaming from *",
     must: "each other member is a copy of the same cluster and major version, and would let this server stream",
+    sameAs: ["replication-refused"],
     warningSameAs: OTHER_MEMBER_DOWN_CODES,
     async evaluate(server) {
       const { reached, unreached } = await server.responses;

@@ -76,6 +76,7 @@ export function isServerError(error: unknown): boolean {
   return /^[0-9A-Z]{5}$/.test(getErrorCode(error)) && /^\d/.test(getErrorCode(error));
 }
 
+const LOG_OUT_MS = 1_000;
 const NO_TLS: PostgresTls = { order: ["plain"], options: () => ({}) };
 
 export class ServerConnection {
@@ -218,6 +219,15 @@ export class ServerConnection {
     const current = this.#current;
     this.#forget();
     current?.socket.destroy();
+  }
+
+  /** Like `discard`, but the session says goodbye first. With TLS the server would otherwise log a lost connection. */
+  logOut(): void {
+    const current = this.#current;
+    if (current === null || !this.#isUp) return this.discard();
+    this.#forget();
+    current.client.end().catch(() => {});
+    current.socket.setTimeout(LOG_OUT_MS, () => current.socket.destroy());
   }
 
   #forget(): void {

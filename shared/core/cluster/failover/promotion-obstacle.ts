@@ -3,6 +3,8 @@
  * can open. Spec: DEFECT-6
  */
 import type { MemberName } from "../../../domain/names.ts";
+import { getMemberEngine } from "../engines.ts";
+import { findRefusal } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
 
 /** The pause after a member's second failed promotion in a row. Each further one makes it four times as long. */
@@ -22,7 +24,11 @@ export interface PromotionObstacle {
   retryInMs: number | null;
 }
 
-export function findPromotionObstacle({ durable, live }: ClusterState, name: MemberName): PromotionObstacle | null {
+export function findPromotionObstacle(state: ClusterState, name: MemberName): PromotionObstacle | null {
+  const { durable, live } = state;
+  // PostgreSQL can be promoted on a session that its agent has open.
+  if (findRefusal(state, name, name) && getMemberEngine(state, name) !== "postgres")
+    return { reason: "its server refuses new sessions of its agent", retryInMs: null };
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
   const since = durable.reigns.slice(durable.reigns.findLastIndex(({ opened }) => opened) + 1);
   const failed = since.filter(({ member, failure }) => member === name && failure !== undefined);

@@ -18,6 +18,7 @@ import {
   setProfiles,
   unintendedDifferences,
 } from "../profiles.ts";
+import { awaitsLogins } from "../reach.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { wasProbedInStep } from "./undo-switch.ts";
 
@@ -44,6 +45,7 @@ export function evaluateSwitchTarget(
   if (ctx.live.profiles.comparedOp === op) return { kind: "continue" };
   const mayWait = ctx.live.at - ctx.live.planAt < profileWaitMs(ctx);
   if (mayWait && [primary, target].some((name) => owesProfileForSwitch(ctx, name))) return { kind: "wait" };
+  if (mayWait && awaitsLogins(ctx, primary, target)) return { kind: "wait" };
   const weight = weightForSwitch(ctx, target);
   if (plan.isAnyTarget && weight > 0) {
     if (mayWait && others.some((name) => owesProfileForSwitch(ctx, name))) return { kind: "wait" };

@@ -16,7 +16,7 @@ import { findErrantTransactions } from "../errant.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { lastGoodJob } from "../jobs/records.ts";
 import { isOwnDurability, waitsForNobody } from "../own-durability.ts";
-import { isMemoryTableLost, reportedProblem } from "../reported-problem.ts";
+import { isMemoryTableLost, listReports, reportedProblem } from "../reported-problem.ts";
 import type { ClusterState } from "../state.ts";
 import { membersLackingUnlogged, countUnlogged } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
@@ -35,7 +35,7 @@ const STALLED_ACCEPT_MS = 500;
 export function serverProblems(state: ClusterState, member: MemberName): Problem[] {
   const health = state.live.hosts[member]?.poll.server?.health;
   if (!health || !isReporting(state, member)) return [];
-  const reported = health.troubles
+  const reported = listReports(state, member)
     .filter((report) => isRelevant(state, member, report))
     .map((report) => reportedProblem(state, member, report));
   if (activePrimary(state) !== member) return [...errantProblems(state, member), ...reported];

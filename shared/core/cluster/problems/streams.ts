@@ -3,6 +3,8 @@ import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
 import { isReporting, activePrimary } from "../datasources.ts";
+import { listRefusedMembers } from "../reach.ts";
+import { refusedStreamsProblem } from "../refused-streams.ts";
 import { isWaitingForDelay, dataAgeMs, isPrimaryServing } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
@@ -16,18 +18,31 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
   return buildProblem(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary, ...delayed });
 }
 
+/** Accounts replicate, so a fault in one is reported only for the primary if that has it too. Spec: REACH-4 */
+export function refusedStreamProblems(state: ClusterState): Problem[] {
+  const all = Object.keys(state.durable.members).flatMap((member) => refusedStreamsProblem(state, member) ?? []);
+  const inAccount = all.filter(({ facts }) => [facts["names"]].flat().includes("account"));
+  const original = inAccount.find(({ member }) => member === activePrimary(state));
+  return all.filter((problem) => !original || problem === original || !inAccount.includes(problem));
+}
+
 /**
  * Merges the problems about broken replication streams, so that each fault is reported once.
  * - `not-replicating` is dropped if the member also has `not-streaming`, which says why.
  * - `not-streaming` is dropped if the member has `log-removed`, which says more.
+ * - Both are dropped if the primary refuses that member's login, which `replication-refused` reports.
  * - If several replicas give the same reason for `not-streaming`, that becomes one problem of the primary.
  *   Spec: STATE-6
  */
-export function mergeStreamProblems(state: ClusterState, problems: Problem[]): Problem[] {
+export function mergeStreamProblems(state: ClusterState, all: Problem[]): Problem[] {
+  const primary = activePrimary(state);
+  const refused = primary === null ? [] : listRefusedMembers(state, primary);
+  const problems = all.filter(
+    ({ code, member }) => (code !== "not-streaming" && code !== "not-replicating") || !refused.includes(member ?? ""),
+  );
   const reports = problems.filter(({ code }) => code === "not-streaming");
   const lacksLog = (name: MemberName | null) =>
     problems.some(({ code, member }) => code === "log-removed" && member === name);
-  const primary = activePrimary(state);
   if (primary === null || reports.length === 0) return problems;
   const withSameReason = ({ facts }: Problem): MemberName[] =>
     reports
