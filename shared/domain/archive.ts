@@ -15,7 +15,7 @@ export interface RecoveryWindow {
 
 /**
  * A host's view of the backups and the archive. The coordinator uses `windows` and `gap` only from the primary, and
- * `failing` from any member.
+ * the rest from any member.
  */
 export interface ArchiveReport {
   /** The newest recovery windows, oldest first. */
@@ -27,6 +27,8 @@ export interface ArchiveReport {
    * not filled the gap.
    */
   gap: { detail: string } | null;
+  /** The time that the newest backup in this host's storage records; 0 if there is none. Protocol version 7. */
+  newestBackupWallMs?: number | undefined;
   /** How long ago the host observed `windows` and `gap`. */
   ageMs: number;
   /**
@@ -80,7 +82,7 @@ export function formatRecoveryWindow({ fromWallMs, toWallMs }: RecoveryWindow): 
  * Truncates and rounds a report to the limits of the poll's schema. Otherwise the coordinator would reject the whole
  * poll.
  */
-export function clampArchiveReport({ windows, failing, gap, ageMs }: ArchiveReport): ArchiveReport {
+export function clampArchiveReport({ windows, failing, gap, ageMs, newestBackupWallMs }: ArchiveReport): ArchiveReport {
   const truncate = (detail: string) => detail.slice(0, MAX_ARCHIVE_REPORT.detail);
   const toWholeMs = (ms: number) => (ms > 0 ? Math.floor(Math.min(ms, Number.MAX_SAFE_INTEGER)) : 0);
   return {
@@ -95,5 +97,6 @@ export function clampArchiveReport({ windows, failing, gap, ageMs }: ArchiveRepo
     failing: failing && { forMs: toWholeMs(failing.forMs), detail: truncate(failing.detail) },
     gap: gap && { detail: truncate(gap.detail) },
     ageMs: toWholeMs(ageMs),
+    ...(newestBackupWallMs !== undefined && { newestBackupWallMs: toWholeMs(newestBackupWallMs) }),
   };
 }

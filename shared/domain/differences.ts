@@ -44,6 +44,16 @@ const HBA = "pg_hba.conf";
 const IDENT = "pg_ident.conf";
 /** The value of a collation whose locale is not installed on the host. */
 export const NO_LOCALE = "not installed";
+/** The value of an extension has this in it if the host's package lacks the version that a database has installed. */
+export const LACKS_INSTALLED = ", which lacks the installed ";
+
+/** Whether a database uses an extension whose files the primary has, and the member has not. */
+export function lacksExtension({ onPrimary, onMember }: Pick<Difference, "onPrimary" | "onMember">): boolean {
+  const [own, lacked] = (onMember ?? "").split(LACKS_INSTALLED);
+  const [primaryOwn, primaryLacked] = (onPrimary ?? "").split(LACKS_INSTALLED);
+  // An installed version can be older than both packages, as after a major upgrade.
+  return lacked !== undefined && own !== primaryOwn && (primaryLacked === undefined || own === "none");
+}
 
 interface ProfilePair {
   engine: EngineName;
@@ -114,6 +124,7 @@ function rateDifference(
     case "library":
       return "minor";
     case "extension":
+      if (lacksExtension({ onPrimary: primaryValue, onMember: memberValue })) return "results";
       return memberValue === null ? "results" : "minor";
     case "plugin":
     case "component":

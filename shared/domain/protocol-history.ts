@@ -150,6 +150,7 @@ export const KNOWS_OWN_WRITES = 6;
 //   (`knownLocalEpoch`). Polls list another member's local epochs (`WitnessedReigns`), and say what happened without the
 //   coordinator (`JournalEntry`).
 // - A `ReachOrder` can name the agent's own server, and its result says why a login was refused (`refusal`).
+// - Polls say which backup is the newest in the host's storage (`newestBackupWallMs`).
 
 /** The last primary resumes by itself, and an operator can release its commits without the coordinator. */
 export const KNOWS_RESUMING = 7;

@@ -2,8 +2,8 @@
  * Tests of whether members can connect to each other's servers at the addresses that their agents report. Protocol
  * version 4.
  */
-import type { ProblemReport } from "./messages.ts";
 import type { MemberName } from "./names.ts";
+import type { ReceivedCode } from "./problems/meanings.ts";
 
 /** What one connection attempt has found. */
 export interface ReachFinding {
@@ -15,7 +15,7 @@ export interface ReachFinding {
    * Why the server refuses the login, or what the login would be used for: replication on another member's server, and
    * the agent's work on its own. Protocol version 7.
    */
-  refusal?: ProblemReport | undefined;
+  refusal?: { code: ReceivedCode; detail: string; names?: string[] | undefined; remedy?: string | undefined } | undefined;
 }
 
 /** The result of the last connection attempt for a `ReachOrder`. */

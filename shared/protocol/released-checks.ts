@@ -31,7 +31,7 @@ const CHECK_NAMES: [RegExp, string, string[]?, string[]?][] = [
   [/^archiving$/, "archiving", [], ["archive-failing"]],
   [/^clock against (?:the coordinator|(.+))$/, "clock-differs"],
   [/^agent of (.+)$/, "agent-answers", [], AGENT_DOWN_CODES],
-  [/^streaming from (.+)$/, "streaming-from", [], OTHER_MEMBER_DOWN_CODES],
+  [/^streaming from (.+)$/, "streaming-from", ["replication-refused"], OTHER_MEMBER_DOWN_CODES],
   [/^rewinding from (.+)$/, "rewinding-from", [], OTHER_MEMBER_DOWN_CODES],
   [/^(.+) may stream from here$/, "streaming-to", ["streaming-from"]],
 ];

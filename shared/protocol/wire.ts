@@ -288,6 +288,7 @@ const zArchiveReport = z.strictObject({
   windows: z.array(z.strictObject({ fromWallMs: zCount, toWallMs: zCount })).max(MAX_ARCHIVE_REPORT.windows),
   failing: z.strictObject({ forMs: zCount, detail: zArchiveDetail }).nullable(),
   gap: z.strictObject({ detail: zArchiveDetail }).nullable(),
+  newestBackupWallMs: zCount.optional(),
   ageMs: zCount,
   epoch: zCount.optional(),
 });

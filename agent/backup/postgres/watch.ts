@@ -47,7 +47,7 @@ const CHECK_EVERY_MS = { primary: 15_000, replica: 30_000 };
 const SLOW_MS = 15_000;
 const CALL_TIMEOUT_MS = 120_000;
 
-type ArchiveObservation = Pick<ArchiveReport, "windows" | "gap">;
+type ArchiveObservation = Pick<ArchiveReport, "windows" | "gap" | "newestBackupWallMs">;
 
 /**
  * The state of the primary or of a streaming replica. Only their WAL is known to be on the dataservice's current
@@ -116,10 +116,9 @@ export class RepositoryWatch implements ArchiveWatcher {
       nowMs - sinceMs > SLOW_MS ? { sinceMs, detail: "pgBackRest gets no answer from a repository" } : null;
     const failing = this.#failing ?? hanging;
     if (!this.#observed && !failing) return undefined;
-    const { windows, gap, atMs } = this.#observed ?? { windows: [], gap: null, atMs: -Infinity };
+    const { atMs, ...observed } = this.#observed ?? { windows: [], gap: null, atMs: -Infinity };
     return {
-      windows,
-      gap,
+      ...observed,
       failing: failing && { forMs: nowMs - failing.sinceMs, detail: failing.detail },
       ageMs: nowMs - atMs,
     };
@@ -162,11 +161,12 @@ export class RepositoryWatch implements ArchiveWatcher {
     const job = this.#job(this.#checkAbort.signal);
     const found = await this.#closeGaps(job, { line, lsn: position.lsn, ...(isPrimary && { last: due }) }, faults);
     if (!found) return null;
-    if (!isPrimary) return { windows: [], gap: null };
     const { info, usable, backups, gaps, held } = found;
+    const newestBackupWallMs = Math.max(0, ...info.backups.map(({ stopWallMs }) => stopWallMs));
+    if (!isPrimary) return { windows: [], gap: null, newestBackupWallMs };
     if (backups.length === 0 && info.backups.length > 0) gaps.push(explainUnusableBackups(info, usable));
     const windows = await this.#computeWindows(job, line, backups, clipRanges(held, { first: 0, last: due }));
-    return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
+    return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") }, newestBackupWallMs };
   }
 
   /**

@@ -75,7 +75,7 @@ import { withPages } from "./wal/pages.ts";
 import { assertOptions, serverDirectories, getSocketPath, type PostgresOptions } from "./options.ts";
 import { TornRecordDetector } from "./wal/torn-record.ts";
 import { raiseStandbyLimits, restartStandby } from "./replication/standby-limits.ts";
-import { tryOwnLogin, tryReplicaLogin } from "./probe/new-logins.ts";
+import { tryOwnLogin, tryReplicaLogin } from "./check/new-logins.ts";
 import { Probe } from "./probe/probe.ts";
 import { isServerPid } from "../../os/processes.ts";
 import { isReceiver, findRunningPostmaster } from "./host/postmaster.ts";

@@ -69,9 +69,7 @@ async function probePeer(member: string, { host, port }: Endpoint): Promise<Peer
     const explanation = classifyFailure(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
     const found = `${address}: ${explanation} (${describeFailure(inner)}): while the coordinator is away, a primary needs the others' promises`;
     const remedy = `if that agent runs, let this host through to port ${port} of ${member}; a fixed one is set by [peer] port`;
-    return {
-      member,
-      answer: warning(found, classifyFailure(inner) === "refused" ? remedy : withDnsHint(host, remedy)),
-    };
+    const answer = warning(found, classifyFailure(inner) === "refused" ? remedy : withDnsHint(host, remedy));
+    return { member, answer: { ...answer, ...(classifyFailure(inner) === "timeout" && { hasTimedOut: true }) } };
   }
 }

@@ -64,7 +64,7 @@ async function runChecks(config: AgentConfig): Promise<EngineCheck[]> {
  * anything is misconfigured. The agent's own probes and polls detect what really hangs. Spec: VALIDATE-2
  */
 function downgradeTimeout(check: EngineCheck): EngineCheck {
-  if (check.ok || !check.hasTimedOut) return check;
+  if (!check.hasTimedOut) return check;
   const found = `could not be checked, because this host is overloaded: ${check.found}`;
   return { ...check, ok: true, level: "warning", found, remedy: undefined };
 }

@@ -9,7 +9,7 @@ import type { Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { StepContext } from "./context.ts";
 import { isReporting, isStoppedByHost, activePrimary } from "./datasources.ts";
-import { getBackups, storeBackups } from "./jobs/records.ts";
+import { getBackups, lastGoodJob, storeBackups } from "./jobs/records.ts";
 import type { ClusterState } from "./state.ts";
 
 /**
@@ -23,6 +23,8 @@ const GAP_MS = 20_000;
  * counts as a failure of the archive. Spec: WINDOW-1, WINDOW-2
  */
 const STALE_MS = 300_000;
+/** A backup must be visible to all members after this time. NFS caches the listing of a directory for a minute. */
+const VISIBLE_MS = 75_000;
 /** A failure is remembered for this long without a report, so that a restarted agent has time to detect it again. */
 const UNREPORTED_MS = 60_000;
 
@@ -117,6 +119,32 @@ export function isArchiveCurrent(state: ClusterState): boolean {
   const { at, archive } = state.live;
   if (archive.seen?.epoch !== state.durable.epoch || activePrimary(state) !== archive.seen.member) return false;
   return isReporting(state, archive.seen.member) && at - archive.seen.observedAt <= STALE_MS;
+}
+
+/** Returns, for each member that has read its storage, the time of the newest backup there, and when it has looked. */
+export function listBackupViews(
+  state: ClusterState,
+): { member: MemberName; newestWallMs: number; seenWallMs: number }[] {
+  const { durable, live } = state;
+  return Object.keys(durable.members).flatMap((member) => {
+    const host = live.hosts[member];
+    const { newestBackupWallMs: newestWallMs, ageMs = 0, failing } = host?.poll.backup?.archive ?? {};
+    if (!host || newestWallMs === undefined || failing || ageMs > STALE_MS || !isReporting(state, member)) return [];
+    return { member, newestWallMs, seenWallMs: live.wallMs - (live.at - host.handledAt) - ageMs };
+  });
+}
+
+/**
+ * Finds the members that do not see the newest backup, and those that do. If all lack it, it has been deleted.
+ * Otherwise they do not share their storage. Spec: WINDOW-5
+ */
+export function findMissingBackup(state: ClusterState): { lacking: MemberName[]; having: MemberName[] } {
+  const views = listBackupViews(state);
+  const newest = Math.max(0, ...views.map(({ newestWallMs }) => newestWallMs));
+  const dueWallMs = newest || (lastGoodJob(state, "backup")?.endedWallMs ?? Infinity);
+  const having = views.filter(({ newestWallMs }) => newest > 0 && newestWallMs === newest);
+  const lacking = views.filter((view) => !having.includes(view) && view.seenWallMs > dueWallMs + VISIBLE_MS);
+  return { lacking: lacking.map(({ member }) => member), having: having.map(({ member }) => member) };
 }
 
 /** Describes the gap in the archive. Returns null until a gap has lasted long enough to be stored. */

@@ -3,7 +3,7 @@
  * switches and the routing of readers all use this list, so they agree. A defect never makes a member ineligible, and
  * in an election it never outweighs having more log. Spec: DEFECT-1
  */
-import { type Difference, formatDifference } from "../../domain/differences.ts";
+import { type Difference, formatDifference, lacksExtension } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { type DefectConsequences, type DefectKind, type Harm, HARMS } from "../../domain/problems/harms.ts";
@@ -34,6 +34,7 @@ export interface Defect extends DefectConsequences {
 
 const NO_STREAMS = MEANINGS["replication-refused"].defect;
 const FEW_STREAMS: DefectKind = ["may-fail-later", "would not let every replica stream"];
+const NO_EXTENSION: DefectKind = ["lacks-code", "lacks the files of an installed extension"];
 const NO_START: DefectKind = ["may-fail-later", "may not start again"];
 
 /**
@@ -154,8 +155,14 @@ function settingDefects(state: ClusterState, member: MemberName): Defect[] {
   const [, summary] = MEANINGS["members-differ"].defect;
   const defects = unintendedDifferences(state, member).flatMap((difference) => {
     const { name, effect } = difference;
+    const text = formatDifference(difference, { primary: lastPrimary(state), member });
+    if (lacksExtension(difference))
+      return createDefect(
+        name,
+        NO_EXTENSION,
+        `${member} ${NO_EXTENSION[1]} (${text}). Install the primary's package there.`,
+      );
     if (isReadOnlyByDefault(difference)) {
-      const text = formatDifference(difference, { primary: lastPrimary(state), member });
       return createDefect(
         name,
         MEANINGS["read-only-default"].defect,

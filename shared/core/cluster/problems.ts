@@ -59,7 +59,7 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
     return [restorationProblem(state), ...watched, ...general].filter((problem) => problem !== null);
   }
   const primary = activePrimary(state);
-  const durability = primary !== null && mayHaveDied(state, primary) ? null : durabilityProblem(state);
+  const durability = primary === null ? null : withoutFalseBlame(state, primary, durabilityProblem(state));
   const succession = successionProblem(state);
   const isRevoked =
     succession?.code === "primary-silent" &&
@@ -95,15 +95,14 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
 }
 
 /**
- * Whether the primary has not polled since a replica lost its stream. The primary may then be dead, and the replicas
- * not at fault.
+ * Commits seem to wait when a replica loses its stream. If the primary has not polled since, it may be dead, and the
+ * replicas not at fault. That commits are unprotected is known all the same.
  */
-function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
+function withoutFalseBlame(state: ClusterState, primary: MemberName, problem: Problem | null): Problem | null {
+  if (!isReporting(state, primary)) return null;
   const lastPollAt = state.live.hosts[primary]?.handledAt ?? 0;
-  return (
-    !isReporting(state, primary) ||
-    Object.values(state.live.hosts).some(({ stalledAt }) => (stalledAt ?? 0) > lastPollAt)
-  );
+  const mayHaveDied = Object.values(state.live.hosts).some(({ stalledAt }) => (stalledAt ?? 0) > lastPollAt);
+  return mayHaveDied && problem?.code === "commits-wait" ? null : problem;
 }
 
 /** Leaves out each problem that another one of the same member has caused. */

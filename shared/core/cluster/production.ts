@@ -17,6 +17,7 @@ import {
 import { TEAMS_ADVICE } from "../../domain/teams.ts";
 import { isReporting } from "./datasources.ts";
 import { describeStandby } from "./identity/standby.ts";
+import { listBackupViews } from "./archive.ts";
 import { backupSummary, backupWarnings } from "./problems/backups.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -137,6 +138,11 @@ function checkBackups(state: ClusterState): TopicResult {
   if (!archive.windows.some(({ fromWallMs, toWallMs }) => fromWallMs < toWallMs)) {
     const detail = "No point in time can be recovered yet: wait until a commit after the backup is archived.";
     return unmet("no-window", detail, ...schedule);
+  }
+  const blind = listBackupViews(state).flatMap(({ member, newestWallMs }) => (newestWallMs === 0 ? member : []));
+  if (blind.length > 0) {
+    const detail = `No backup is visible on ${joinWithAnd(blind)} yet. If that lasts, the members do not share their storage.`;
+    return unmet("backup-missing", detail, ...schedule);
   }
   const detail = `The last backup is ${formatDuration(ageMs)} old. A restore was verified ${formatDuration(proved.ageMs)} ago`;
   return everyMs === 0

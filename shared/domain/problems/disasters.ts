@@ -98,6 +98,15 @@ export const BACKUP_WARNINGS = {
     severity: "warning",
     note: "Reported after 20 s. A new backup ends it, but the moments in the gap stay lost.",
   }),
+  "backup-missing": defineRows({ lacking: ["db2"] as readonly string[], having: ["db1"] as readonly string[] })({
+    detail: ({ lacking, having }) =>
+      having.length === 0
+        ? `There is nothing to recover from: the storage of ${joinWithAnd(lacking)} has no backup any more.`
+        : `The members do not share their backups: the newest is in the storage of ${joinWithAnd(having)}, but not in that of ${joinWithAnd(lacking)}.`,
+    remedy: () => advise`Mount the same storage on every member, or name the same bucket. Then run ${BACKUP}.`,
+    severity: "warning",
+    note: "Reported about 90 s after the backup. A recovery needs the backup and the log of all primaries in one place.",
+  }),
   "backup-unscheduled": defineRows({})({
     detail: () => "No backup is scheduled: interrex-backup.timer runs on no member.",
     remedy: () => "Run `systemctl enable --now interrex-backup.timer` on every member.",

@@ -15,6 +15,7 @@ export const HARMS = {
   "wrong-results": { grade: "grave", switch: "needs-force", readers: "none" },
   // A replication filter may be intended, and may leave out nothing that readers need.
   "may-lack-rows": { grade: "grave", switch: "needs-force", readers: "avoid" },
+  "lacks-code": { grade: "grave", switch: "needs-force", readers: "avoid" },
   "fails-as-primary": { grade: "grave", switch: "needs-force", readers: "allowed" },
   "refuses-logins": { grade: "noticeable", switch: "needs-force", readers: "avoid" },
   // This harm ends with a promotion, which cuts the readers' sessions and starts the SQL thread. So a switch is

@@ -226,12 +226,14 @@ export const MEANINGS = defineMeanings({
   "collation-mismatch": { writes: "continue", validate: "fails", defect: ["wrong-results", "has indexes that another version of a collation has built"] },
   "members-differ": { writes: "continue", validate: "fails", defect: ["other-settings", "is not configured like the primary"] },
   "members-differ-slightly": { writes: "continue", validate: "fails", defect: null },
+  "replica-older": { writes: "continue", validate: "fails", defect: null },
   "not-compared": { writes: "continue", validate: "fails", defect: null },
   "config-not-applied": { writes: "continue", validate: "fails", defect: null },
 
   // Backups and sites.
   "archive-unavailable": { writes: "continue", validate: "warns", defect: null, traits: ["measured"] },
   "archive-gap": { writes: "continue", validate: "warns", defect: null },
+  "backup-missing": { writes: "continue", validate: "warns", defect: null },
   "backup-unscheduled": { writes: "continue", validate: "warns", defect: null },
   "backup-old": { writes: "continue", validate: "warns", defect: null },
   "backup-tool-missing": { writes: "continue", validate: "warns", defect: null },

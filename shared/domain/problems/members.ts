@@ -32,6 +32,8 @@ export type MemberFacts = typeof MEMBER_EXAMPLE & {
   found?: "read-only" | "writable";
   /** It is not known yet whether the member has writes of its own. */
   isInDoubt?: boolean;
+  /** Its host was shut down a short while ago. */
+  mayBeBooting?: boolean;
   /** The server has lost GTIDs, because its binary log was reset. */
   isLogReset?: boolean;
   /** Set if `auto_rebuild` applies to the member: `due`, or what blocks the rebuild. */
@@ -70,11 +72,11 @@ const ON_RETURN = {
 
 /**
  * Returns the advice to run `member replace` if the host is lost. It is empty while there is no primary, because the
- * command is then refused. The advice is plain text rather than one of the remedy's commands, because only a person
+ * command is then refused, and while the host may only be rebooting. The advice is plain text rather than one of the remedy's commands, because only a person
  * knows whether a host will return.
  */
-function lostHostAdvice({ member, primary }: MemberFacts): string {
-  return primary === null ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
+function lostHostAdvice({ member, primary, mayBeBooting }: MemberFacts): string {
+  return primary === null || mayBeBooting ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
 }
 
 /**

@@ -105,7 +105,7 @@ export const REACH_FAULTS: Fault[] = [
     rule: "FENCE-9",
     what: "a primary stays that the other site has never reached",
     file: REACH,
-    search: " && !isAwaitedRemote(state, from)",
+    search: "if (isAwaitedRemote(state, from)) return true;",
     replace: "",
     tests: OF_REACH,
   },

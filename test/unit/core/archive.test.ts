@@ -169,3 +169,17 @@ test("timers that are all off are a warning at once, unless something else asks 
   live(cluster, 100);
   expect(unscheduled(cluster)).toBe(false);
 });
+
+// Spec: WINDOW-5
+test("a member that does not see the newest backup is a problem, but only once it has had time to", () => {
+  const cluster = equipped(true);
+  const newestBackupWallMs = Math.floor(cluster.state.live.wallMs);
+  for (const host of MEMBERS) observe(cluster, host, { newestBackupWallMs: host === "db3" ? 0 : newestBackupWallMs });
+  live(cluster, 60_000);
+  expect(problems(cluster, "backup-missing")).toEqual([]);
+  live(cluster, 20_000);
+  const missing = listProblems(cluster.state).find(({ code }) => code === "backup-missing");
+  expect(missing?.facts).toEqual({ lacking: ["db3"], having: ["db1", "db2", "db4"] });
+  observe(cluster, "db3", { newestBackupWallMs });
+  expect(problems(cluster, "backup-missing")).toEqual([]);
+});

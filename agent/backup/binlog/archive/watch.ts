@@ -46,6 +46,14 @@ interface BackupStorage {
   ) => Promise<{ path: string; gtids: string | null; systemId: string | null; consistentWallMs: number }[]>;
 }
 
+interface BackupListing {
+  names: string | null;
+  /** The backups that the archive can continue. */
+  known: KnownBackup[];
+  /** The time of the newest of all backups; 0 if there is none. */
+  newestWallMs: number;
+}
+
 export class BinlogArchiveWatcher implements ArchiveWatcher {
   readonly #server: ArchivedServer;
   readonly #host: ArchiveHost;
@@ -58,7 +66,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
   readonly #restMs: number;
   /** No round is due before this time, unless the member's role changes. */
   #rest = { untilMs: 0, role: "" };
-  #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number }) | null = null;
+  #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number; newestWallMs: number }) | null = null;
   #failing: { sinceMs: number; detail: string } | null = null;
   /**
    * When the primary's log was last copied to its end. On a member that is not the primary, every round sets it to the
@@ -69,7 +77,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
    * The cached listing of the backups. `names` is the digest of the names in `backup_directory` at the time of that
    * listing.
    */
-  #backups: { names: string | null; known: KnownBackup[]; count: number } = { names: null, known: [], count: 0 };
+  #backups: BackupListing = { names: null, known: [], newestWallMs: 0 };
   #isListing = false;
   #listFailure: string | null = null;
   /** Recent samples of the server's applied position, oldest first. */
@@ -97,6 +105,7 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
       windows: seen?.windows ?? [],
       failing: failing && { forMs: nowMs - failing.sinceMs, detail: failing.detail },
       gap: seen?.gap && seen.atMs - seen.gapSinceMs >= GAP_MS ? { detail: seen.gap } : null,
+      newestBackupWallMs: seen?.newestWallMs,
       ageMs: nowMs - (seen?.atMs ?? 0),
     };
   }
@@ -164,14 +173,16 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
     return !hasMore;
   }
 
-  #recordCoverage(
-    seen: NonNullable<RoundResult["seen"]>,
-    backups: { known: unknown[]; count: number },
-    atMs: number,
-  ): void {
-    const isUnusable = backups.count > 0 && backups.known.length === 0;
+  #recordCoverage(seen: NonNullable<RoundResult["seen"]>, { known, newestWallMs }: BackupListing, atMs: number): void {
+    const isUnusable = newestWallMs > 0 && known.length === 0;
     const gap = isUnusable ? "no backup says at which GTIDs of this dataservice it was made" : seen.gap;
-    this.#seen = { ...seen, gap, atMs, gapSinceMs: this.#seen?.gap === gap ? this.#seen.gapSinceMs : atMs };
+    this.#seen = {
+      ...seen,
+      gap,
+      atMs,
+      newestWallMs,
+      gapSinceMs: this.#seen?.gap === gap ? this.#seen.gapSinceMs : atMs,
+    };
   }
 
   #recordFailure(detail: string | null, atMs: number): void {
@@ -189,7 +200,8 @@ export class BinlogArchiveWatcher implements ArchiveWatcher {
       const known = all.flatMap(({ path, gtids, systemId: own, consistentWallMs: wallMs }) =>
         gtids !== null && (own ?? systemId) === systemId ? [{ path, gtids, wallMs }] : [],
       );
-      [this.#backups, this.#listFailure] = [{ names, known, count: all.length }, null];
+      const newestWallMs = Math.max(0, ...all.map(({ consistentWallMs }) => consistentWallMs));
+      [this.#backups, this.#listFailure] = [{ names, known, newestWallMs }, null];
     } catch (error) {
       this.#listFailure = `the backups in ${this.#storage.path} cannot be listed: ${(error as Error).message}`;
     }

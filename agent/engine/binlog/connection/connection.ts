@@ -140,6 +140,8 @@ export class ServerConnection {
 
   /** Closes the connection, whatever its state. Statements in flight are rejected. */
   discard(): void {
+    // An idle session says goodbye, because the server would otherwise log an aborted connection.
+    if (this.#inFlight.size === 0) this.#connection?.end(() => {});
     for (const abandon of this.#inFlight) abandon(abandonedError());
     const connection = this.#connection;
     const opening = this.#opening;
@@ -147,14 +149,6 @@ export class ServerConnection {
     connection?.destroy();
     // A connection that is still opening is destroyed as soon as it is open.
     if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
-  }
-
-  /** Like `discard`, but an idle session says goodbye first. The server would otherwise log an aborted connection. */
-  logOut(): void {
-    const connection = this.#connection;
-    if (connection === null || this.#inFlight.size > 0) return this.discard();
-    this.#reset();
-    connection.end(() => connection.destroy());
   }
 
   #reset(): void {

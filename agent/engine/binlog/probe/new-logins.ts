@@ -55,6 +55,6 @@ async function tryLogin(
     const isRefused = isServerError(error) ? !PASSING_ERRORS.has(getErrorCode(error)) : /certificate/i.test(message);
     return isRefused ? { isReached: true, refusal: describeRefusal(message) } : { isReached: isServerError(error) };
   } finally {
-    connection.logOut();
+    connection.discard();
   }
 }

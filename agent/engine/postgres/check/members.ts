@@ -12,6 +12,7 @@ import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { retry } from "../../../os/wait.ts";
 import type { OtherMember, ClusterContext } from "../../engine.ts";
 import {
+  causedBy,
   withSubject,
   failing,
   getErrorMessage,
@@ -71,7 +72,8 @@ export const MEMBER_REQUIREMENTS: Requirement<CheckedServer>[] = [
             setWithRestart("listen_addresses", "*"),
           );
         // This is only a warning, because in some networks a host cannot reach its own external address.
-        return warning(found, "see that server.host is where the others reach it, and that no firewall is between");
+        const remedy = "see that server.host is where the others reach it, and that no firewall is between";
+        return causedBy(error, warning(found, remedy));
       } finally {
         socket.destroy();
       }

@@ -3,7 +3,7 @@
  * psql.
  */
 import { join } from "node:path";
-import { failing, getErrorMessage, type CheckFinding, warning } from "../../requirements.ts";
+import { causedBy, failing, getErrorMessage, type CheckFinding, warning } from "../../requirements.ts";
 import { getErrorCode } from "../connection/connection.ts";
 import { getServerHome, PASSWORDS_FILE } from "../connection/upstream-login.ts";
 import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
@@ -66,10 +66,8 @@ export function explainLoginError(error: unknown, attempt: LoginAttempt, options
       passwordFile === null ? "name a server.password_file with the line" : `add to ${passwordFile} the line`;
     return refusal(`${file} ${passwordLine}`);
   }
-  return warning(
-    message,
-    withDnsHint(host, `see that ${member} runs, and that no firewall keeps this host from port ${port}`),
-  );
+  const remedy = withDnsHint(host, `see that ${member} runs, and that no firewall keeps this host from port ${port}`);
+  return causedBy(error, warning(message, remedy));
 }
 
 /**

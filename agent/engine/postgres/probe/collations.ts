@@ -1,6 +1,6 @@
 /**
  * Finds the collations that indexes use and whose version on this host may differ from the version that the indexes
- * were built with. Spec: DEFECT-5
+ * were built with. The same visits to the databases find the installed extensions. Spec: DEFECT-5
  */
 import { type IndexCollation, MAX_PROFILE } from "#shared/domain/server-profile.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -23,6 +23,10 @@ const USED_SQL = `
     WHERE o.oid = k.class AND a.oid = o.opcmethod AND a.amname <> 'hash' AND o.opcname !~ '_pattern_ops$')
   ORDER BY 2`;
 
+const VISIT_SQL = `
+  SELECT (SELECT coalesce(json_agg(u), '[]') FROM (${USED_SQL}) u) AS used,
+    (SELECT coalesce(json_agg(e), '[]') FROM (SELECT extname AS name, extversion AS version FROM pg_extension) e) AS extensions`;
+
 export interface DatabaseCollation {
   name: string;
   isTemplate: boolean;
@@ -34,10 +38,16 @@ interface Visit {
   atMs: number;
   /** The rows of USED_SQL, or null if that query has never succeeded in this database. */
   used: Row[] | null;
+  extensions?: Row[];
 }
 
 export class CollationWatch {
   #visits = new Map<string, Visit>();
+
+  /** The names and versions of the extensions that `read` has found in any database. */
+  get extensions(): Row[] {
+    return [...this.#visits.values()].flatMap(({ extensions = [] }) => extensions);
+  }
 
   /**
    * Returns the used collations whose version differs or is unknown. `query` runs SQL in one database with a timeout.
@@ -56,7 +66,8 @@ export class CollationWatch {
     for (const [name, visit] of [...visits].toSorted(([, a], [, b]) => a.atMs - b.atMs).slice(0, MAX_VISITS)) {
       if (deadline.isExpired) break;
       visit.atMs = performance.now();
-      visit.used = await query(name, USED_SQL, deadline.remainingMs).catch(() => visit.used);
+      const [row] = await query(name, VISIT_SQL, deadline.remainingMs).catch(() => []);
+      if (row) Object.assign(visit, row);
     }
     return databases
       .flatMap(({ name, defaultCollation }) => listUsedCollations(defaultCollation, visits.get(name)?.used ?? null))

@@ -1,6 +1,6 @@
 /** Reads the server's configuration, so that the members can be compared with each other. Spec: ALIKE-1 */
 import { statSync } from "node:fs";
-import { NO_LOCALE } from "#shared/domain/differences.ts";
+import { LACKS_INSTALLED, NO_LOCALE } from "#shared/domain/differences.ts";
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
 import { parseDuration } from "#shared/domain/values.ts";
@@ -32,6 +32,10 @@ const RULES_SQL = `
   SELECT type, database::text[] AS databases, user_name::text[] AS users, address, netmask, auth_method, options, error
   FROM pg_hba_file_rules`;
 
+const EXTENSIONS_SQL = `
+  SELECT name::text, default_version, array_agg(version) AS versions
+  FROM pg_available_extensions LEFT JOIN pg_available_extension_versions USING (name) GROUP BY 1, 2 ORDER BY 1`;
+
 /** These locales sort by code point, whatever the library version. */
 const PLAIN_LOCALE = /^(?:C|POSIX)\b/;
 
@@ -56,11 +60,13 @@ export async function readProfile(
     const all = new Map(settings.map((row) => [String(row["name"]), formatSettingValue(row)]));
     const rules = await query(RULES_SQL);
     const doubt = await whyNotInForce(query, rules, [all.get("hba_file"), all.get("ident_file")]);
-    const extensions = await query("SELECT name::text, default_version FROM pg_available_extensions");
+    const available = await query(EXTENSIONS_SQL);
     const isBefore15 = Number(all.get("server_version_num")) < 150_000;
     const { icu, databases } = await readCollations(query, isBefore15);
     const collations = COLLATION_WATCHES.get(options) ?? new CollationWatch();
     COLLATION_WATCHES.set(options, collations);
+    const identLines = await readIdentLines(query, isBefore15);
+    const used = await collations.read(databases, queryDatabase, deadline.remainingMs);
     return {
       engine: "postgres",
       version: all.get("server_version_num") ?? "",
@@ -68,11 +74,8 @@ export async function readProfile(
         ...[...all].filter(([name]) => isCompared(name, all)),
         // Only the presence of a CA file is compared. Without one, no client can log in with a certificate.
         ...(all.get("ssl") === "on" ? [["ssl_ca_file", all.get("ssl_ca_file") && "(a file)"] as [string, string]] : []),
-        ...extensions.map((row): [string, string] => [
-          `extension:${String(row["name"])}`,
-          String(row["default_version"]),
-        ]),
-        ...(await readIdentLines(query, isBefore15)).map((line): [string, string] => [`ident:${line}`, ""]),
+        ...describeExtensions(available, collations.extensions),
+        ...identLines.map((line): [string, string] => [`ident:${line}`, ""]),
         ["library:icu", icu],
         ...databases.flatMap(({ defaultCollation: { locale, actual } }): [string, string][] =>
           PLAIN_LOCALE.test(locale) ? [] : [[`collation:${locale}`, actual]],
@@ -84,11 +87,26 @@ export async function readProfile(
       rules: rules
         .filter((row) => row["error"] === null)
         .flatMap((row) => withoutAgentLogins(parseLoginRule(row), options)),
-      collations: await collations.read(databases, queryDatabase, deadline.remainingMs),
+      collations: used,
     };
   } finally {
     connection.discard();
   }
+}
+
+/**
+ * Gives each extension the version of this host's package. If a database has installed a version that the package does
+ * not know, the value says so, because that extension's functions may then fail. Spec: ALIKE-2
+ */
+function describeExtensions(available: Row[], installed: Row[]): Map<string, string> {
+  const values = new Map(available.map((row) => [`extension:${String(row["name"])}`, String(row["default_version"])]));
+  for (const { name, version } of installed) {
+    const known = available.find((row) => row["name"] === name);
+    if ((known?.["versions"] as unknown[] | undefined)?.includes(version)) continue;
+    const own = known ? String(known["default_version"]) : "none";
+    values.set(`extension:${String(name)}`, `${own}${LACKS_INSTALLED}${String(version)}`);
+  }
+  return values;
 }
 
 /**

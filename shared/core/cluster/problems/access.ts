@@ -28,6 +28,10 @@ export function unreachableProblem(state: ClusterState, member: MemberName): Pro
   const endpoint = state.durable.members[member]?.endpoint;
   if (primary === null || !endpoint || !streamsFrom(state, member, primary) || !isMemberUnreachable(state, member))
     return null;
+  // A host that has died is unreachable too, until its silence shows. So it must have polled since the attempts fail.
+  const { hosts } = state.live;
+  const failingSinceAt = (hosts[primary]?.handledAt ?? 0) - (findReachResult(state, primary, member)?.forMs ?? 0);
+  if ((hosts[member]?.handledAt ?? 0) < failingSinceAt) return null;
   const address = hostAndPort(endpoint.host, endpoint.port);
   const unresolvedOn = Object.keys(state.durable.members).filter(
     (from) => findReachResult(state, from, member)?.isUnresolved,

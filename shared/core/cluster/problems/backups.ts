@@ -4,7 +4,7 @@ import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { getBackups, lastGoodJob, runningJob } from "../jobs/records.ts";
-import { archiveFailure, archiveGap, archiveSummary } from "../archive.ts";
+import { archiveFailure, archiveGap, archiveSummary, findMissingBackup } from "../archive.ts";
 import { willGapTriggerBackup, isUnscheduled } from "../backup-schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
@@ -49,6 +49,9 @@ function archiveWarnings(state: ClusterState): Problem[] {
     const said = archiveFailure(state, member);
     return said === null ? [] : buildProblem(BACKUP_WARNINGS, "archive-unavailable", { member, said });
   });
+  const missing = findMissingBackup(state);
+  // A gap is then only a consequence, and another backup would not close it.
+  if (missing.lacking.length > 0) return [...failures, buildProblem(BACKUP_WARNINGS, "backup-missing", missing)];
   const said = archiveGap(state);
   if (said === null) return failures;
   const isAutomatic = willGapTriggerBackup(state) || runningJob(state, "backup") !== undefined;

@@ -34,6 +34,8 @@ import type { ClusterState, MemberRecord } from "../state.ts";
 
 /** After this many failed starts, the operator is told that the server does not stay up. */
 const FAILED_STARTS_TO_REPORT = 2;
+/** A host that was shut down may take this long to come back. */
+const REBOOT_MS = 600_000;
 const START_PLANNED = "The operation under way starts it again. Do not start it by hand.";
 
 /**
@@ -87,6 +89,7 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
     ...(isAutomatic && recovery === "needs-agent" && { onReturn: autoRebuild ? "auto_rebuild" : "auto_rejoin" }),
     server: classifyServer(state, record),
     agent: isReporting(state, member) ? "reporting" : hasReported(state, member) ? "silent" : "new",
+    ...(isShutDown(state, record) && { mayBeBooting: true }),
     isReplicating: primary !== null && streamsFrom(state, member, primary),
     hasDiverged: hasDiverged(state, member),
     ...(findErrantTransactions(state, member)?.isRepairable === true && { isRepairable: true }),
@@ -96,6 +99,12 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
     log,
     rebuildSetting,
   };
+}
+
+/** Whether the member's host has stopped its server in good order, and has fallen silent only recently. */
+function isShutDown(state: ClusterState, { name, sinceWallMs }: MemberRecord): boolean {
+  const hasStopped = state.live.hosts[name]?.poll.hostOrder === "stop" && !isReporting(state, name);
+  return hasStopped && state.live.wallMs - sinceWallMs < REBOOT_MS;
 }
 
 /**

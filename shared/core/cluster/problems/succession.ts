@@ -92,7 +92,8 @@ function findPhaseProblem(state: ClusterState): Problem | null {
           ? null
           : buildProblem(PRIMARY_PROBLEMS, "primary-opening", { member, ...backlogFacts(state, member) });
       if (isReporting(state, member)) return notWritableProblem(state, member);
-      if (state.live.at - state.live.phaseAt < settings.pollMs) return null;
+      // A new instance of the coordinator gives the primary one poll interval to be heard.
+      if (!state.live.hosts[member] && state.live.at - state.live.phaseAt < settings.pollMs) return null;
       return buildProblem(PRIMARY_PROBLEMS, "primary-silent", primaryFacts(state, member));
     }
     case "deposing":

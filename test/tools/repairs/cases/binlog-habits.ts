@@ -100,6 +100,7 @@ function commonHabits(dialect: Dialect): Habit[] {
     },
     { name: "analyze", actions: ["ANALYZE TABLE items", "OPTIMIZE TABLE items"] },
     { name: "flush", actions: ["FLUSH PRIVILEGES", "FLUSH TABLES", "FLUSH LOGS"] },
+    { name: "flush-privileges", actions: ["FLUSH PRIVILEGES"] },
     { name: "global-lock", actions: ["FLUSH TABLES WITH READ LOCK", "SELECT sleep(5)", "UNLOCK TABLES"] },
     {
       name: "xa",

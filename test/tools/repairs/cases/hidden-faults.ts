@@ -1,5 +1,5 @@
 /** Faults that open sessions and streams hide, and second faults that come before anybody has noticed the first. */
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chownSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -123,10 +123,40 @@ async function expectQuietLogs(testbed: Testbed): Promise<Fault> {
   return {};
 }
 
+/** The replica's backup directory is a local one, as if the mount was missing. Spec: WINDOW-5 */
+async function unshareBackups(testbed: Testbed): Promise<Fault> {
+  const { archiveDirectory: shared, cluster } = testbed;
+  const host = cluster.host((await testbed.roles()).replica);
+  const local = `${shared}-local`;
+  const { uid, gid } = statSync(shared);
+  mkdirSync(local, { mode: 0o700 });
+  chownSync(local, uid, gid);
+  const mount = (directory: string) =>
+    host.replaceServer({ more: { ...host.plan.server?.more, backup_directory: directory } });
+  await mount(local);
+  await cluster.untilOnline();
+  await testbed.rex("backup");
+  await sleep(60_000);
+  return { cause: /backup-missing: The members do not share/, removeCause: () => mount(shared) };
+}
+
+/** Spec: WINDOW-5 */
+async function deleteBackups(testbed: Testbed): Promise<Fault> {
+  await testbed.rex("backup");
+  for (const name of readdirSync(testbed.archiveDirectory))
+    if (/^\d{8}T/.test(name)) rmSync(join(testbed.archiveDirectory, name), { recursive: true });
+  await sleep(60_000);
+  return { cause: /backup-missing: There is nothing to recover from/ };
+}
+
+const WITH_ARCHIVE = { engines: ["mariadb", "mysql"], needs: { archive: true }, setup: {} } as const;
+
 // Spec: REACH-4
 export const CASES: Case[] = [
   { name: "hidden/agent-login", engines: ENGINES, setup: WITH_PASSWORD_FILE, inject: hideAgentLogin },
   { name: "hidden/agent-login-and-crash", engines: ENGINES, setup: WITH_PASSWORD_FILE, inject: crashBeforeNoticed },
   { name: "hidden/replica-login", engines: ENGINES, setup: WITH_PASSWORD_FILE, inject: hideReplicaLogin },
   { name: "hidden/quiet-logs", engines: ENGINES, inject: expectQuietLogs },
+  { name: "hidden/unshared-backups", ...WITH_ARCHIVE, inject: unshareBackups },
+  { name: "hidden/deleted-backups", ...WITH_ARCHIVE, inject: deleteBackups },
 ];

@@ -1,10 +1,10 @@
 /** Tries the logins that a failover needs, on new connections. Spec: REACH-4 */
 import type { ReachFinding } from "#shared/domain/reach.ts";
 import { problemReport, refusedStreamReport } from "../../engine.ts";
-import { explainLoginError } from "../check/remedies.ts";
+import { explainLoginError } from "./remedies.ts";
 import { type ConnectionTarget, getErrorCode, isServerError, ServerConnection } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
-import { diagnoseRefusal } from "./problems.ts";
+import { diagnoseRefusal } from "../probe/problems.ts";
 
 export async function tryOwnLogin(target: ConnectionTarget, dataDirectory: string, ms: number): Promise<ReachFinding> {
   const connection = new ServerConnection(target);
