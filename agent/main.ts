@@ -1,5 +1,6 @@
 /** `rex agent`: reads the configuration, takes the locks, counts the start, and runs until a signal ends it. */
 import { randomUUID } from "node:crypto";
+import { existsSync } from "node:fs";
 import { resolve as resolvePath } from "node:path";
 import { pino, type Logger } from "pino";
 import { begin } from "#shared/core/member/step.ts";
@@ -29,6 +30,7 @@ import { readMachine } from "./member/state/machine-id.ts";
 import { StateFile, StateFileError } from "./member/state/state-file.ts";
 import { undoExchange } from "./engine/exchange.ts";
 import { detectPauses } from "./os/awake-clock.ts";
+import { until } from "./os/wait.ts";
 import { crash } from "./process/faults.ts";
 import { managedServer, serve } from "./member/serve.ts";
 
@@ -36,6 +38,7 @@ export { continueMain, statusMain } from "./member/service/operator.ts";
 
 const STOP_SIGNALS = ["SIGTERM", "SIGINT"] as const;
 const READ_ONLY_NEXT_MS = 1_000;
+const FIND_DATA_EVERY_MS = 100;
 const FLUSH_TIMEOUT_MS = 500;
 
 type ConfigSource = { path: string; text: string };
@@ -132,9 +135,19 @@ async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolea
   const { data_directory: data } = server;
   const former = undoExchange(server.data_directory);
   if (former !== null) log.warn({ former }, "the data directory was put back: its exchange for a copy had not ended");
-  // Agents of two dataservices have separate state directories, so the data directory is locked too. They must not both
-  // control one server.
-  if (await withConfigError("server.data_directory", data, async () => lockData(data))) return true;
+  // A volume that is not mounted must not keep the agent, and with it the host's connector, from starting. The member
+  // reports `data-missing` meanwhile.
+  if (existsSync(data) || new StateFile(state).read()?.founded !== true) await lockDataDirectory(data);
+  else {
+    const isThere = until({ everyMs: FIND_DATA_EVERY_MS, ref: false }, () => existsSync(data));
+    isThere.then(() => lockDataDirectory(data)).catch(crash);
+  }
+  return true;
+}
+
+/** Agents of two dataservices have separate state directories, but must not both control one server. */
+async function lockDataDirectory(data: string): Promise<void> {
+  if (await withConfigError("server.data_directory", data, async () => lockData(data))) return;
   throw new ConfigError([
     `server.data_directory = "${data}": another agent uses it: stop that agent, or name another data directory`,
   ]);

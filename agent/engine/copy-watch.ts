@@ -60,7 +60,7 @@ export function withDiskSpaceWatch<Task extends WatchedCopy, T>(
   const check = (): void => {
     const missingBytes = RESERVE_BYTES + Math.max(neededBytes - freeBefore, -freeBytes(directory));
     if (missingBytes <= 0) return;
-    const remedy = neededBytes > 0 ? `free ${Math.ceil(missingBytes / 1e6)} MB there` : "free space there";
+    const remedy = neededBytes > 0 ? `it needs ${Math.ceil(missingBytes / 1e6)} MB more` : "it needs more space";
     throw new Error(`a second copy of the data would fill the disk of ${directory}: ${remedy}`);
   };
   return withCopyWatch(control, { everyMs: SPACE_CHECK_EVERY_MS, check, onProgress }, copy);

@@ -6,6 +6,7 @@
 import type { Writable } from "node:stream";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
+import type { InPlace } from "#shared/domain/auto-rebuild.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import {
   type Endpoint,
@@ -128,6 +129,8 @@ export interface CopyOptions {
    * running.
    */
   mayRepair?: boolean;
+  /** Whether the old data may be overwritten. Spec: RECOVER-6 */
+  inPlace?: InPlace | undefined;
   /** Set for an automatic rebuild, whose saved data is deleted later. Absent if an operator requested the copy. */
   saving?: RetentionHooks;
   /** Set if the data is to come from a backup. The upstream is then the primary. */

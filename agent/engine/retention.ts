@@ -94,7 +94,7 @@ export class Retention {
     if (missingBytes <= 0) return;
     throw new Refusal(
       "clone-failed",
-      `a second copy of the data would fill the disk of ${dirname(data)}: free ${Math.ceil(missingBytes / 1e6)} MB there`,
+      `a second copy of the data would fill the disk of ${dirname(data)}: it needs ${Math.ceil(missingBytes / 1e6)} MB more`,
     );
   }
 

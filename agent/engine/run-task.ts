@@ -114,6 +114,7 @@ async function replaceData(
     let warnings: string[] = [];
     const copying: CopyOptions = {
       mayReplace,
+      inPlace: task.inPlace,
       warn: (text) => {
         deps.onWarning?.(redactPasswords(text));
         warnings = withWarning(warnings, text);

@@ -2,7 +2,7 @@
  * Checks the free space on a server's disks. It queries the file systems, so it also works while the server hangs or is
  * down.
  */
-import { realpathSync, statfsSync, statSync } from "node:fs";
+import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
 import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
 import { FULL_BYTES, computeLowSpaceLimit, MIB } from "../os/disks.ts";
 import { awakeMs } from "../os/awake-clock.ts";
@@ -42,7 +42,7 @@ export class SpaceWatch {
     this.#stateDirectory = stateDirectory;
   }
 
-  /** Adds `disk-full`, `disk-low`, `noSpaceMs` and `wasDiskFull` to an observation. */
+  /** Adds `data-missing`, `disk-full`, `disk-low`, `noSpaceMs` and `wasDiskFull` to an observation. */
   annotate(observation: Observation, directories: ServerDirectories): Observation {
     const nowMs = awakeMs();
     const essential = directories.essential.flatMap(readDisk);
@@ -52,7 +52,13 @@ export class SpaceWatch {
     if (serverDisks.some(({ level }) => level === "full")) this.#lastFullMs = nowMs;
     // A full disk goes first, because it is the usual cause of the other problems, and a poll only has room for a
     // limited number.
-    const troubles = [...reportDisks(all, "full"), ...observation.health.troubles, ...reportDisks(all, "low")];
+    const missing = directories.essential.filter((path) => !existsSync(path)).slice(0, 1);
+    const troubles = [
+      ...missing.map((path) => problemReport("data-missing", path)),
+      ...reportDisks(all, "full"),
+      ...observation.health.troubles,
+      ...reportDisks(all, "low"),
+    ];
     const health = {
       ...observation.health,
       troubles: troubles.slice(0, MAX_HEALTH_REPORT.count),

@@ -209,7 +209,8 @@ export class Supervisor implements Engine, Supervision {
   }
 
   async provision(upstream: Endpoint, deadlineMs: number, options = UNWATCHED_COPY): Promise<EngineOutcome> {
-    const outcome = await this.#copy(deadlineMs, { upstream, ...options }, (task) => this.#driver.provision(task));
+    const copy = { upstream, ...options, isDiscarding: options.inPlace !== undefined };
+    const outcome = await this.#copy(deadlineMs, copy, (task) => this.#driver.provision(task));
     return !outcome.ok && outcome.code === "rebuild-not-allowed" ? { ...outcome, code: "clone-failed" } : outcome;
   }
 
@@ -362,7 +363,7 @@ export class Supervisor implements Engine, Supervision {
    */
   async #copy(
     deadlineMs: number,
-    copy: CopyOptions & { upstream: Endpoint },
+    copy: CopyOptions & { upstream: Endpoint; isDiscarding?: boolean },
     work: (task: CopyTask) => Promise<string>,
   ): Promise<EngineOutcome> {
     const outcome = await this.#cancellable((signal, commit) => {
@@ -370,7 +371,8 @@ export class Supervisor implements Engine, Supervision {
         const permission = await copy.mayReplace();
         if (!permission.ok) return permission;
         assertNotCancelled({ signal });
-        commit();
+        // A copy that follows the deletion of the old data may be long, and can still be cancelled.
+        if (!copy.isDiscarding) commit();
         return permission;
       };
       return this.run(

@@ -1,6 +1,6 @@
 /** The agent's helpers for files and directories. Those that it shares with the other programs are in shared/io. */
-import { fsyncSync, statSync, fchmodSync, fchownSync, readdirSync } from "node:fs";
-import { lstat, readdir } from "node:fs/promises";
+import { existsSync, fsyncSync, statSync, fchmodSync, fchownSync, readdirSync } from "node:fs";
+import { lstat, readdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
 
@@ -73,4 +73,11 @@ export function readFileStamp(path: string): string {
   } catch {
     return "missing;";
   }
+}
+
+/** Deletes what a directory holds, except the names that `keeps` accepts. A missing directory is no error. */
+export async function emptyDirectory(directory: string, keeps: (name: string) => boolean = () => false): Promise<void> {
+  const names = existsSync(directory) ? await readdir(directory) : [];
+  for (const name of names.filter((each) => !keeps(each)))
+    await rm(join(directory, name), { recursive: true, force: true, maxRetries: 5 });
 }

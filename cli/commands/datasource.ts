@@ -19,6 +19,10 @@ const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".leng
 /** The subcommands that can follow the member's name. */
 const SUBCOMMANDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_JOB_KINDS, "drain", "connections"];
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
+const IN_PLACE: OptionSpec = {
+  flags: "--in-place",
+  summary: "if a clone does not fit: `recover` rewinds PostgreSQL, and `provision` first deletes the old data",
+};
 
 /** Changes the state of one datasource. */
 export const DATASOURCE: CommandSpec = {
@@ -34,7 +38,7 @@ export const DATASOURCE: CommandSpec = {
     "connections  counts the sessions through connectors; with -l for each connector",
   ],
   example: "datasource db1 recover",
-  options: [FORCE, LONG, DETACH, STRICT],
+  options: [FORCE, IN_PLACE, LONG, DETACH, STRICT],
   complete: (before, members) => {
     if (before.length === 0 || (before.length === 3 && before[2] === "from")) return members;
     if (before.length === 1) return SUBCOMMANDS;
@@ -57,10 +61,13 @@ export const DATASOURCE: CommandSpec = {
     if (call.options["force"] === true && !isForceable)
       throw failure("usage", `there is nothing to force in '${label}'`, "leave --force out");
     const force = isForceable ? parseForce(call, session) : {};
+    const inPlace = call.options["inPlace"] === true && { inPlace: true };
+    if (inPlace && !row.takes.includes("inPlace"))
+      throw usageFailure("--in-place belongs to `recover` and `provision`", formatUsage(DATASOURCE));
     const source = from === undefined ? {} : { from };
     await submitAndFollow(session, {
       label,
-      command: { command: `datasource-${action}` as DatasourceCommand, member, ...source, ...force },
+      command: { command: `datasource-${action}` as DatasourceCommand, member, ...source, ...force, ...inPlace },
     });
   },
 };

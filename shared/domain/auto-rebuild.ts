@@ -4,6 +4,17 @@
 export type RebuildMethod = "refuse" | "rewind" | "clone";
 
 /**
+ * Lets a rebuild overwrite the old data instead of keeping it beside a clone: `rebuild` then rewinds, and `provision`
+ * first deletes the data. Protocol version 7. Spec: RECOVER-6
+ */
+export type InPlace = "always" | "if-no-room";
+
+/** Whether an agent's report of a failed clone says that the disk cannot hold it. All versions say so only in words. */
+export function isLackOfRoom(detail: string): boolean {
+  return /a second copy of the|No space left on device/.test(detail);
+}
+
+/**
  * Marks a `rebuild` or `provision` command that no operator requested. The old data that the host saves during such a
  * rebuild is eventually deleted.
  */

@@ -55,6 +55,7 @@ export interface CommandRow {
     | "drainMs"
     | "onlyPending"
     | "noKill"
+    | "inPlace"
     | "site"
     | "acceptLoss"
     | "op"
@@ -147,13 +148,13 @@ export const OPERATOR_COMMANDS = {
     summary: "takes it out of service for now; AUTOMATIC brings it back. With force also the primary, as with `shun`",
   },
   "datasource-recover": {
-    takes: ["member", "force"],
+    takes: ["member", "force", "inPlace"],
     ensures: ["member-serves"],
     summary:
       "brings a FAILED or SHUNNED member back as a replica, or reopens the last primary if it was not replaced. With force also one whose agent has lost its state file",
   },
   "datasource-provision": {
-    takes: ["member", "from", "force"],
+    takes: ["member", "from", "force", "inPlace"],
     ensures: ["data-replaced", "member-serves"],
     summary:
       "replaces its data directory with a clone of the least busy replica, or of the member after `from`. With force also if synchronous commits would wait meanwhile, or its agent has lost its state file",

@@ -31,3 +31,6 @@ export interface Loss {
  * and found no commit. Spec: LOSS-2
  */
 export const NO_COMMIT = "it holds no commit";
+
+/** The report of a `provision --in-place` contains this text. Spec: RECOVER-6 */
+export const DATA_DELETED = "the old data was deleted";

@@ -7,7 +7,7 @@
  * are never compared.
  */
 import type { ReceivedCode } from "./problems/meanings.ts";
-import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
+import type { AutomaticRebuild, InPlace, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
 import type { CutForecast } from "./cut-forecast.ts";
 import type { ClientGroup, ConnectorOrigin } from "./direct-sessions.ts";
@@ -616,7 +616,13 @@ export type Command =
    * Discard what this server's log holds beyond `fork`, and rebuild the data directory from `upstream`, by the method
    * that the agent's configuration allows. The discarded log is first copied aside. Leaves the server stopped.
    */
-  | ({ kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild | undefined } & CommandHead)
+  | ({
+      kind: "rebuild";
+      upstream: Upstream;
+      fork: LogPoint;
+      automatic?: AutomaticRebuild | undefined;
+      inPlace?: InPlace | undefined;
+    } & CommandHead)
   /**
    * Fetch from the agent `from` the log that its dead server has beyond this server's, up to `until`. The command's
    * epoch is that of the dead server. The command is done when the log is replayed, and its value is the number of
@@ -635,6 +641,7 @@ export type Command =
       kind: "provision";
       upstream: Upstream;
       fromBackup?: true | undefined;
+      inPlace?: InPlace | undefined;
       automatic?: AutomaticRebuild | undefined;
     } & CommandHead)
   /** Shut a read-only server down cleanly, and start it again. */

@@ -151,6 +151,7 @@ export const KNOWS_OWN_WRITES = 6;
 //   coordinator (`JournalEntry`).
 // - A `ReachOrder` can name the agent's own server, and its result says why a login was refused (`refusal`).
 // - Polls say which backup is the newest in the host's storage (`newestBackupWallMs`).
+// - `rebuild` and `provision` can overwrite the old data (`InPlace`).
 
 /** The last primary resumes by itself, and an operator can release its commits without the coordinator. */
 export const KNOWS_RESUMING = 7;
@@ -158,3 +159,5 @@ export const KNOWS_RESUMING = 7;
 export const KNOWS_ACK_WAITS = 7;
 /** An agent tries a new login on its own server when a `ReachOrder` names it. */
 export const KNOWS_OWN_REACH = 7;
+/** A rebuild can overwrite the old data (`InPlace`). */
+export const KNOWS_IN_PLACE = 7;

@@ -15,7 +15,9 @@ export interface ReachFinding {
    * Why the server refuses the login, or what the login would be used for: replication on another member's server, and
    * the agent's work on its own. Protocol version 7.
    */
-  refusal?: { code: ReceivedCode; detail: string; names?: string[] | undefined; remedy?: string | undefined } | undefined;
+  refusal?:
+    | { code: ReceivedCode; detail: string; names?: string[] | undefined; remedy?: string | undefined }
+    | undefined;
 }
 
 /** The result of the last connection attempt for a `ReachOrder`. */

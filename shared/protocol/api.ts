@@ -474,6 +474,12 @@ const zFields = zDurabilityChange.extend({
     .describe("how long open sessions may continue; null: without a limit"),
   onlyPending: z.boolean().default(false).describe("only servers with settings that wait for a restart"),
   ...CONFIG_FIELDS,
+  inPlace: z
+    .boolean()
+    .optional()
+    .describe(
+      "for a disk without room for a clone: `recover` rewinds PostgreSQL, and `provision` first deletes the old data",
+    ),
   noKill: z.boolean().optional().describe("the switch fails where it would terminate an open transaction"),
 });
 

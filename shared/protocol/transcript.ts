@@ -101,6 +101,7 @@ export type TranscriptEvent =
       member: MemberName;
       source: MemberName;
       fromBackup?: true;
+      isInPlace?: true;
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-still-starting"; member: MemberName; forMs: number; bytes: number }
@@ -371,8 +372,12 @@ const LINES: Renderers = {
   "role-changed": ({ member, from, to }, { dataservice: s }) => [
     `SETTING THE ROLE OF DATASOURCE '${member}@${s}' FROM '${ROLES[from]}' TO '${ROLES[to]}'`,
   ],
-  "provision-started": ({ member, source, own, fromBackup }, { dataservice: s }) => [
-    ...(own === null ? [] : [`${formatDivergence(member, own, s)}. ITS OLD DATA DIRECTORY KEEPS THEM`]),
+  "provision-started": ({ member, source, own, fromBackup, isInPlace }, { dataservice: s }) => [
+    ...(own === null
+      ? []
+      : [
+          `${formatDivergence(member, own, s)}. ${isInPlace ? "THEY ARE DELETED" : "ITS OLD DATA DIRECTORY KEEPS THEM"}`,
+        ]),
     fromBackup
       ? `RESTORING '${member}@${s}' FROM THE NEWEST BACKUP`
       : `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,

@@ -521,6 +521,7 @@ export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, por
 const zAutomatic = z
   .strictObject({ incarnation: z.string(), held: z.array(z.string()), acknowledged: z.array(z.string()) })
   .optional();
+const zInPlace = z.enum(["always", "if-no-room"]).optional();
 
 const zCommandHead = { id: zId, op: zCount, epoch: zCount, deadlineMs: zCount };
 
@@ -577,6 +578,7 @@ export const zCommand = z.discriminatedUnion("kind", [
     upstream: zUpstream,
     fork: zLogPoint,
     automatic: zAutomatic,
+    inPlace: zInPlace,
   }),
   /** Fetch the end of a dead primary's log from its agent. */
   z.strictObject({
@@ -596,6 +598,7 @@ export const zCommand = z.discriminatedUnion("kind", [
     upstream: zUpstream,
     automatic: zAutomatic,
     fromBackup: z.literal(true).optional(),
+    inPlace: zInPlace,
   }),
   /** Shut a read-only server down cleanly, and start it again. */
   z.strictObject({ kind: z.literal("restart"), ...zCommandHead }),

@@ -134,9 +134,19 @@ export function backupUnit(dueFile: string): string {
   ]);
 }
 
+/**
+ * The data directory's mounts are only wanted, because the host's connector must run without them. `WantsMountsFor`
+ * would do that, but only since systemd 256.
+ */
 function formatRequiredMounts({ stateDirectory, dataDirectory }: UnitFacts): string {
-  const paths = [stateDirectory, ...(dataDirectory === null ? [] : [dataDirectory])];
-  return `RequiresMountsFor=${paths.map((path) => `"${path.replaceAll("%", "%%")}"`).join(" ")}`;
+  const escape = (name: string) =>
+    Buffer.from(name)
+      .toString("latin1")
+      .replaceAll(/[^\w:.]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16)}`);
+  const names = (dataDirectory ?? "").split("/").filter(Boolean).map(escape);
+  const units = names.map((_, index) => `${names.slice(0, index + 1).join("-")}.mount`).join(" ");
+  const required = `RequiresMountsFor="${stateDirectory.replaceAll("%", "%%")}"`;
+  return units === "" ? required : `${required}\nWants=${units}\nAfter=${units}`;
 }
 
 /**

@@ -441,6 +441,7 @@ export type LogEvent =
       member: MemberName;
       source: MemberName;
       fromBackup?: true;
+      isInPlace?: true;
       own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null;
     }
   | { kind: "server-restarting"; op: number; member: MemberName }

@@ -64,7 +64,7 @@ export function listProblems(state: ClusterState, failures: readonly FailedRecov
   const isRevoked =
     succession?.code === "primary-silent" &&
     refused.some(({ code, member }) => code === "token-revoked" && member === primary);
-  const primaryProblems = primary === null ? [] : serverProblems(state, primary);
+  const primaryProblems = primary === null ? [] : withoutExplained(serverProblems(state, primary));
   const others = Object.values(state.durable.members)
     .filter(({ name }) => name !== primary)
     .toSorted((a, b) => URGENCY[a.state] - URGENCY[b.state]);
@@ -137,9 +137,9 @@ function memberProblems(
   const isOrderedOff = record.replicator === "offline";
   const ordered = isOrderedOff ? buildProblem(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
   const failed = recoveryProblem(state, record, failures);
-  // If the member's last recovery was refused, `datasource M recover` would be refused again. So remove the remedy of
+  // If the member's last rebuild has failed, `datasource M recover` would fail again. So remove the remedy of
   // every other problem that recommends it.
-  const isRefused = failed?.facts["cause"] === "rebuild-refused" && failed.commands.length > 0;
+  const isRefused = failed !== null && failed.facts["cause"] !== "server-does-not-start" && failed.commands.length > 0;
   const withoutRefused = (problem: Problem | null): Problem | null =>
     isRefused && problem?.commands.includes(`datasource ${record.name} recover`)
       ? { ...problem, remedy: "", commands: [] }

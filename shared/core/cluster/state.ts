@@ -9,7 +9,7 @@
  * times, on which no right to write depends. The keys of `durable` and `lease` are stored, and must not be renamed.
  */
 import type { ArchiveWatch } from "../../domain/archive.ts";
-import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
+import type { AutomaticRebuild, InPlace } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Loss } from "../../domain/loss.ts";
@@ -236,6 +236,8 @@ export interface RecoverPlan {
   failed: MemberName[];
   /** The member that was last cloned or restored in this recovery. */
   cloned?: MemberName | undefined;
+  /** The operator has asked for a rewind, whatever method the host has. */
+  isInPlace?: true;
   /** Set if the servers are only restarted. With `thenSwitch` the primary is restarted last, by a switch. */
   restart?: { thenSwitch: boolean } | undefined;
 }
@@ -244,14 +246,14 @@ export type RecoverStep =
   /** The member's server must run read-only and report its position. If it is stopped, it is started. */
   | { kind: "verifying"; isRebuilt: boolean }
   /** The member's log has diverged from the primary's, so its data directory is rebuilt. */
-  | { kind: "rebuilding"; fork: LogPoint; automatic?: AutomaticRebuild }
+  | { kind: "rebuilding"; fork: LogPoint; automatic?: AutomaticRebuild; inPlace?: InPlace }
   /**
    * The member replicates, and must catch up to the primary's position at the start of this step. `until` is null in
    * plans of earlier versions.
    */
   | { kind: "following"; until: Position | null; isRebuilt: boolean }
   /** The member's data directory is replaced by a copy of `source`, or from a backup. */
-  | { kind: "provisioning"; source: MemberName; fromBackup?: true; automatic?: AutomaticRebuild }
+  | { kind: "provisioning"; source: MemberName; fromBackup?: true; automatic?: AutomaticRebuild; inPlace?: InPlace }
   /** The member's server is stopped cleanly, and started again. */
   | { kind: "restarting" }
   /** An operator has cancelled the copy that the member is making. */
@@ -947,9 +949,9 @@ export type OperatorRequest =
   /**
    * `drainMs` is how long open sessions may continue, or null for indefinitely. Without it they are terminated at once.
    */
-  | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined }
+  | { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined; inPlace?: boolean | undefined }
   /** Rebuilds a member's data directory, as a copy of `from`; null for the least busy replica. */
-  | { kind: "datasource-provision"; member: MemberName; from: MemberName | null }
+  | { kind: "datasource-provision"; member: MemberName; from: MemberName | null; inPlace?: boolean | undefined }
   | { kind: "datasource-restore"; member: MemberName }
   | { kind: "replicator-offline" | "replicator-online"; member: MemberName }
   /** Restarts the servers of all replicas, one after the other, and then the primary's. */

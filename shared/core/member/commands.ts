@@ -345,11 +345,12 @@ function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
 /** Replaces the data directory's content, by a rewind or by a new copy. Spec: RECOVER-2, PROVISION-1 */
 function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
   if (!ensureClosed(ctx, command)) return;
-  const { upstream, deadlineMs, automatic } = command;
+  const { upstream, deadlineMs, automatic, inPlace } = command;
   // An empty data directory may just be a disk that is not mounted, so only an operator may have it filled.
   if (automatic && ctx.live.view.isEmpty === true) return refuse(ctx, command, "damaged");
-  const copy = { upstream, deadlineMs, ...(automatic && { automatic }) };
-  ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
+  const copy = { upstream, deadlineMs, ...(automatic && { automatic }), ...(inPlace && { inPlace }) };
+  const isDiscarding = command.kind === "provision" && inPlace !== undefined;
+  ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged, isDiscarding };
   if (command.kind === "provision")
     return runTaskWhileClosed(ctx, command, {
       kind: "provision",

@@ -56,7 +56,8 @@ export function finishRebuild(ctx: StepContext, outcome: Outcome): void {
     });
   }
   // After a failure with a code outside `UNTOUCHED`, the directory may be half replaced. An unchanged directory is
-  // still damaged if it was before.
-  const isDamaged = !UNTOUCHED.has(outcome.code) || ctx.live.wasDamaged;
+  // still damaged if it was before, or if its data was deleted to make room for the copy.
+  const hasDiscarded = ctx.live.isDiscarding === true && ctx.durable.isDamaged;
+  const isDamaged = !UNTOUCHED.has(outcome.code) || ctx.live.wasDamaged || hasDiscarded;
   if (isDamaged !== ctx.durable.isDamaged) setDurable(ctx, { isDamaged });
 }

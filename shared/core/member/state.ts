@@ -6,7 +6,7 @@
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Objection } from "../../domain/agent-status.ts";
-import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
+import type { AutomaticRebuild, InPlace } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ContinueResult } from "../../domain/continuing.ts";
 import type { Policy } from "../../domain/datasource.ts";
@@ -305,6 +305,7 @@ export type Task =
       upstream: Upstream;
       fork: LogPoint;
       automatic?: AutomaticRebuild;
+      inPlace?: InPlace;
       deadlineMs: number;
     }
   | {
@@ -313,6 +314,7 @@ export type Task =
       upstream: Upstream;
       fromBackup?: true;
       automatic?: AutomaticRebuild;
+      inPlace?: InPlace;
       deadlineMs: number;
     }
   | { id: number; kind: "restart"; isAlone: boolean; deadlineMs: number }
@@ -393,6 +395,8 @@ export interface MemberLive {
   sync: { applied: number; taskId: number | null };
   /** Whether the data directory was already damaged when the running rebuild began. */
   wasDamaged: boolean;
+  /** The last rebuild was to delete the old data before its copy. */
+  isDiscarding?: boolean;
   /**
    * The time of sending the newest poll that the active coordinator answered. Until there is one, the time when this
    * process started.

@@ -121,7 +121,8 @@ export const MEANINGS = defineMeanings({
   "primary-not-sending": { writes: "continue", validate: "fails", defect: null, traits: ["unfit"] },
 
   // What an agent reports about its server.
-  "disk-full": { writes: "hang", validate: "fails", defect: ["fails-as-primary", "has a full disk"], traits: ["unfit"] },
+  "disk-full": { writes: "hang", validate: "fails", defect: ["fails-as-primary", "has a full disk"], traits: ["unfit"], explains: ["not-streaming", "not-replicating", "slot-refused"] },
+  "data-missing": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service", "no-data"], explains: ["dataserver-stopped", "needs-provision", "start-failed", "recovery-failed"] },
   "disk-low": { writes: "continue", validate: "fails", defect: ["may-fail-later", "has a nearly full disk"] },
   "archive-failing": { writes: "continue", validate: "warns", defect: null },
   "archive-lacks-wal": { writes: "continue", validate: "warns", defect: null },
@@ -167,7 +168,7 @@ export const MEANINGS = defineMeanings({
   "server-id-reset": { writes: "continue", validate: "fails", defect: null, traits: ["unwatched"] },
   "events-disabled": { writes: "continue", validate: "fails", defect: null },
   "no-service-table": { writes: "continue", validate: "fails", defect: null, traits: ["no-position"] },
-  "errant-transactions": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service"] },
+  "errant-transactions": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service"], explains: ["replay-failed"] },
   "unlogged-transactions": { writes: "may-fail", validate: "fails", defect: ["wrong-results", "lacks transactions that the primary has not logged"], traits: ["unfit"] },
 
   // The conditions that an agent monitors. It sends their texts.

@@ -2,6 +2,7 @@
  * Problems that explain why a member is not ONLINE, or why its agent is refused. The codes in `STATE_PROBLEMS` are also
  * the `cause` in `ls --json`.
  */
+import { DATA_DELETED } from "../loss.ts";
 import { MAX_HELD_LOSSES, type RebuildBlocker } from "../auto-rebuild.ts";
 import { joinWithAnd, type Remedy, rex, defineRows, advise, withFullStop } from "./declare.ts";
 import { describeLeaseExpiry, recoverCommand } from "./primary.ts";
@@ -131,6 +132,9 @@ function whyStopped({ member, found, log }: MemberFacts): string {
 
 /** Used in place of an agent's error code when only a clone can help, and the recovery could not make one. */
 export const NEEDS_CLONE = "needs-clone";
+/** The same, if a clone does not fit beside the old data: a rewind may help, or only deleting that data. */
+export const NEEDS_REWIND = "needs-rewind";
+export const NEEDS_ROOM = "needs-room";
 const CLONE_ONLY_CODES = new Set([NEEDS_CLONE, "rebuild-not-allowed", "rewind-not-possible", "log-not-kept"]);
 
 /** The remedy for a member under whose name two agents report. */
@@ -334,7 +338,9 @@ function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
   const commands = listReadCommands(reports);
   const isUnlisted = causes.length > 0 || (!isRebuilt && !isRetrievable);
   const isMissing = isHeld && isRebuilt && saved.length + reports.length === 0;
+  const isDeleted = reports.some((report) => report.includes(DATA_DELETED));
   const sentences = [
+    isDeleted && "What was deleted with its old data can only be entered again from your applications' own records.",
     isUnlisted &&
       "No log lists them all: compare the primary's data with your applications' own records, for the time that `incidents` states.",
     saved.length > 0 && `On its host they are saved in ${joinWithAnd(saved)}.`,
@@ -446,6 +452,11 @@ export const MEMBER_PROBLEMS = {
     detail: ({ member, cause, said }) =>
       `The last recovery of ${member} failed: ${describeRecoveryFailure(cause)}${said === "" ? "" : ` (${said})`}.`,
     remedy: ({ member, cause, agentCode, rebuildSetting, mayRewind }) => {
+      const enlarge = "Enlarge its disk or free space there, and try again.";
+      if (agentCode === NEEDS_REWIND)
+        return advise`${enlarge} Otherwise ${rex(`datasource ${member} recover --in-place`)} rewinds it. That overwrites its data: of the writes that only it has, the WAL is saved, but not the rows.`;
+      if (agentCode === NEEDS_ROOM)
+        return advise`${enlarge} Otherwise ${rex(`datasource ${member} provision --in-place`)} deletes its data, and then clones. Writes that only it has are lost for good, and there is one copy fewer until the clone ends.`;
       if (agentCode === "rebuild-not-allowed" && !mayRewind)
         return advise`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, run \`systemctl restart interrex-agent\` there, then ${recoverCommand(member)}.`;
       const clone = rex(`datasource ${member} provision`);
@@ -457,7 +468,9 @@ export const MEMBER_PROBLEMS = {
         return advise`Run ${clone}, which clones another member and keeps the old data. \`recover\` does that only with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
       if (cause === "server-does-not-start")
         return advise`Its server's error log says why. If its data is damaged, ${clone} replaces it with a clone.`;
-      return cause === "rebuild-failed" ? "The log of its agent says why." : "";
+      if (cause === "rebuild-failed") return "The log of its agent says why.";
+      // Such a refusal is the coordinator's, and says itself what to do.
+      return cause === "rebuild-refused" && agentCode === null ? "" : "Correct that, and try again.";
     },
     severity: "warning",
     note: "The member stays out.",

@@ -59,7 +59,7 @@ const criticalOnPrimary = ({ isPrimary }: ServerProblemFacts): Severity => (isPr
 
 function freeSpaceRemedy(facts: ServerProblemFacts): string {
   const makeRoom = "Free space there: enlarge the file system, or remove files that are not the server's.";
-  if (hasWal(facts)) return `${makeRoom} Never delete files in pg_wal.`;
+  if (hasWal(facts)) return `${makeRoom} If archiving fails, repair that. Never delete files in pg_wal.`;
   return facts.isStuck === true
     ? `${makeRoom} Never delete binary logs yourself: the server can purge them when it answers and a few MiB are free.`
     : `${makeRoom} \`PURGE BINARY LOGS TO 'FILE'\` removes the binary logs before FILE. Keep those that a replica or a backup still needs. Never delete these files yourself.`;
@@ -73,10 +73,17 @@ export const AS_REPORTED = {
 
 export const SERVER_PROBLEMS = {
   "disk-full": serverRow({
-    detail: ({ member, said }) => `A disk of ${member} is full: ${said}`,
+    detail: ({ member, said }) => withFullStop(`A disk of ${member} is full: ${said}`),
     remedy: freeSpaceRemedy,
     severity: criticalOnPrimary,
     note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB and MySQL hang until up to a minute after there is room. In AUTOMATIC a primary without any space is replaced, if the others have some. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
+  }),
+  "data-missing": serverRow({
+    detail: ({ member, said }) => `The data of ${member} is not there: ${said} does not exist.`,
+    remedy: () =>
+      "Mount its volume. If the data is lost for good, make that an empty directory of the server's account.",
+    severity: "warning",
+    note: "The agent and the connector of that host run meanwhile. In AUTOMATIC the member returns with its data. `ls` says how to fill an empty directory.",
   }),
   "disk-low": serverRow({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,

@@ -79,6 +79,8 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
   acceptLoss: ({ random }) => ({ acceptLoss: random.chance(0.2) }),
   op: ({ random, coordinator }) => (random.chance(0.5) ? {} : { op: coordinator.stored.durable.op }),
   settings: ({ random }) => anyEdit(random),
+  // The simulated disks always have room for a clone.
+  inPlace: () => ({}),
   hba: () => ({}),
   restart: ({ random }) => ({ restart: random.chance(0.7) }),
   force: () => ({}),

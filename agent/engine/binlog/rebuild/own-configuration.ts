@@ -10,7 +10,7 @@ import { readReplicaDelay } from "../replication/delay.ts";
 import { readMetadata, updateMetadata } from "../server/metadata.ts";
 
 /** Option files, MySQL's persisted variables and keyring manifest, and certificates with their keys. */
-const HOST_FILES = /\.(?:cnf|my|pem|crt|key)$/;
+export const HOST_FILES = /\.(?:cnf|my|pem|crt|key)$/;
 /** These belong to the data, not to the host: the server's UUID, and the options of `mariadb-backup`. */
 const DATA_SPECIFIC_FILES = new Set(["auto.cnf", "backup-my.cnf"]);
 

@@ -5,6 +5,7 @@
 import { chownSync, existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
+import { DATA_DELETED } from "#shared/domain/loss.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { formatCommitTimes } from "#shared/domain/commit-times.ts";
@@ -13,7 +14,7 @@ import { readIfExists } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { makeJob } from "../../../os/job.ts";
 import { lockData } from "../../../os/lock.ts";
-import { measureDirectory, writeDurably } from "../../../os/files.ts";
+import { emptyDirectory, measureDirectory, writeDurably } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
 import type { CopyOptions, EngineOutcome } from "../../engine.ts";
@@ -33,7 +34,7 @@ import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
 import { withDiskSpaceWatch } from "../../copy-watch.ts";
 import { withSourceWatch } from "./source-watch.ts";
-import { carryOwnConfiguration } from "./own-configuration.ts";
+import { carryOwnConfiguration, HOST_FILES } from "./own-configuration.ts";
 import { putTablesAside, linkedTablesDirectory } from "./linked-tables.ts";
 import { findExternalDataFiles, ExternalBinlog } from "./outside.ts";
 import {
@@ -144,6 +145,7 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
     // Clean up the copies that killed agents have left behind.
     await copier.stopOrphanedCopy?.(control);
     for (const orphan of listSiblingDirectories(data, "clone")) await removeCopy(orphan);
+    if (control.inPlace) await discardData(control);
     await control.saving?.ensureSpace(data);
     for (const path of [paths.old, join(allowed.keepDirectory, timestamp)]) await control.saving?.register(path);
     for (const path of [fresh, linkedTablesDirectory(fresh)]) createDirectoryLike(path, data);
@@ -175,9 +177,9 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
   await putTablesAside(makeJob(options.runAs, signal, { warn: control.warn }), paths.old, data);
   for (const path of listSiblingDirectories(data, "tables"))
     await makeJob(null, signal).run(["find", path, "-type", "d", "-empty", "-delete"]).catch(String);
-  if (isNew) {
+  if (isNew || control.inPlace) {
     await rm(paths.old, { recursive: true, force: true });
-    return method;
+    return isNew ? method : `${method}; ${DATA_DELETED}`;
   }
   if (earlier)
     return `${method}; the data directory before it is ${earlier}, and an interrupted copy is in ${paths.old}`;
@@ -185,6 +187,15 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
   return control.found
     ? `${done}. ${describeErrantLocation(control.found, paths, join(allowed.keepDirectory, timestamp))}`
     : done;
+}
+
+/** Deletes everything but the host's configuration, once the source has let this host in. Spec: RECOVER-6 */
+async function discardData(control: RebuildContext): Promise<void> {
+  await withPrimary(control, async () => {});
+  await stopForRebuild(control);
+  await assertOk(control.mayReplace());
+  await emptyDirectory(control.options.dataDirectory, (name) => name.startsWith("interrex.") || HOST_FILES.test(name));
+  control.deadline.restart();
 }
 
 /**

@@ -7,12 +7,13 @@
  * drops the given file if too much WAL is marked `.ready`.
  */
 import { createHash } from "node:crypto";
-import { existsSync } from "node:fs";
-import { lchown, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
-import { basename, join } from "node:path";
+import { existsSync, realpathSync } from "node:fs";
+import { lchown, lstat, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { basename, join, relative } from "node:path";
 import { KEPT_RESTORE_COMMAND } from "../files/configuration.ts";
 import { operatorRestoreCommand, operatorValues } from "../files/operator-arguments.ts";
 import { Deadline } from "../../../os/deadline.ts";
+import { freeBytes, MIB } from "../../../os/disks.ts";
 import type { PostgresOptions } from "../options.ts";
 import { runProgram } from "../host/programs.ts";
 import { copyUnrecycled, readValidSegmentHeader, withFile } from "./segment-file.ts";
@@ -26,6 +27,9 @@ const FILE_TIMEOUT_MS = 60_000;
 const STEADY_MS = 1_000;
 /** Base backups skip names that start with `pgsql_tmp`. */
 const WORK_DIRECTORY_PREFIX = "pgsql_tmp.interrex.archive-";
+/** With less space the directory is made in memory, because only archiving can empty a disk that WAL has filled. */
+const MIN_FREE_BYTES = 64 * MIB;
+const IN_MEMORY = "/dev/shm";
 /**
  * A `restore_command` may delete all segments older than `%r`. This is the lowest possible segment name, so nothing is
  * deleted.
@@ -128,7 +132,11 @@ async function runCommand(
   { directory, ending, signal }: Workspace & { signal?: AbortSignal | undefined },
   given: { "%f": string },
 ): Promise<ProgramResult> {
-  const placeholders: Record<string, string> = { "%p": join(basename(directory), given["%f"]), "%%": "%", ...given };
+  const placeholders: Record<string, string> = {
+    "%p": toRelativePath(options, directory, given["%f"]),
+    "%%": "%",
+    ...given,
+  };
   await chownToServer(options.dataDirectory, [directory]);
   signal?.throwIfAborted();
   return runProgram({
@@ -142,6 +150,11 @@ async function runCommand(
     signal: signal ? AbortSignal.any([signal, ending]) : ending,
     deadline: new Deadline(FILE_TIMEOUT_MS),
   });
+}
+
+/** Commands may expect a path that is relative to the data directory, as the server gives. */
+function toRelativePath({ dataDirectory }: PostgresOptions, directory: string, file: string): string {
+  return relative(realpathSync(dataDirectory), join(realpathSync(directory), file));
 }
 
 interface Workspace {
@@ -185,7 +198,8 @@ async function withWorkspace<T>(dataDirectory: string, use: (workspace: Workspac
 }
 
 async function withTemporaryDirectory<T>(dataDirectory: string, use: (directory: string) => Promise<T>): Promise<T> {
-  const directory = await mkdtemp(join(dataDirectory, `${WORK_DIRECTORY_PREFIX}${process.pid}-`));
+  const parent = freeBytes(dataDirectory) < MIN_FREE_BYTES && existsSync(IN_MEMORY) ? IN_MEMORY : dataDirectory;
+  const directory = await mkdtemp(join(parent, `${WORK_DIRECTORY_PREFIX}${process.pid}-`));
   try {
     return await use(directory);
   } finally {
@@ -198,11 +212,14 @@ async function withTemporaryDirectory<T>(dataDirectory: string, use: (directory:
  * process creates such directories too.
  */
 export async function removeStaleWorkDirectories(dataDirectory: string): Promise<void> {
-  const directories = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORK_DIRECTORY_PREFIX));
-  for (const name of directories) {
-    const owner = Number(/-(\d+)-/.exec(name)?.[1]);
-    if (!owner || !isAlive(owner)) await rm(join(dataDirectory, name), { recursive: true, force: true });
-  }
+  const { uid } = await stat(dataDirectory);
+  for (const parent of [dataDirectory, IN_MEMORY].filter((each) => existsSync(each)))
+    for (const name of (await readdir(parent)).filter((each) => each.startsWith(WORK_DIRECTORY_PREFIX))) {
+      const [path, owner] = [join(parent, name), Number(/-(\d+)-/.exec(name)?.[1])];
+      // Any account can make such a name in memory.
+      const isOwn = [uid, process.getuid?.()].includes((await unlessMissing(lstat(path)))?.uid ?? -1);
+      if (isOwn && (!owner || !isAlive(owner))) await rm(path, { recursive: true, force: true });
+    }
 }
 
 async function chownToServer(dataDirectory: string, paths: string[]): Promise<void> {

@@ -6,6 +6,7 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import { type Observation, problemReport } from "../../engine.ts";
+import { isDiskFull } from "../../space.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { PostgresOptions } from "../options.ts";
 import { readSegmentBytes } from "../wal/extent.ts";
@@ -18,6 +19,7 @@ import {
   stopArchivingLeftoverWal,
   type SurvivingWalFilter,
 } from "./leftover-wal.ts";
+import { removeArchivedWal } from "./make-room.ts";
 import { ArchiveSamples } from "./samples.ts";
 import { drainSpool, listSpooled } from "./spool.ts";
 import { walPath, markDone, listReadyFiles, wakeArchiver } from "./status.ts";
@@ -111,8 +113,9 @@ export class ArchiveKeeper {
     const { signal } = this.#closing;
     const [role, roleAndTimeline] = [getRole(observation), this.#roleAndTimeline];
     // An operator may be working in the data directory of a stopped server, so it is left alone unless WAL waits to be
-    // archived.
-    if (role === "down" && listReadyFiles(dataDirectory).length === 0) return;
+    // archived, or has filled its disk.
+    const isFull = role !== "primary" && isDiskFull(walPath(dataDirectory, ""));
+    if (role === "down" && !isFull && listReadyFiles(dataDirectory).length === 0) return;
     if (role === "down" && this.#isDamaged()) return;
     const archive = getArchive(options, signal);
     if (!archive) return void (this.#spoolError = null);
@@ -120,6 +123,7 @@ export class ArchiveKeeper {
     const segmentBytes = timeline && readSegmentBytes(dataDirectory, timeline);
     if (!timeline || !segmentBytes) return;
     await removeStaleWorkDirectories(dataDirectory);
+    if (isFull) await removeArchivedWal(options, archive);
     await this.#timelines.probe(archive, timeline);
     if (roleAndTimeline !== this.#roleAndTimeline) return;
     const { later } = this.#timelines;

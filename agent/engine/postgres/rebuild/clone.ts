@@ -14,6 +14,7 @@ import {
 } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { DATA_DELETED } from "#shared/domain/loss.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { lockData } from "../../../os/lock.ts";
@@ -144,6 +145,8 @@ export async function clone(control: Clone): Promise<string> {
     await rm(directories.old, { recursive: true, force: true });
     return method;
   }
+  if (control.inPlace && control.oldAs === "replaced")
+    return `${method}; ${DATA_DELETED}, and the other files are in ${directories.old}`;
   const outside = directories.parts.map(({ now }) => now).join(", ");
   return `${method}; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
 }
@@ -309,10 +312,11 @@ function assertSameCluster({ data, fresh }: Directories, { name, ifEmpty, ifFore
     throw new Refusal(FAILED, `${name} is of version ${readVersion(fresh)}, the server of ${readVersion(data)}`);
   }
   const [found, wanted] = [readControlFile(fresh)?.systemId, readControlFile(data)?.systemId];
-  if (found !== undefined && found === wanted) return;
+  // Without the old control file the coordinator checks the copy, as on a host that had no data.
+  if (found !== undefined && found === (wanted ?? found)) return;
   throw new Refusal(
     FAILED,
-    `${name} has the system identifier ${found ?? "unknown (no valid pg_control)"}, the server ${wanted ?? "none that can be read"}: ${ifForeign}`,
+    `${name} has the system identifier ${found ?? "unknown (no valid pg_control)"}, the server ${wanted ?? "none"}: ${ifForeign}`,
   );
 }
 

@@ -1,14 +1,15 @@
 /**
  * Replaces a data directory, whatever it contains, with a copy of another server. An operator has requested this, so
- * the host's `rebuild` setting need not allow it. No data is lost, because the old directory is kept next to the new
- * one.
+ * the host's `rebuild` setting need not allow it. The old directory is kept next to the new one, unless the operator has
+ * asked to delete its data.
  */
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyOptions } from "../../engine.ts";
 import { getErrorCode } from "../connection/connection.ts";
-import { Refusal } from "../../refusal.ts";
+import { emptyDirectory } from "../../../os/files.ts";
+import { assertOk, Refusal } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { findPackagedCluster } from "../files/packaging.ts";
@@ -20,6 +21,9 @@ import { clearRewindMarker, unfinishedRewind } from "./unfinished-rewind.ts";
 import { carryConfiguration, restoreConfiguration } from "./files.ts";
 import { savedConfigurationPath } from "./keep-wal.ts";
 import { assertNoWriters } from "./rebuild.ts";
+import { readSourceTimeline } from "./source.ts";
+import { stopServer } from "./trial.ts";
+import { readMajorVersion } from "../server/version.ts";
 
 export interface Provisioning extends Control, CopyOptions, Pick<Clone, "onExit"> {
   upstream: Endpoint;
@@ -37,6 +41,7 @@ export async function provision(control: Provisioning): Promise<string> {
   }
   assertCanClone(control);
   const isNew = isWithoutData(dataDirectory);
+  if (control.inPlace) await discardData(control);
   const configure = async (fresh: string) => {
     control.editCopy?.(fresh);
     if (!isNew) return carryConfiguration(dataDirectory, fresh);
@@ -48,6 +53,22 @@ export async function provision(control: Provisioning): Promise<string> {
   if (unfinished === null) return method;
   clearRewindMarker(unfinished);
   return `${method}; the WAL from before the failed rewind is kept in ${unfinished}`;
+}
+
+/** Deletes the tables and the WAL, and keeps the configuration for the clone. Spec: RECOVER-6 */
+async function discardData(control: Provisioning): Promise<void> {
+  const { options, upstream, deadline } = control;
+  // The source must let this host in before anything is deleted.
+  if ((await readSourceTimeline(upstream, options)) === null)
+    throw new Refusal("clone-failed", "the source does not answer, or refuses this host: nothing was deleted");
+  await stopServer(control, "clone-failed");
+  await assertOk(control.mayReplace());
+  const inData = (name: string): string => join(options.dataDirectory, name);
+  const tablespaces = existsSync(inData("pg_tblspc")) ? readdirSync(inData("pg_tblspc")) : [];
+  for (const name of ["global", "base", "pg_wal"]) await emptyDirectory(inData(name)).finally(() => deadline.restart());
+  // Another major version can have its files in the same location.
+  const own = `PG_${readMajorVersion(options.dataDirectory)}_`;
+  for (const name of tablespaces) await emptyDirectory(inData(`pg_tblspc/${name}`), (each) => !each.startsWith(own));
 }
 
 /**

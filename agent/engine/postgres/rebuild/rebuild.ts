@@ -2,6 +2,7 @@
  * Rebuilds the data directory of a member whose WAL has diverged from the primary's. The WAL that will be discarded is
  * saved first. The host's own configuration decides whether a rebuild is allowed, and by which method.
  */
+import { isLackOfRoom } from "#shared/domain/auto-rebuild.ts";
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn } from "#shared/domain/position.ts";
 import type { CopyOptions } from "../../engine.ts";
@@ -47,6 +48,23 @@ interface RebuildStrategy {
  * must not be trusted.
  */
 export async function rebuild(control: Rebuilding): Promise<string> {
+  const { options, inPlace } = control;
+  const keepDirectory = options.rebuild?.keepDirectory ?? options.keepDirectory;
+  if (!inPlace || keepDirectory === undefined) return rebuildAsAllowed(control);
+  const byRewind = { ...control, options: { ...options, rebuild: { kind: "rewind", keepDirectory } } } as const;
+  if (inPlace === "always") return rebuildAsAllowed(byRewind);
+  return rebuildAsAllowed(control).catch((error: Error) => {
+    const isTooBig = error instanceof Refusal && error.code === "clone-failed" && isLackOfRoom(error.message);
+    if (!isTooBig) throw error;
+    control.warn?.(`${error.message}. It is rewound instead`);
+    return rebuildAsAllowed(byRewind).catch((refusal: Error) => {
+      refusal.message = `${error.message}, and a rewind has failed: ${refusal.message}`;
+      throw refusal;
+    });
+  });
+}
+
+async function rebuildAsAllowed(control: Rebuilding): Promise<string> {
   const { options } = control;
   const isTooOld = isOnlyTooOld(control);
   const allowed = assertRebuildAllowed(control, isTooOld);

@@ -59,7 +59,14 @@ export function findRebuildBlocker(
   if (others.some((other) => findRunningCopy(state, other) !== null)) return "another-copy";
   // A clone keeps the old data until the copy is complete. pg_rewind overwrites it, so it needs a third member with
   // intact data.
-  return host.method === "rewind" && !others.some((other) => isIntact(state, other)) ? "last-copy" : null;
+  return host.method === "rewind" && !hasThirdCopy(state, name) ? "last-copy" : null;
+}
+
+/** Whether a member other than this one and the primary has intact data. Spec: REBUILD-2 */
+export function hasThirdCopy(state: ClusterState, name: MemberName): boolean {
+  return Object.keys(state.durable.members).some(
+    (other) => other !== name && other !== activePrimary(state) && isReporting(state, other) && isIntact(state, other),
+  );
 }
 
 function isIntact({ live }: ClusterState, name: MemberName): boolean {

@@ -29,11 +29,16 @@ import { findOwnEpoch } from "../voucher.ts";
  * member's old data directory keeps that part. Spec: G5
  */
 export function divergedLog(ctx: StepContext, name: MemberName, primary: MemberName) {
-  const own = ctx.live.hosts[name]?.poll.server?.position;
+  const { server, rebuild } = ctx.live.hosts[name]?.poll ?? {};
+  // An agent remembers the last position of a data directory that has been emptied since.
+  const own = rebuild?.hasData === false ? null : server?.position;
   const primaryEnd = ctx.live.hosts[primary]?.poll.server?.position;
   const fork =
     own && primaryEnd && hasDiverged(ctx, name) && !isLogReset(ctx, name) ? commonPoint(own, primaryEnd) : null;
-  return own && fork ? { fork, end: own.lsn, ...toLogAmount(own, logBeyond(own, fork)) } : null;
+  if (!own || !fork) return null;
+  // What somebody wrote on a replica is not part of its position.
+  const amount = findErrantTransactions(ctx, name)?.count ?? logBeyond(own, fork);
+  return { fork, end: own.lsn, ...toLogAmount(own, amount) };
 }
 
 /**

@@ -25,7 +25,9 @@ import { toLogAmount, commonPoint, logBeyond, parseLsn, formatLsn, type Position
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
-import { NEEDS_CLONE, describeRebuildBlocker } from "../../../domain/problems/members.ts";
+import { type InPlace, isLackOfRoom } from "../../../domain/auto-rebuild.ts";
+import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
+import { NEEDS_CLONE, NEEDS_REWIND, NEEDS_ROOM, describeRebuildBlocker } from "../../../domain/problems/members.ts";
 import { hasDiverged, isReporting, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
 import { isLastAcknowledger } from "../durability/too-few.ts";
@@ -41,6 +43,7 @@ import {
   mustFailForReplay,
   rebuildNeeded,
   findRebuildBlocker,
+  hasThirdCopy,
 } from "./auto-rebuild.ts";
 import { recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, findRunningCopy } from "./copies.ts";
@@ -365,8 +368,21 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
       kind: "rebuilding",
       fork: own.engine === "postgres" ? withinLog(fork, own) : fork,
       ...(isAutomatic && { automatic: buildAutomaticRebuild(ctx, name) }),
+      ...allowRewind(ctx, plan),
     },
   });
+}
+
+/** A clone that does not fit gives way to a rewind, unless that would overwrite the last other copy. Spec: RECOVER-6 */
+function allowRewind(ctx: StepContext, { member: name, isInPlace }: RecoverPlan): { inPlace?: InPlace } {
+  if (!canRewind(ctx, name)) return {};
+  if (isInPlace) return { inPlace: "always" };
+  return hasThirdCopy(ctx, name) ? { inPlace: "if-no-room" } : {};
+}
+
+function canRewind(ctx: StepContext, name: MemberName): boolean {
+  const poll = ctx.live.hosts[name]?.poll;
+  return poll?.server?.engine === "postgres" && poll.protocol >= KNOWS_IN_PLACE && hasDiverged(ctx, name);
 }
 
 /**
@@ -390,8 +406,8 @@ function tryClone(ctx: StepContext, plan: RecoverPlan): boolean {
  * It does not clone into an empty data directory, which may only be a disk that is not mounted. It does not clone the
  * last replica that acknowledges, because commits would hang. Spec: RECOVER-5
  */
-function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }: RecoverPlan): boolean {
-  if (isRestart || cloned === name) return false;
+function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned, isInPlace }: RecoverPlan): boolean {
+  if (isRestart || isInPlace || cloned === name) return false;
   if (hasReplayFailed(ctx, name) && isLastAcknowledger(ctx, name)) return false;
   if (ctx.durable.operation?.requestedBy === "automatic")
     return isAutoRebuilding(ctx) && findRebuildBlocker(ctx, name, "clone") === null;
@@ -465,7 +481,11 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   }
   const isDamaged = poll?.server?.isDamaged === true;
   const detail = `${result.code} ${result.detail}`.trim();
-  failMember(ctx, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
+  failMember(ctx, plan, {
+    code: isDamaged ? "rebuild-failed" : "provision-failed",
+    detail,
+    ...explainNoRoom(ctx, plan, detail),
+  });
 }
 
 /**
@@ -534,7 +554,21 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
     code: isDamaged ? "rebuild-failed" : "rebuild-refused",
     detail,
     agentCode: needsClone ? NEEDS_CLONE : result.code,
+    ...explainNoRoom(ctx, plan, result.detail),
   });
+}
+
+/** Says which repair is left for a member whose disk cannot hold a second copy of its data. Spec: RECOVER-6 */
+function explainNoRoom(
+  ctx: StepContext,
+  { member: name, step, isInPlace }: RecoverPlan,
+  detail: string,
+): { agentCode?: string } {
+  const poll = ctx.live.hosts[name]?.poll;
+  if ((poll?.protocol ?? 0) < KNOWS_IN_PLACE || !(isInPlace || isLackOfRoom(detail))) return {};
+  const wasInPlace = isInPlace || "inPlace" in step;
+  if (step.kind === "provisioning" && wasInPlace) return {};
+  return { agentCode: !wasInPlace && canRewind(ctx, name) ? NEEDS_REWIND : NEEDS_ROOM };
 }
 
 /**

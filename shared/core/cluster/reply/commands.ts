@@ -2,7 +2,7 @@
  * Decides which command each member gets. With every poll, the member's goal is derived again from the phase and from
  * its report. The command keeps its id until the member has answered, so that the member recognises a repetition.
  */
-import type { AutomaticRebuild } from "../../../domain/auto-rebuild.ts";
+import type { AutomaticRebuild, InPlace } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import {
   type Command,
@@ -84,11 +84,11 @@ const COMMANDS_SINCE_V2: ReadonlySet<Goal["kind"]> = new Set(["provision", "rest
 type Goal =
   | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
   | { kind: "prepare"; transactions?: TransactionOrder }
-  | { kind: "provision"; upstream: Upstream; fromBackup?: true; automatic?: AutomaticRebuild }
+  | { kind: "provision"; upstream: Upstream; fromBackup?: true; automatic?: AutomaticRebuild; inPlace?: InPlace }
   | { kind: "fence"; patienceMs: number }
   | { kind: "shut"; drainMs: number; heir: MemberName }
   | { kind: "ask-upstream"; upstream: Upstream }
-  | { kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild }
+  | { kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild; inPlace?: InPlace }
   | { kind: "fetch-tail"; from: Peer; until: LogPoint }
   | { kind: "promote"; proof: ProofKind; timeline: number }
   | { kind: "freeze"; proof: ProofKind }
@@ -212,6 +212,7 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
   if (fence) return fence;
   const upstream = primaryUpstream(ctx);
   const automatic = "automatic" in plan.step && { automatic: plan.step.automatic };
+  const inPlace = "inPlace" in plan.step && { inPlace: plan.step.inPlace };
   switch (plan.step.kind) {
     case "verifying": {
       const isStarted = hasCommandEnded(findCommandResult(ctx, name, { kind: "start", op: plan.op }));
@@ -219,7 +220,9 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
     }
     case "rebuilding": {
       const isAnswered = hasCommandEnded(findCommandResult(ctx, name, { kind: "rebuild", op: plan.op }));
-      return upstream && !isAnswered ? { kind: "rebuild", upstream, fork: plan.step.fork, ...automatic } : null;
+      return upstream && !isAnswered
+        ? { kind: "rebuild", upstream, fork: plan.step.fork, ...automatic, ...inPlace }
+        : null;
     }
     case "following": {
       if (!upstream) return null;
@@ -232,7 +235,7 @@ function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, ser
       const isAnswered = hasCommandEnded(findCommandResult(ctx, name, { kind: "provision", op: plan.op }));
       const { fromBackup } = plan.step;
       return source && !isAnswered
-        ? { kind: "provision", upstream: source, ...automatic, ...(fromBackup && { fromBackup }) }
+        ? { kind: "provision", upstream: source, ...automatic, ...inPlace, ...(fromBackup && { fromBackup }) }
         : null;
     }
     case "restarting":

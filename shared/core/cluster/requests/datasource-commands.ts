@@ -16,14 +16,14 @@ import { endExclusion, recoverOne, beginReopening } from "./recovery-commands.ts
 import { restartOne } from "./restart-commands.ts";
 import { acknowledgeLostWrites } from "../operations/lost-writes.ts";
 import { acceptUpgraded } from "./upgraded-command.ts";
-import type { DatasourceRequest, MemberRecord, OperationRecord, PhaseOf } from "../state.ts";
+import type { DatasourceRequest, MemberRecord, OperationRecord, OperatorRequest, PhaseOf } from "../state.ts";
 import { assertReignOver } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setMember, setPhase, setState } from "../context.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
 export function handleDatasourceCommand(
   ctx: StepContext,
-  { kind, member: name, drainMs }: { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined },
+  { kind, member: name, drainMs, inPlace }: Extract<OperatorRequest, { kind: DatasourceRequest }>,
   options: CommandOptions,
 ): ClusterResponse {
   const record = member(ctx, name);
@@ -39,7 +39,7 @@ export function handleDatasourceCommand(
     case "datasource-offline":
       return takeOffline(ctx, record, options);
     case "datasource-recover":
-      return recoverOne(ctx, record, options);
+      return recoverOne(ctx, record, options, inPlace);
     case "datasource-restart":
       return restartOne(ctx, record, options.logRequest);
     case "datasource-acknowledge":

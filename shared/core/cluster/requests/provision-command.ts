@@ -13,6 +13,7 @@ import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
 import { areInDifferentSites } from "../sites.ts";
 import { getJobRecords } from "../jobs/records.ts";
+import { refuseInPlace } from "./recovery-commands.ts";
 
 /**
  * Handles `datasource M provision` and `datasource M restore`. Both replace the member's data whatever it holds, so
@@ -46,6 +47,9 @@ export function provision(
   }
   if (restoring && isReporting(ctx, name) && !poll?.backup?.canRestore)
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
+  const isInPlace = request.kind === "datasource-provision" && request.inPlace === true;
+  const unable = isInPlace && refuseInPlace(ctx, name, "provision");
+  if (unable) return unable;
   const newest = getJobRecords(ctx, "backup").find(({ state }) => state === "done");
   if (restoring && !force && newest?.verified === "failed") {
     const remedy = `run \`datasource ${name} provision\`, or take a new \`backup\` first; if you have fixed the cause, \`backup verify\``;
@@ -69,11 +73,20 @@ export function provision(
   const source = from ?? chooseSource(ctx, name, primary);
   const own = divergedLog(ctx, name, primary);
   recordLostWrites(ctx, name, own);
-  emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own }, op);
+  emit(
+    ctx,
+    { kind: "provision-started", op, member: name, source, ...restoring, own, ...(isInPlace && { isInPlace }) },
+    op,
+  );
   // The old server keeps running until the copy is complete. No clients should be routed to a server that is about to
   // be replaced.
   if (member(ctx, name).state === "online") setState(ctx, name, "offline", { kind: "none" });
-  const step = { kind: "provisioning", source, ...restoring } as const;
+  const step = {
+    kind: "provisioning",
+    source,
+    ...restoring,
+    ...(isInPlace && { inPlace: "always" as const }),
+  } as const;
   const none = { waiting: [], recovered: [], failed: [] };
   setPlan(ctx, { kind: "recover", op, member: name, step, isWhole: false, ...none });
   if (force) setIdentity(ctx, name, { readmitOp: op });

@@ -1,4 +1,5 @@
 /** Operators' commands to recover members. */
+import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type ClusterResponse, type CommandOptions, refused } from "../responses.ts";
 import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../datasources.ts";
@@ -66,13 +67,30 @@ export function recoverAll(ctx: StepContext, logRequest: () => void): ClusterRes
   return { kind: "accepted", op };
 }
 
+/** Refuses `--in-place` if the member's agent or engine cannot do that. Spec: RECOVER-6 */
+export function refuseInPlace(
+  ctx: StepContext,
+  name: MemberName,
+  how: "recover" | "provision",
+): ClusterResponse | null {
+  const poll = ctx.live.hosts[name]?.poll;
+  if ((poll?.protocol ?? 0) < KNOWS_IN_PLACE)
+    return refused("not-supported", `--in-place needs a reporting agent of version 0.7.0 or later on '${name}'`);
+  if (how === "provision" || poll?.server?.engine === "postgres") return null;
+  const remedy = `\`datasource ${name} provision --in-place\` deletes its data, and then clones`;
+  return refused("not-supported", `only PostgreSQL can be rewound: ${remedy}`);
+}
+
 /** Recovers one member. With force, this also lets an agent back in that has lost its state. Spec: RECOVER-4 */
 export function recoverOne(
   ctx: StepContext,
   record: MemberRecord,
   { force, logRequest }: CommandOptions,
+  isInPlace = false,
 ): ClusterResponse {
   const { name, state } = record;
+  const unable = isInPlace && refuseInPlace(ctx, name, "recover");
+  if (unable) return unable;
   const primary = activePrimary(ctx);
   if (primary === name && force) {
     return refused(
@@ -109,7 +127,14 @@ export function recoverOne(
     endExclusion(ctx, name, op);
     endOperation(ctx, "");
   } else {
-    beginRecovery(ctx, { op, first: name, waiting: [], isWhole: false, recovered: [] });
+    beginRecovery(ctx, {
+      op,
+      first: name,
+      waiting: [],
+      isWhole: false,
+      recovered: [],
+      ...(isInPlace && { isInPlace }),
+    });
     if (force) setIdentity(ctx, name, { readmitOp: op });
   }
   return { kind: "accepted", op };
@@ -176,10 +201,21 @@ function beginRecovery(
     waiting,
     isWhole,
     recovered,
-  }: Pick<RecoverPlan, "op" | "waiting" | "isWhole" | "recovered"> & { first: MemberName },
+    ...more
+  }: Pick<RecoverPlan, "op" | "waiting" | "isWhole" | "recovered" | "isInPlace"> & { first: MemberName },
 ): void {
   const step = { kind: "verifying", isRebuilt: false } as const;
-  const plan: RecoverPlan = { kind: "recover", op, member: first, step, isWhole, waiting, recovered, failed: [] };
+  const plan: RecoverPlan = {
+    kind: "recover",
+    op,
+    member: first,
+    step,
+    isWhole,
+    waiting,
+    recovered,
+    failed: [],
+    ...more,
+  };
   setPlan(ctx, plan);
   emitRecoveryBegun(ctx, plan);
 }

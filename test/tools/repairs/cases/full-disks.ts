@@ -70,11 +70,16 @@ function logDirectory(member: RealMember): string {
   return `${homeDirectory(member)}-log`;
 }
 
-function mountPoint(member: RealMember, { what }: Scenario): string {
+function mountPoint(member: RealMember, { what }: Pick<Scenario, "what">): string {
   return what === "log" ? logDirectory(member) : homeDirectory(member);
 }
 
-function mountDisks(members: readonly RealMember[], scenario: Scenario, pristine: Pristine): Cleanup {
+export function mountDisks(
+  members: readonly RealMember[],
+  scenario: Pick<Scenario, "what">,
+  pristine: Pristine,
+  mib = DISK_MIB,
+): Cleanup {
   const mounted: string[] = [];
   // The files of a killed server are closed a moment after its end.
   const unmount = (): void => mounted.splice(0).forEach((mount) => run("umount", "--lazy", mount));
@@ -85,7 +90,7 @@ function mountDisks(members: readonly RealMember[], scenario: Scenario, pristine
     if (scenario.what === "data" || scenario.what === "log") moveLog(member, pristine);
     if (scenario.what === "host") moveAgentState(member);
     const mount = mountPoint(member, scenario);
-    moveToDisk(mount, { mib: DISK_MIB, image: `${mount}.img` });
+    moveToDisk(mount, { mib, image: `${mount}.img` });
     mounted.push(mount);
     fillHoles(mount);
   }
@@ -162,6 +167,8 @@ async function keepFull({ cluster }: Testbed, mounts: string[]): Promise<void> {
 async function verifyNamed({ cluster }: Testbed, { name }: RealMember, mount: string): Promise<void> {
   const { problems = [], datasources } = await cluster.status();
   const problem = problems.find(({ member, code }) => member === name && code === "disk-full");
+  const others = problems.filter(({ member, code }) => member === name && /^not-(?:streaming|replicating)$/.test(code));
+  if (others.length > 0) throw new Finding(`ls gives another cause beside the full disk: ${others[0]?.detail}`);
   if (!problem?.detail.includes(mount))
     throw new Finding(`ls does not name the full disk of ${name}: ${problems.map(({ detail }) => detail).join(" ")}`);
   // That statement needs a server that answers, and a little space.

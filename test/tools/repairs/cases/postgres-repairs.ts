@@ -48,13 +48,13 @@ function dataOf(testbed: Testbed, member: string): string {
 }
 
 /** Commits a row that no replica receives. */
-async function writeUnsent(testbed: Testbed, primary: string): Promise<void> {
+export async function writeUnsent(testbed: Testbed, primary: string): Promise<void> {
   const senders = await testbed.sql(primary, "select pid from pg_stat_replication where state = 'streaming'");
   for (const { pid } of senders) signal(Number(pid), "SIGSTOP");
   await testbed.sql(primary, LOCAL_COMMITS, "update items set name = name || ' unsent' where id = 1");
 }
 
-function waitForSuccessor(testbed: Testbed, member: string): Promise<string> {
+export function waitForSuccessor(testbed: Testbed, member: string): Promise<string> {
   return testbed.waitFor("a successor", async () => {
     const { primary, operation } = await testbed.cluster.status();
     return operation === null && primary !== member && primary;

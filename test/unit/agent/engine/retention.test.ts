@@ -78,7 +78,7 @@ test("a copy that does not fit is refused, and the newest stays", async () => {
   const { blocks, bsize } = statfsSync(home);
   writeFileSync(at("data/sparse"), "");
   truncateSync(at("data/sparse"), blocks * bsize);
-  await expect(rebuild(3)).rejects.toThrow(/would fill the disk of .*: free \d+ MB/);
+  await expect(rebuild(3)).rejects.toThrow(/would fill the disk of .*: it needs \d+ MB more/);
   expect(left()).toEqual([2]);
 });
 
