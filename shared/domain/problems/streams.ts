@@ -2,6 +2,16 @@
 import { formatDuration } from "../durations.ts";
 import { joinWithAnd, rex, defineRows, advise, withFullStop } from "./declare.ts";
 
+const REFUSAL_EXAMPLE = {
+  member: "db2",
+  primary: "db1" as string | null,
+  refused: ["db1"] as readonly string[],
+  said: "...",
+  advice: "",
+  /** Has "account" if the fault is in the account, which the replicas get from the primary. */
+  names: [] as readonly string[],
+};
+
 export const STREAM_PROBLEMS = {
   "replica-behind": defineRows<{ member: string; ageMs: number; neverPrimary: boolean; isDelayed?: boolean }>({
     member: "db2",
@@ -16,15 +26,7 @@ export const STREAM_PROBLEMS = {
     severity: ({ neverPrimary }) => (neverPrimary ? "info" : "warning"),
     note: "Its data is more than a minute old. Its readers see old rows, and a failover to it takes longer or loses writes. For a member that is `never-primary` it is only `info`.",
   }),
-  /** `names` has "account" if the fault is in the account, which the replicas get from the primary. */
-  "replication-refused": defineRows({
-    member: "db2",
-    primary: "db1" as string | null,
-    refused: ["db1"] as readonly string[],
-    said: "...",
-    advice: "",
-    names: [] as readonly string[],
-  })({
+  "replication-refused": defineRows(REFUSAL_EXAMPLE)({
     detail: ({ member, refused, said }) =>
       withFullStop(`The server of ${member} refuses new replication connections of ${joinWithAnd(refused)}: ${said}`),
     remedy: ({ advice }) => advice,

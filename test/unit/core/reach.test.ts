@@ -197,7 +197,7 @@ describe("a login that is refused on a new connection", () => {
   function logIn(
     cluster: Cluster,
     refuses: Refuses,
-    { forMs = 2_000, engine = "mariadb" as EngineName } = {},
+    { forMs = 2_000, engine = "mariadb" }: { forMs?: number; engine?: EngineName } = {},
   ): Cluster {
     for (let turn = 0; turn < 4; turn += 1) {
       for (const from of MEMBERS) {

@@ -32,7 +32,7 @@ function bodyOf(rows: Rows, shown: Set<string>): string {
 }
 
 test("each condition has a row in the table of problems", () => {
-  const rows = Object.values(TABLES).flatMap(({ everyProbe, periodic }) => [...everyProbe, ...periodic]);
+  const rows = Object.values(TABLES).flatMap(({ everyProbe, periodic }) => everyProbe.concat(periodic));
   expect(rows.map(({ code }) => code).filter((code) => !Object.hasOwn(MEANINGS, code))).toEqual([]);
 });
 

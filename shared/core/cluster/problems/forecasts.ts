@@ -48,24 +48,22 @@ export function isCausedBySettings(state: ClusterState, risk: Problem): boolean 
   return code === "not-automatic" || code === "settings-conflict" || Object.hasOwn(SITE_PROBLEMS, code);
 }
 
+const RISKS_THAT_NAME_MEMBERS: ReadonlySet<Problem["code"]> = new Set([
+  "read-quorum-missing",
+  "candidates-diverged",
+  "loss-exceeds-limit",
+  "replay-late",
+]);
+
 /** The members whose repair could end a risk. */
 function listAffectedMembers(state: ClusterState, risk: Problem): MemberName[] {
   const electable = Object.values(state.durable.members)
     .filter(({ name, neverPrimary }) => !neverPrimary && name !== activePrimary(state))
     .map(({ name }) => name);
-  switch (risk.code) {
-    case "no-candidate":
-      return electable;
-    case "no-candidate-in-site":
-      return electable.filter((name) => mayWin(state, name));
-    case "read-quorum-missing":
-    case "candidates-diverged":
-    case "loss-exceeds-limit":
-    case "replay-late":
-      return listNamedMembers(risk);
-    default:
-      return [];
-  }
+  const { code } = risk;
+  if (code === "no-candidate") return electable;
+  if (code === "no-candidate-in-site") return electable.filter((name) => mayWin(state, name));
+  return RISKS_THAT_NAME_MEMBERS.has(code) ? listNamedMembers(risk) : [];
 }
 
 function listNamedMembers({ member, facts: { members, lacking } }: Problem): MemberName[] {

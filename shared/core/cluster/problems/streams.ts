@@ -61,9 +61,13 @@ export function mergeStreamProblems(state: ClusterState, all: Problem[]): Proble
     const members = isByHand && member !== null ? [member] : withSameReason(problem);
     if (members.length === 1) {
       const failed = problems.find((other) => other.code === "not-replicating" && other.member === member);
-      return failed ? { ...problem, remedy: failed.remedy, commands: failed.commands } : problem;
+      return failed ? withRemedyOf(failed, problem) : problem;
     }
     const shared = { member: primary, members, said: String(facts["said"]), log: String(facts["log"]) };
     return members[0] === member ? buildProblem(STREAM_PROBLEMS, "primary-not-sending", shared) : [];
   });
+}
+
+function withRemedyOf({ remedy, commands }: Problem, problem: Problem): Problem {
+  return { ...problem, remedy, commands };
 }
