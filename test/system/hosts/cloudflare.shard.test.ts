@@ -6,14 +6,11 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { computeTimingChange } from "#shared/domain/timing.ts";
-import { type HostName, whyNoHosts } from "../../support/harness/hosts/hosts.ts";
-import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
+import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import { startReceiver } from "../../support/harness/hosts/production.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Desk, DESK_ADDRESS } from "./desk.ts";
-import { PACKAGE, Pair } from "./pair.ts";
+import { CLOUDFLARE_PAGE as page, PairOnCloudflare } from "./cloudflare-pair.ts";
 
-const page = "install/cloudflare.md";
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 300 };
 const INSERT = `PGPASSWORD=secret psql -h 127.0.0.1 -p 6432 -U app app -c 'CREATE TABLE IF NOT EXISTS u (); INSERT INTO u DEFAULT VALUES'`;
 const ECONOMY = { ...DEFAULT_SETTINGS, ...computeTimingChange("economy", DEFAULT_SETTINGS) };
@@ -22,47 +19,6 @@ const IN_USE = `apt-get install postgresql; cd /
 echo "listen_addresses = '*'" > /etc/postgresql/17/main/conf.d/network.conf; systemctl restart postgresql@17-main
 runuser -u postgres -- psql -c 'CREATE TABLE earlier AS SELECT 42 AS n'
 systemd-run --uid=postgres psql -c 'SELECT pg_sleep(3600)'`;
-const LOCAL_URL = `http://${DESK_ADDRESS}:8787`;
-
-/** `wrangler dev` takes the place of the deployed Worker, and the desk has no ssh. */
-class PairOnCloudflare extends Pair {
-  readonly desk = new Desk(this.hosts);
-
-  protected override async typeAtDesk(line: string): Promise<string> {
-    // `powerOn` has built the packages from the same sources.
-    if (line === PACKAGE) return this.desk.type("npm ci");
-    const target = /^scp .* root@(\w+):$/.exec(line)?.[1] as HostName | undefined;
-    if (target) return this.at[target].type("ln -s /share/*.deb .");
-    if (line !== "npm run deploy") return this.desk.type(line.replace(/^npx wrangler delete/, "$& --dry-run"));
-    const output = await this.desk.deploy();
-    if (!this.desk.isServing) {
-      // The tests' receiver of webhooks has a private address.
-      await this.desk.type("echo ALLOW_INSECURE_WEBHOOKS=true >> ~/interrex.env");
-      await this.desk.type(`export REX_URL=${LOCAL_URL}`);
-      await this.startCoordinator();
-    }
-    return output;
-  }
-
-  protected override async typeOnMember(host: HostName, line: string): Promise<string> {
-    if (!line.includes("rex coordinator check")) return super.typeOnMember(host, line);
-    const token = await this.desk.type("sed -n 's/^ADMIN_TOKEN=//p' ~/interrex.env");
-    // Whether the latencies fit depends on how busy this machine is.
-    return (await this.at[host].run(line.replace("https://interrex.example.workers.dev", LOCAL_URL), token)).output;
-  }
-
-  startCoordinator(): Promise<void> {
-    return this.desk.serve(readSectionBlocks(page, "Try it")[0]?.commands[0] ?? "");
-  }
-
-  /** db1 is the primary again, as after the page's first failover. */
-  async restore(): Promise<void> {
-    await this.rex("datasource db1 recover");
-    await this.settled();
-    await this.rex("switch to db1");
-    await this.settled();
-  }
-}
 
 describe("two members, with the coordinator on wrangler dev", { timeout: 900_000 }, () => {
   let two: PairOnCloudflare;

@@ -20,7 +20,8 @@ const COPY_SOURCES = `git -C "$0" ls-files -z --cached --others --exclude-standa
 const run = promisify(execFile);
 
 export class Desk {
-  readonly #checkout: string;
+  /** The directory in which lines are typed. */
+  checkout: string;
   readonly #enter: string;
   readonly #environment: NodeJS.ProcessEnv;
   /** The lines that later commands of the same shell depend on. */
@@ -31,8 +32,8 @@ export class Desk {
 
   constructor({ share, network }: Hosts) {
     const home = join(dirname(share), "desk");
-    this.#checkout = join(home, "interrex");
-    mkdirSync(this.#checkout, { recursive: true });
+    this.checkout = join(home, "interrex");
+    mkdirSync(this.checkout, { recursive: true });
     const namespace = network.addAddress(DESK_ADDRESS);
     ip("-n", namespace, "link", "set", "lo", "up");
     this.#enter = `--net=/run/netns/${namespace}`;
@@ -48,7 +49,7 @@ export class Desk {
 
   /** What a clone of this checkout would hold once its changes are committed. */
   async checkOut(): Promise<void> {
-    await run("sh", ["-c", COPY_SOURCES, ROOT], { cwd: this.#checkout, timeout: COMMAND_MS });
+    await run("sh", ["-c", COPY_SOURCES, ROOT], { cwd: this.checkout, timeout: COMMAND_MS });
   }
 
   /** Throws unless the line succeeds. Returns its output. */
@@ -57,7 +58,7 @@ export class Desk {
       this.#shell.push(line);
       return "";
     }
-    const options = { cwd: this.#checkout, env: this.#environment, timeout: COMMAND_MS };
+    const options = { cwd: this.checkout, env: this.#environment, timeout: COMMAND_MS };
     // Only this line has the machine's network, and its settings and cache of npm.
     const own = {
       ...process.env,
@@ -78,7 +79,7 @@ export class Desk {
   /** Types `npm run deploy`, outside of the namespace, because the mock listens there. */
   async deploy(): Promise<string> {
     const env = { ...this.#environment, ...(await this.#apiVariables) };
-    return (await run("npm", ["run", "deploy"], { cwd: this.#checkout, env, timeout: COMMAND_MS })).stdout;
+    return (await run("npm", ["run", "deploy"], { cwd: this.checkout, env, timeout: COMMAND_MS })).stdout;
   }
 
   get isServing(): boolean {
@@ -92,7 +93,7 @@ export class Desk {
 
   /** Types a line that starts `wrangler dev`, and leaves it running. */
   async serve(line: string): Promise<void> {
-    const [cwd, env] = [this.#checkout, this.#environment];
+    const [cwd, env] = [this.checkout, this.#environment];
     const logFile = join(cwd, "..", `wrangler-${Date.now()}.log`);
     const server = await OwnedChild.start({
       name: line,

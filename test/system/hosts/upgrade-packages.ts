@@ -1,31 +1,55 @@
-/** A release, installed from its own packages, is upgraded by the manual while an application writes. */
-import { execFile } from "node:child_process";
-import { mkdirSync } from "node:fs";
+/** A release, installed from its own packages, is upgraded and rolled back by the manual while an application writes. */
 import { dirname, join } from "node:path";
-import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { RELEASE } from "#shared/domain/version.ts";
-import { example, ROOT } from "../../support/harness/hosts/page.ts";
+import { example } from "../../support/harness/hosts/page.ts";
+import { checkOutRelease } from "../../support/harness/released-checkout.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
 
-async function checkOut(company: Company, commit: string): Promise<string> {
-  const source = join(dirname(company.hosts.share), "released");
-  mkdirSync(source, { recursive: true });
-  const script = 'git -C "$0" archive "$1" | tar -x; npm ci --prefer-offline';
-  await promisify(execFile)("bash", ["-ec", script, ROOT, commit], { cwd: source, timeout: 600_000 });
-  return source;
-}
-
 /** The versions of the processes that run, which need not be those that are installed. */
-async function listRunningVersions(company: Company): Promise<(string | undefined)[]> {
+export async function listRunningVersions(company: Company): Promise<(string | undefined)[]> {
   const { coordinator, datasources, routers } = await company.status();
   return [coordinator, ...datasources.map(({ manager }) => manager), ...routers].map(({ version }) => version);
 }
 
+async function typeExample(company: Company, name: string, fillIn = (line: string, _host: string) => line) {
+  const { hosts, commands } = example(name);
+  for (const host of hosts) for (const line of commands) await company.at[host].type(fillIn(line, host));
+}
+
+async function setUpStandby(company: Company): Promise<void> {
+  const [fetch = "", setUp = ""] = example("standby").text.split(" | ");
+  await company.at.app1.type(setUp, await company.at.mon1.type(fetch.replace("ssh mon1 ", "")));
+  await company.shows(company.at.mon1, "rex ls", /STANDBY\[.*:ONLINE/);
+}
+
+function readSetupFiles(company: Company): Promise<string[]> {
+  const line = "find /etc/systemd/system /etc/interrex/agent.toml -type f -path '*interrex*' | sort | xargs tail -n +1";
+  return Promise.all(
+    [company.at.mon1, company.at.db1, company.at.app1].map((host) => host.type(`(${line}) 2>/dev/null`)),
+  );
+}
+
+async function expectFailover(company: Company): Promise<void> {
+  const { primary } = await company.settled();
+  await company.losesNothing("failover", async () => {
+    await primary.type("kill -9 $(pgrep -ox postgres)");
+    await company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
+  });
+  await company.rex(`datasource ${primary.name} recover`);
+  expect((await company.settled()).primary.name).not.toBe(primary.name);
+}
+
 export function testUpgrade(version: string, commit: string): void {
-  const findSources = (company: Company) => checkOut(company, commit);
+  const findSources = ({ hosts }: Company) => checkOutRelease(commit, join(dirname(hosts.share), "released"));
   const declare = (get: () => Company): void => {
+    let setupFiles: string[];
+    const fillIn = (line: string, host: string): string =>
+      line
+        .replace(/=VERSION$/, host === "app1" ? "$& interrex-coordinator$&" : "$&")
+        .replaceAll("VERSION", `${version}-1`);
+
     test("the release runs", { timeout: 1_200_000 }, async () => {
       const company = get();
       for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
@@ -33,6 +57,9 @@ export function testUpgrade(version: string, commit: string): void {
       await company.follow("install/postgresql.md", "3.");
       await company.startWriting();
       expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
+      await setUpStandby(company);
+      setupFiles = await readSetupFiles(company);
+      await typeExample(company, "coordinator-backup");
       await company.publish();
       await Promise.all(company.hosts.all.map((host) => company.update(host)));
     });
@@ -63,7 +90,8 @@ export function testUpgrade(version: string, commit: string): void {
       const pid = await company.at.db1.type("pgrep -ox postgres");
       const [onCoordinator, onAgents] = [example("upgrade-coordinator"), example("upgrade-agents")];
       await company.losesNothing("upgrade", async () => {
-        for (const command of onCoordinator.commands) await company.at.mon1.type(command);
+        for (const host of [company.at.app1, company.at.mon1])
+          for (const command of onCoordinator.commands) await host.type(command);
         for (const host of [...onAgents.hosts, "app1" as const])
           for (const command of onAgents.commands) await company.at[host].type(command);
       });
@@ -74,15 +102,53 @@ export function testUpgrade(version: string, commit: string): void {
       expect(await company.at.mon1.type("rex coordinator setup")).not.toContain("restart");
     });
 
-    test("afterwards a crash of the primary is a failover", async () => {
+    test("afterwards a crash of the primary is a failover", () => expectFailover(get()));
+
+    test("a replica whose state the release rejects is rolled back by the page's remedy", async () => {
       const company = get();
-      await company.losesNothing("failover", async () => {
-        await company.at.db1.type("kill -9 $(pgrep -ox postgres)");
-        await company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
+      const { mon1, app1, db1, db2, db3 } = company.at;
+      const { primary, replica } = await company.settled();
+      // Without a coordinator the agents start their servers, and record that. The other replica gets to report it.
+      for (const host of [app1, mon1]) await host.type("systemctl stop interrex-coordinator");
+      const replicas = [db1, db2, db3].filter((host) => host !== primary);
+      for (const host of replicas) await host.type("kill -9 $(pgrep -ox postgres)");
+      for (const host of replicas) await company.shows(host, "cat /var/lib/interrex/state.json", /"journal"/);
+      await replica.type("systemctl stop interrex-agent");
+      for (const host of [mon1, app1]) await host.type("systemctl start interrex-coordinator");
+      const [install = "", setUp] = example("roll-back-agents").commands;
+      await company.losesNothing("rollback with a rejected state", async () => {
+        await replica.type(fillIn(install, replica.name));
+        expect(await replica.type(`! ${setUp} 2>&1`)).toContain("of another format");
+        for (const line of example("roll-back-state").commands) await replica.type(line);
+        await company.shows(mon1, "rex ls", /was lost or replaced/);
+        await company.rex(`datasource ${replica.name} recover --force --yes`);
       });
-      await company.rex("datasource db1 recover");
-      expect((await company.settled()).primary.name).not.toBe("db1");
+      expect((await company.settled()).primary.name).toBe(primary.name);
+    }, 600_000);
+
+    // The backup is from before that failover, so it names the wrong primary.
+    test("the page's rollback brings the release back, and restarts no server", { timeout: 600_000 }, async () => {
+      const company = get();
+      const { primary } = await company.settled();
+      const [pid, moves] = [await primary.type("pgrep -ox postgres"), await company.moves()];
+      await company.losesNothing("rollback of the agents", () => typeExample(company, "roll-back-agents", fillIn));
+      await company.settled();
+      expect(await listRunningVersions(company)).toEqual([RELEASE, ...Array(4).fill(version)]);
+      expect(await company.moves()).toEqual(moves);
+      await company.losesNothing("rollback of the coordinator", async () => {
+        await company.at.app1.type(example("roll-back-coordinator").commands[1] ?? "");
+        await typeExample(company, "roll-back-coordinator", fillIn);
+        await company.shows(company.at.mon1, "rex ls", /MANUAL:RESTORED/);
+        await typeExample(company, "roll-back-policy");
+        await setUpStandby(company);
+      });
+      expect((await company.settled()).primary.name).toBe(primary.name);
+      expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
+      expect(await primary.type("pgrep -ox postgres")).toBe(pid);
+      expect(await readSetupFiles(company)).toEqual(setupFiles);
     });
+
+    test("the release fails over again", () => expectFailover(get()));
   };
   onHosts(`an upgrade from the packages of ${version}`, "postgres", declare, { findSources });
 }

@@ -7,7 +7,7 @@ import { type Block, listOperatorBlocks, ROOT } from "../../support/harness/host
 /** The tests that follow a page section by section. */
 const FOLLOWED: Record<string, string> = {
   "install/ansible.md": "system/hosts/ansible.shard.test.ts",
-  "install/cloudflare.md": "system/hosts/cloudflare.shard.test.ts",
+  "install/cloudflare.md": "system/hosts/{cloudflare-pair,cloudflare.shard.test}.ts",
   "install/containers.md": "system/containers/compose.ts",
   "install/migrating.md": "system/hosts/patroni.shard.test.ts",
   "install/mysql.md": "system/hosts/story.ts",
