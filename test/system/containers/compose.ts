@@ -3,28 +3,31 @@ import { cpSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { Podman } from "../../support/harness/containers/podman.ts";
-import { addEvidenceSource } from "../../support/harness/evidence.ts";
+import type { Podman } from "../../support/harness/containers/podman.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { BASES, blocksBelow, commandsBelow, POLL_LIMITS, Observer, prepare, Project, Writer } from "./project.ts";
+import {
+  BASES,
+  blocksBelow,
+  CA,
+  commandsBelow,
+  POLL_LIMITS,
+  Observer,
+  openPodman,
+  prepare,
+  Project,
+  READ_IDS,
+  Writer,
+} from "./project.ts";
 
 const MEMBERS = ["db1", "db2", "db3"];
-const READ_IDS = {
-  postgres: `sh -c 'PGPASSWORD=$PASSWORD psql -h 127.0.0.1 -U app app -Atc "SELECT id FROM t"'`,
-  mariadb: `sh -c 'MYSQL_PWD=$PASSWORD mariadb -h 127.0.0.1 -u app app -Ne "SELECT id FROM t"'`,
-};
 /** Checking a file needs no engine. */
 const DOCKER_COMPOSE = "/opt/interrex-compose/bin/docker-compose";
-const CA = "cat /var/lib/interrex-coordinator/ca.pem";
 
 let podman: Podman;
 let checkout: string;
 
 beforeAll(async () => {
-  podman = await Podman.open();
-  const tell = `for name in $(podman ps --all --format '{{.Names}}'); do echo "-- $name"; podman logs --tail 30 $name 2>&1; done
-    podman exec $(podman ps --quiet --filter name=coordinator) rex ls 2>&1`;
-  addEvidenceSource("containers", async () => (await podman.attempt(tell)).output);
+  podman = await openPodman();
   checkout = await prepare(podman);
 }, 1_200_000);
 afterAll(() => podman?.close());
@@ -196,7 +199,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
   });
 
   test("a member that has lost its volume gets a new join line, and a copy", async () => {
-    const [down = "", up = ""] = commandsBelow("Upgrade");
+    const [down = "", up = ""] = blocksBelow("Upgrade")[1]?.commands ?? [];
     await project.type(down);
     await podman.type("podman volume rm interrex_db3-data");
     await project.type(up);

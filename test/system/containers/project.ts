@@ -6,21 +6,34 @@ import { promisify, stripVTControlCharacters } from "node:util";
 import { execFile } from "node:child_process";
 import { type Status, zStatus } from "#shared/protocol/api.ts";
 import { baseImage } from "../../support/harness/containers/bases.ts";
-import type { Podman } from "../../support/harness/containers/podman.ts";
+import { Podman } from "../../support/harness/containers/podman.ts";
+import { addEvidenceSource } from "../../support/harness/evidence.ts";
 import { readSectionBlocks, ROOT } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 
 export const BASES = { debian: "debian:13-slim", postgres: "postgres:17", mariadb: "mariadb:11.8" };
+export const READ_IDS = {
+  postgres: `sh -c 'PGPASSWORD=$PASSWORD psql -h 127.0.0.1 -U app app -Atc "SELECT id FROM t"'`,
+  mariadb: `sh -c 'MYSQL_PWD=$PASSWORD mariadb -h 127.0.0.1 -u app app -Ne "SELECT id FROM t"'`,
+};
+export const CA = "cat /var/lib/interrex-coordinator/ca.pem";
 export const POLL_LIMITS = { deadlineMs: 180_000, everyMs: 500 };
 
 export const blocksBelow = (heading: string) => readSectionBlocks("install/containers.md", heading);
 export const commandsBelow = (heading: string): string[] => blocksBelow(heading).flatMap(({ commands }) => commands);
 
+/** A failed test prints the containers' logs. */
+export async function openPodman(): Promise<Podman> {
+  const podman = await Podman.open();
+  const tell = `for name in $(podman ps --all --format '{{.Names}}'); do echo "-- $name"; podman logs --tail 30 $name 2>&1; done
+    podman exec $(podman ps --quiet --filter name=coordinator) rex ls 2>&1`;
+  addEvidenceSource("containers", async () => (await podman.attempt(tell)).output);
+  return podman;
+}
+
 /** Gives the stand-ins the names of the official images, and makes the checkout with its packages. Returns its directory. */
-export async function prepare(podman: Podman): Promise<string> {
+export async function prepare(podman: Podman, sources = ROOT): Promise<string> {
   const checkout = join(podman.directory, "interrex");
-  for (const path of ["compose.yaml", ".dockerignore", "packaging/containers"])
-    cpSync(join(ROOT, path), join(checkout, path), { recursive: true });
   const importing = async (): Promise<void> => {
     for (const [name, image] of Object.entries(BASES)) {
       const { archive, changes } = baseImage(name as keyof typeof BASES);
@@ -28,10 +41,15 @@ export async function prepare(podman: Podman): Promise<string> {
       await podman.type(`podman import --quiet ${options} ${archive} docker.io/library/${image}`);
     }
   };
-  const [packaging] = commandsBelow("Try it");
-  const packed = promisify(execFile)("sh", ["-c", `${packaging} --out ${checkout}/dist/packages`], { cwd: ROOT });
-  await Promise.all([packed, importing()]);
+  await Promise.all([fillCheckout(checkout, sources, commandsBelow("Try it")[0] ?? ""), importing()]);
   return checkout;
+}
+
+/** Copies what the images need from `sources`, and types the line that builds the packages there. */
+export async function fillCheckout(checkout: string, sources: string, packaging: string): Promise<void> {
+  for (const path of ["compose.yaml", ".dockerignore", "packaging/containers"])
+    cpSync(join(sources, path), join(checkout, path), { recursive: true });
+  await promisify(execFile)("sh", ["-c", `${packaging} --out ${checkout}/dist/packages`], { cwd: sources });
 }
 
 /** A directory in which somebody types `podman-compose`. */
