@@ -340,6 +340,10 @@ function describeAckCheck(members: readonly string[]): string {
   return `Check the disk of ${joinWithAnd(members)} and its network to the primary, and run \`rex agent --check\` there.`;
 }
 
+function describeUnsentLog(members: readonly string[]): string {
+  return `Much log has not reached ${joinWithAnd(members)} yet. If VACUUM FULL or a bulk load is writing it, wait or cancel that. Otherwise check the disk and the network there.`;
+}
+
 const SYNC_EXAMPLE = {
   /** `k` is how many acknowledgements each commit waits for, and `wanted` how many the operator configured. */
   k: 1,
@@ -356,6 +360,8 @@ const SYNC_EXAMPLE = {
   /** The replicas that stream, and stay out of the sync set because they acknowledged nothing, or are catching up. */
   paused: [] as readonly string[],
   behind: [] as readonly string[],
+  /** The replicas of the sync set that stream, and have much log still to receive. */
+  backlogged: [] as readonly string[],
 };
 
 export const PRIMARY_PROBLEMS = {
@@ -417,10 +423,11 @@ export const PRIMARY_PROBLEMS = {
       const why = streaming.length < k ? `${seen} is seen to replicate` : "too few acknowledgements arrive";
       return `Each commit waits for ${k} of ${joinWithAnd(members)}, and ${why}.`;
     },
-    remedy: ({ k, wanted, members, streaming, missing, otherSyncSite, hanging, degradeMs }) => {
+    remedy: ({ k, wanted, members, streaming, missing, otherSyncSite, hanging, degradeMs, backlogged }) => {
       if (hanging)
         return advise`The server of ${hanging} does not answer, so no replica can connect. If this lasts, run ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
-      const repair = streaming.length < k ? `Bring ${joinWithAnd(missing)} back.` : describeAckCheck(members);
+      const check = backlogged.length > 0 ? describeUnsentLog(backlogged) : describeAckCheck(members);
+      const repair = streaming.length < k ? `Bring ${joinWithAnd(missing)} back.` : check;
       if (degradeMs !== null) return `${repair} Commits continue by themselves after ${degradeMs / 1_000} s.`;
       return otherSyncSite
         ? advise`${repair} To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`

@@ -156,6 +156,19 @@ describe("a rebuild under way", () => {
   });
 });
 
+// Spec: RECOVER-6
+test.each([
+  ["before", false],
+  ["after", true],
+])("a copy in place that fails %s the old data was deleted leaves the member damaged: %s", (_, hasDeleted) => {
+  const member = memberPhases["closed-idle"]();
+  const command = commandOf(member, "provision");
+  const [task] = tasksIn(give(member, ordered(member, { ...command, inPlace: "always" } as typeof command)));
+  if (hasDeleted) give(member, { kind: "replacing", clocks: clocksAt(0), taskId: task?.id ?? 0 });
+  give(member, finished(member, false, { code: "clone-failed" }));
+  expect([task?.kind, member.state.durable.isDamaged]).toEqual(["provision", hasDeleted]);
+});
+
 // Spec: SYNC-3
 describe("a sync set", () => {
   const setOf = (version: number): SyncSet => ({ version, k: 1, members: ["db2", "db3"] });

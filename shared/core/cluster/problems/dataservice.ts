@@ -1,5 +1,6 @@
 /** Detects problems of the bootstrap, the coordinator, routers and durability. */
 import type { MemberName } from "../../../domain/names.ts";
+import { isNearlyCaughtUp, positionNumber } from "../../../domain/position.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
@@ -132,6 +133,7 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     degradeMs: isDegrading(state) ? state.durable.settings.degradeMs : null,
     paused: left.filter((name) => isPaused(state, name)),
     behind: left.filter((name) => !mayJoinSet(state, name)),
+    backlogged: set.members.filter((name) => isStreaming(name) && hasBacklog(state, name, primary)),
   };
   // Report nothing if the primary's server hangs because it waits for disk space. Replicas cannot connect to it then,
   // but the remedy given here would be a restart, which would only stop its reads too.
@@ -148,6 +150,11 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   const k = Math.min(set.k, ...stored.map((each) => each.k));
   const behind = k < set.k ? set.members : facts.behind;
   return k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", { ...facts, k, behind }) : null;
+}
+
+function hasBacklog({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const [end, reached] = [primary, name].map((each) => live.hosts[each]?.poll.server?.position);
+  return !!end && !!reached && !isNearlyCaughtUp(end, positionNumber(reached));
 }
 
 /** A replica with several GTID domains has no position, but still acknowledges commits. */

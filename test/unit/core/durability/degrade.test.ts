@@ -6,7 +6,7 @@ import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { ask, type Cluster, MEMBERS, pass, poll, type PollPatch, send, setDurable } from "../builders.ts";
+import { ask, type Cluster, MEMBERS, pass, poll, type PollPatch, position, send, setDurable } from "../builders.ts";
 import { endOf, listen, reasonsOf, refusalOf } from "../listening.ts";
 import { restartCoordinator, say } from "../living.ts";
 import { round, synchronous, talk } from "../synchronous.ts";
@@ -117,6 +117,14 @@ describe("commits stop waiting after degrade_ms", () => {
       remedy: expect.stringContaining("Commits continue by themselves after 12 s."),
     });
     expect(durabilityProblem(cluster.state)?.remedy).not.toContain("set durability");
+  });
+
+  test("and ls names a large write as a cause if the replica has much log to receive", () => {
+    const cluster = pair();
+    block(cluster, 3);
+    expect(durabilityProblem(cluster.state)?.remedy).not.toContain("VACUUM FULL");
+    poll(cluster, "db1", { server: { ...waiting(4_000).server, position: position("0/9000000") } });
+    expect(durabilityProblem(cluster.state)?.remedy).toMatch(/^Much log has not reached db2 yet. If VACUUM FULL/);
   });
 
   test("but never with block", () => {

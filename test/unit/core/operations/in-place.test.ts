@@ -1,0 +1,57 @@
+/** Who may overwrite a member's old data when a second copy does not fit. Spec: RECOVER-6 */
+import { expect, test } from "vitest";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { Command } from "#shared/domain/messages.ts";
+import { KNOWS_IN_PLACE } from "#shared/domain/protocol-history.ts";
+import { ask, type Cluster, MEMBERS, runningCluster } from "../builders.ts";
+import { failing, further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
+
+const RECOVER = { kind: "datasource-recover", member: "db1" } as const;
+const PROVISION = { kind: "datasource-provision", member: "db1", from: null } as const;
+
+/** db2 has replaced db1, which has 4096 bytes of its own. */
+function diverged({ protocol = KNOWS_IN_PLACE, hasThirdCopy = true } = {}): Cluster {
+  const cluster = runningCluster();
+  for (const host of MEMBERS) say(cluster, host, { protocol, rebuild: { method: "clone", hasData: true } });
+  killServer(cluster, "db1");
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
+  const own = serverOf(cluster, "db1").position;
+  say(cluster, "db1", { server: { position: own && { ...own, lsn: further(own.lsn, 0x1000) } } });
+  if (!hasThirdCopy) for (const host of ["db3", "db4"]) say(cluster, host, { server: { isDamaged: true } });
+  live(cluster, 500);
+  return cluster;
+}
+
+/** Returns the first command that would replace db1's data. */
+function firstRepair(cluster: Cluster, request: OperatorRequest): Command | undefined {
+  const repairs: Command[] = [];
+  ask(cluster, request);
+  liveUntil(cluster, () => repairs.length > 0, {
+    obey: (_, command) => {
+      if (command.kind !== "rebuild" && command.kind !== "provision") return undefined;
+      repairs.push(command);
+      return failing(command, "clone-failed");
+    },
+  });
+  return repairs[0];
+}
+
+test("with a third intact copy, a member is rewound if its clone does not fit", () => {
+  expect(firstRepair(diverged(), RECOVER)).toMatchObject({ kind: "rebuild", inPlace: "if-no-room" });
+});
+
+test("without a third intact copy, only the operator's --in-place overwrites old data", () => {
+  const pair = () => diverged({ hasThirdCopy: false });
+  expect(firstRepair(pair(), RECOVER)).not.toHaveProperty("inPlace");
+  expect(firstRepair(pair(), PROVISION)).not.toHaveProperty("inPlace");
+  expect(firstRepair(pair(), { ...RECOVER, inPlace: true })).toMatchObject({ kind: "rebuild", inPlace: "always" });
+  expect(firstRepair(pair(), { ...PROVISION, inPlace: true })).toMatchObject({ kind: "provision", inPlace: "always" });
+});
+
+test("an agent of an earlier release is never told to repair in place", () => {
+  const old = () => diverged({ protocol: KNOWS_IN_PLACE - 1 });
+  expect(firstRepair(old(), RECOVER)).not.toHaveProperty("inPlace");
+  for (const request of [RECOVER, PROVISION])
+    expect(ask(old(), { ...request, inPlace: true }).answer).toMatchObject({ refusal: { code: "not-supported" } });
+});
