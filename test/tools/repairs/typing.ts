@@ -14,6 +14,12 @@ const PROGRAM_TIMEOUT_MS = 70_000;
 
 export type Role = "primary" | "replica";
 
+/** Each habit is typed in both roles, although some make sense in only one. This is how the other one refuses. */
+const WRONG_ROLE: Record<Role, RegExp> = {
+  replica: /read-only transaction|recovery is in progress|during recovery|read-only option/,
+  primary: /recovery is not in progress|not in standby mode|not configured as (?:slave|replica)|Misconfigured slave/,
+};
+
 /** A statement, or something else that is done on the host. */
 export type Action = string | ((terminal: Terminal) => unknown);
 
@@ -21,6 +27,8 @@ export interface Habit extends Pick<Case, "needs">, Pick<Fault, "showsAtStart"> 
   name: string;
   /** Each is followed by a pause. An error does not end the procedure, as in a script. */
   actions: Action[];
+  /** The errors that belong to the habit. Any other fails the case, which would otherwise pass without testing anything. */
+  errors?: RegExp;
   /** Removes the cause once `ls` has named it, or has shown a healthy dataservice. */
   undo?: Action[];
   /** Unless the dataservice gets healthy without a command, `ls` must match this. */
@@ -45,13 +53,19 @@ export class Terminal {
     this.other = testbed.cluster.member(other);
   }
 
-  async type(actions: readonly Action[]): Promise<void> {
+  /** Throws at the end if an action has failed with an error that none of `expected` matches. */
+  async type(actions: readonly Action[], expected: readonly RegExp[]): Promise<void> {
+    const unexpected: string[] = [];
     for (const action of actions) {
       const done = typeof action === "string" ? this.sql(action) : (async () => action(this))();
-      await done.catch((error: Error) => this.testbed.log(`  error: ${error.message}`));
+      await done.catch(({ message }: Error) => {
+        this.testbed.log(`  error: ${message}`);
+        if (!expected.some((pattern) => pattern.test(message))) unexpected.push(message);
+      });
       await sleep(PAUSE_MS);
     }
     this.#disconnect();
+    if (unexpected.length > 0) throw new Error(`the habit does not expect these errors: ${unexpected.join("; ")}`);
   }
 
   /** After an error the next statement gets a new session, as the command-line clients reconnect. */
@@ -103,14 +117,15 @@ export function casesFor(engine: EngineName, habits: readonly Habit[]): Case[] {
 }
 
 async function typeHabit(testbed: Testbed, habit: Habit, role: Role): Promise<Fault> {
-  const { actions, undo, cause, showsAtStart = false, losesOn, damages } = habit;
+  const { actions, errors, undo, cause, showsAtStart = false, losesOn, damages } = habit;
   const { primary, replica } = await testbed.roles();
   const terminal =
     role === "primary" ? new Terminal(testbed, primary, replica) : new Terminal(testbed, replica, primary);
-  await terminal.type(actions);
+  const expected = errors ? [WRONG_ROLE[role], errors] : [WRONG_ROLE[role]];
+  await terminal.type(actions, expected);
   return {
     ...(cause && { cause, mayBeHarmless: true, showsAtStart }),
-    ...(undo && { removeCause: () => terminal.type(undo) }),
+    ...(undo && { removeCause: () => terminal.type(undo, expected) }),
     mayLose: losesOn === role,
     // A primary that is stopped may have a commit in flight that no replica has, so only a replica can be sure.
     forbidsClone: role === "replica" && losesOn !== role && damages !== role && damages !== "both",

@@ -77,7 +77,7 @@ function commonHabits(dialect: Dialect): Habit[] {
     { name: "sigterm", actions: [signal("SIGTERM")], cause: STOPPED },
     { name: "sigkill", actions: [signal("SIGKILL")], cause: STOPPED },
     { name: "sighup", actions: [signal("SIGHUP")] },
-    { name: "shutdown-and-start", actions: ["SHUTDOWN", startByHand], cause: STOPPED },
+    { name: "shutdown-and-start", actions: ["SHUTDOWN", startByHand], errors: /running already/, cause: STOPPED },
     { name: "kill-all", actions: [killSessions("user <> 'event_scheduler'")] },
     { name: "kill-replication", actions: [killSessions("(user = 'system user' OR command LIKE 'Binlog Dump%')")] },
 
@@ -100,7 +100,6 @@ function commonHabits(dialect: Dialect): Habit[] {
     },
     { name: "analyze", actions: ["ANALYZE TABLE items", "OPTIMIZE TABLE items"] },
     { name: "flush", actions: ["FLUSH PRIVILEGES", "FLUSH TABLES", "FLUSH LOGS"] },
-    { name: "flush-privileges", actions: ["FLUSH PRIVILEGES"] },
     { name: "global-lock", actions: ["FLUSH TABLES WITH READ LOCK", "SELECT sleep(5)", "UNLOCK TABLES"] },
     {
       name: "xa",
@@ -234,7 +233,7 @@ const ONLY_MYSQL: Habit[] = [
 function withSpareReplica(habit: Habit): Habit {
   const [first, second] = habit.actions;
   const needsStop = typeof first === "string" && first.startsWith(STOP) && second !== undefined && second !== START;
-  return needsStop ? { needs: { members: 3 }, ...habit } : habit;
+  return needsStop ? { needs: { members: 3, durability: "async" }, ...habit } : habit;
 }
 
 export const CASES = [

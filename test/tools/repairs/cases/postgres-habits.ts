@@ -6,6 +6,8 @@ import { type Action, casesFor, type Habit, type Terminal } from "../typing.ts";
 
 const RELOAD = "select pg_reload_conf()";
 const STOPPED = /stopp|shut|has failed/i;
+/** The server may refuse to start, or its agent may have started it first. */
+const START_FAILS = /pg_ctl (?:re)?start/;
 const END_REPLICATION = `select pg_terminate_backend(pid) from pg_stat_activity where backend_type in ('walsender', 'walreceiver')`;
 
 function signalPostmaster(signal: NodeJS.Signals): Action {
@@ -51,7 +53,7 @@ function restarted(name: string, settings: Record<string, string>, cause: RegExp
   const changes = Object.entries(settings).map(([setting, value]) => `alter system set ${setting} = '${value}'`);
   const lines = new RegExp(`^(?:${Object.keys(settings).join("|")}) = .*\n`, "gm");
   const undo = [editFile("postgresql.auto.conf", (text) => text.replace(lines, ""))];
-  return { name, actions: [...changes, pgCtl("restart")], undo, cause, showsAtStart: true };
+  return { name, actions: [...changes, pgCtl("restart")], errors: START_FAILS, undo, cause, showsAtStart: true };
 }
 
 function removeOldWal(terminal: Terminal): void {
@@ -68,9 +70,9 @@ const SIGNALS: Habit[] = [
   { name: "kill-replication", actions: [signalProcess(/walsender|walreceiver/, "SIGTERM")] },
   { name: "stop-fast", actions: [pgCtl("stop", "-m", "fast")], cause: STOPPED },
   { name: "stop-immediate", actions: [pgCtl("stop", "-m", "immediate")], cause: STOPPED },
-  { name: "stop-start", actions: [pgCtl("stop"), pgCtl("start")], cause: STOPPED },
-  { name: "restart", actions: [pgCtl("restart")], cause: STOPPED },
-  { name: "restart-smart", actions: [pgCtl("restart", "-m", "smart")], cause: STOPPED },
+  { name: "stop-start", actions: [pgCtl("stop"), pgCtl("start")], errors: START_FAILS, cause: STOPPED },
+  { name: "restart", actions: [pgCtl("restart")], errors: START_FAILS, cause: STOPPED },
+  { name: "restart-smart", actions: [pgCtl("restart", "-m", "smart")], errors: START_FAILS, cause: STOPPED },
 ];
 
 const STATEMENTS: Habit[] = [
@@ -153,6 +155,7 @@ const FILES: Habit[] = [
   },
   {
     name: "misprint-and-restart",
+    errors: START_FAILS,
     actions: [(terminal) => appendFileSync(terminal.path("pg_hba.conf"), "host all\n"), pgCtl("restart")],
     undo: [editFile("pg_hba.conf", (text) => text.replace("host all\n", ""))],
     showsAtStart: true,
@@ -160,6 +163,7 @@ const FILES: Habit[] = [
   },
   {
     name: "chmod-and-restart",
+    errors: START_FAILS,
     actions: [(terminal) => chmodSync(terminal.path("."), 0o777), pgCtl("restart")],
     undo: [(terminal) => chmodSync(terminal.path("."), 0o700)],
     showsAtStart: true,
@@ -167,11 +171,13 @@ const FILES: Habit[] = [
   },
   {
     name: "no-standby-signal",
+    errors: /ENOENT.*standby\.signal|pg_ctl restart/,
     actions: [(terminal) => rmSync(terminal.path("standby.signal")), pgCtl("restart")],
     losesOn: "replica",
   },
   {
     name: "standby-signal",
+    errors: START_FAILS,
     actions: [(terminal) => writeFileSync(terminal.path("standby.signal"), ""), pgCtl("restart")],
   },
   {
@@ -182,6 +188,7 @@ const FILES: Habit[] = [
   { name: "remove-old-wal", actions: ["select pg_switch_wal()", "checkpoint", removeOldWal], damages: "both" },
   {
     name: "reset-wal",
+    errors: START_FAILS,
     actions: [
       pgCtl("stop", "-m", "immediate"),
       (terminal) => terminal.run("pg_resetwal", "-f", terminal.path(".")),
