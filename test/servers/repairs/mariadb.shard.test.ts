@@ -6,6 +6,7 @@ testCases(MARIADB, [
   "typed/reset-everything/replica",
   "typed/remove-relay-logs/replica",
   "typed/filter/replica",
+  "typed/flush/replica",
   "typed/point-again/replica",
   "repair/reset-log/after-switches",
   "repair/ladder/applier-fails-again",

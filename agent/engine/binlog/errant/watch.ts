@@ -41,9 +41,9 @@ export class ErrantWatch {
     if (this.#pause.isExpired && (!isCurrent || (finding === "unknown" && isRunning)))
       void this.#refresh(stamp, primary, isRunning);
     if (finding === "none" && isCurrent && isUnbroken()) return { ...observation, hasNoOwnWrite: true };
-    if (typeof finding === "string") return observation;
-    // An outdated result is never reported as harmless, because newer transactions may have changed data.
-    return { ...observation, health: { ...health, errant: isCurrent ? finding : { ...finding, isHarmless: false } } };
+    // Newer transactions may have changed data. Without a report, the coordinator waits for the next search.
+    if (typeof finding === "string" || (finding.isHarmless && !isCurrent)) return observation;
+    return { ...observation, health: { ...health, errant: finding } };
   }
 
   async #refresh(stamp: string, primary: Endpoint, isRunning: boolean): Promise<void> {

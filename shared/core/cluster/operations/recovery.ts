@@ -85,6 +85,8 @@ const TRY_FOLLOWING_MS = 4_000;
 /** How often the transcript shows the progress of a start. */
 const PROGRESS_EVERY_MS = 10_000;
 
+const SCRIPT_MS = 6_000;
+
 /** A server that has failed to start in this many automatic recoveries in a row is replaced by a clone. */
 const MAX_STARTS = 3;
 
@@ -275,6 +277,7 @@ function verify(
   // reported as lost.
   if (isErrantReportPending(ctx, name) && waited < READ_ERRANT_MS) return;
   if (isOwnWriteUnknown(ctx, name) && waited < READ_OWN_WRITES_MS) return;
+  if (!isRebuilt && waited < SCRIPT_MS && mayAwaitScript(ctx, name)) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
   const isDiverged = hasDiverged(ctx, name);
   if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
@@ -285,6 +288,15 @@ function verify(
   if (isLogReset(ctx, name)) return cloneOrFail(ctx, plan, "its binary log was reset");
   if (!isRebuilt) return beginRebuild(ctx, plan, primary);
   if (!tryClone(ctx, plan)) failMember(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
+}
+
+/**
+ * A script that has run FLUSH on a replica often runs more, and one during the repair would make a clone necessary. So
+ * an automatic repair lets a few seconds pass, unless commits would hang meanwhile.
+ */
+function mayAwaitScript(ctx: StepContext, name: MemberName): boolean {
+  const isRepairable = findErrantTransactions(ctx, name)?.isRepairable === true;
+  return isRepairable && isAutoRebuilding(ctx) && !isLastAcknowledger(ctx, name);
 }
 
 /**
