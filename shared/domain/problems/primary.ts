@@ -76,6 +76,9 @@ const OUTAGE_EXAMPLE = {
   lossLimit: 1_048_576,
   lossUnit: "bytes",
 };
+/** A value of `blockedBy`. */
+export const DISK_IS_FULL = "its disk is full";
+
 type OutageFacts = typeof OUTAGE_EXAMPLE & {
   /** The last primary has less log than before, so only force opens it again. */
   hasLostLog?: boolean;
@@ -211,8 +214,9 @@ export const OUTAGE_PROBLEMS = {
       blocked === undefined
         ? "The member with the most log could not be promoted."
         : `${blocked} has the most log, but cannot be promoted: ${blockedBy}.`,
-    remedy: ({ blocked, sound, hasOther }) => {
+    remedy: ({ blocked, blockedBy, sound, hasOther }) => {
       if (blocked === undefined) return RUN_FAILOVER();
+      if (blockedBy === DISK_IS_FULL) return `In AUTOMATIC, ${blocked} takes over as soon as it has room.`;
       const start = sound === undefined ? "" : `Start ${sound}, which loses nothing. `;
       const retry = advise`${start}To promote ${blocked}, correct what its server's error log names, and run ${FAILOVER}.`;
       if (!hasOther) return retry;

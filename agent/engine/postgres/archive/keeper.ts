@@ -123,16 +123,18 @@ export class ArchiveKeeper {
     const segmentBytes = timeline && readSegmentBytes(dataDirectory, timeline);
     if (!timeline || !segmentBytes) return;
     await removeStaleWorkDirectories(dataDirectory);
-    if (isFull) await removeArchivedWal(options, archive);
     await this.#timelines.probe(archive, timeline);
     if (roleAndTimeline !== this.#roleAndTimeline) return;
     const { later } = this.#timelines;
     // A standby that is not streaming may have diverged, so its own position cannot be trusted. The history of the
     // later timeline in the archive shows where it forked.
     const position = role === "primary" || role === "streaming" ? observation.position : null;
-    const surviving = position ?? later;
+    // If all disks are full, no primary can open and archive its history. The segments before this server's last fork
+    // were the dataservice's when it was promoted, or followed that fork.
+    const surviving = position ?? later ?? (isFull ? observation.position : null);
+    const survives = beforeLastFork({ timeline, history: [], ...surviving, segmentBytes });
+    if (isFull) await removeArchivedWal(options, archive, survives);
     if (!surviving) return;
-    const survives = beforeLastFork({ timeline: surviving.timeline, history: surviving.history, segmentBytes });
     if (position && role === "primary") {
       this.#foreignTimeline = later?.timeline ?? null;
       await this.#timelines.archiveMissingHistories(archive, dataDirectory, position);

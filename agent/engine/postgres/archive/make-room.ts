@@ -14,8 +14,15 @@ const CONTROLDATA_TIMEOUT_MS = 5_000;
 /** Each segment is fetched from the archive first, and the server needs room for only a few. */
 const MAX_REMOVED = 8;
 
-/** Removes segments from before the last checkpoint of which the archive returns an identical copy. */
-export async function removeArchivedWal(options: PostgresOptions, { find }: Archive): Promise<void> {
+/**
+ * Removes segments from before the last checkpoint of which the archive returns an identical copy. A streamed segment
+ * counts as done although its primary may never have archived it, so it is archived first if `mayArchive` allows that.
+ */
+export async function removeArchivedWal(
+  options: PostgresOptions,
+  { find, store }: Archive,
+  mayArchive: (file: string) => boolean,
+): Promise<void> {
   const { dataDirectory, binDirectory, log } = options;
   const { output } = await runProgram({
     path: join(binDirectory, "pg_controldata"),
@@ -31,7 +38,10 @@ export async function removeArchivedWal(options: PostgresOptions, { find }: Arch
     .filter((file) => /^[0-9A-F]{24}$/.test(file) && file.slice(8) < firstNeeded && isDone(dataDirectory, file))
     .toSorted();
   for (const file of old.slice(0, MAX_REMOVED)) {
-    if ((await find?.(walPath(dataDirectory, file))) !== "same") continue;
+    const segment = walPath(dataDirectory, file);
+    let state = await find?.(segment);
+    if (state === "absent" && mayArchive(file) && (await store(segment)) === null) state = await find?.(segment);
+    if (state !== "same") continue;
     for (const path of [file, `archive_status/${file}.done`]) rmSync(walPath(dataDirectory, path), { force: true });
     log.info({ file }, "removed archived WAL from the full disk");
   }

@@ -3,6 +3,7 @@
  * can open. Spec: DEFECT-6
  */
 import type { MemberName } from "../../../domain/names.ts";
+import { DISK_IS_FULL } from "../../../domain/problems/primary.ts";
 import { getMemberEngine } from "../engines.ts";
 import { findRefusal } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
@@ -20,7 +21,7 @@ const PASSING_ERROR = /^(?:1205|1213|1317|1756|1927|3|1021|1026|1030|1114|1180) 
 export interface PromotionObstacle {
   /** The rest of a sentence that begins with "It cannot be promoted, because". */
   reason: string;
-  /** The time until the member is tried again; null if only an operator can have it tried. */
+  /** The time until the member is tried again; null if time alone does not end the obstacle. */
   retryInMs: number | null;
 }
 
@@ -31,6 +32,9 @@ export function findPromotionObstacle(state: ClusterState, name: MemberName): Pr
     return { reason: "its server refuses new sessions of its agent", retryInMs: null };
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
   const since = durable.reigns.slice(durable.reigns.findLastIndex(({ opened }) => opened) + 1);
+  // A full disk is worth one attempt, because PostgreSQL may have WAL segments to reuse.
+  if (since.some(({ member }) => member === name) && troubles.some(({ code }) => code === "disk-full"))
+    return { reason: DISK_IS_FULL, retryInMs: null };
   const failed = since.filter(({ member, failure }) => member === name && failure !== undefined);
   const last = failed.at(-1);
   // A failed promotion restarts the server, which then no longer reports the error.

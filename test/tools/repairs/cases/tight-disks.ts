@@ -1,6 +1,7 @@
 /** Repairs that must not need what is broken: room for a second copy, room on a full disk, or the data's volume. */
 import { chmodSync, renameSync, rmSync, statfsSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { withClient } from "../../../support/harness/database.ts";
 import { type Case, type Fault, Finding, type Setup } from "../case.ts";
@@ -8,8 +9,13 @@ import type { Testbed } from "../testbed.ts";
 import { mountDisks } from "./full-disks.ts";
 import { waitForSuccessor, writeUnsent } from "./postgres-repairs.ts";
 
+type Status = Awaited<ReturnType<Testbed["cluster"]["status"]>>;
+
 const DISK_MIB = 320;
 const MAX_FREE_SHARE = 0.4;
+const SEGMENT_MIB = 16;
+/** Each member may be tried once. */
+const MAX_EPOCH = 3;
 const ROW_BYTES = 262_144;
 const ROWS_AT_ONCE = 16;
 
@@ -67,7 +73,8 @@ async function loseControlFile(testbed: Testbed): Promise<Fault> {
   return {};
 }
 
-async function breakArchive(testbed: Testbed): Promise<Fault> {
+/** Makes the archive fail, and writes WAL on whichever member is the primary until `isEnough`. */
+async function breakArchive(testbed: Testbed, isEnough: (status: Status) => boolean): Promise<Fault> {
   chmodSync(testbed.archiveDirectory, 0o500);
   // The server keeps this much for reuse, so it must fit on the disk.
   for (const name of testbed.members)
@@ -78,14 +85,35 @@ async function breakArchive(testbed: Testbed): Promise<Fault> {
       "select pg_reload_conf()",
     );
   await testbed.write("create table waste(body text)");
-  await testbed.waitFor("a failover", async () => {
-    if ((await testbed.cluster.status()).primary !== FIRST_PRIMARY) return true;
-    const wal = ["set synchronous_commit = local", "insert into waste values ('x')", "select pg_switch_wal()"];
-    await testbed.sql(FIRST_PRIMARY, ...wal).catch(() => {});
+  await testbed.waitFor("a full disk", async () => {
+    const status = await testbed.cluster.status();
+    if (isEnough(status)) return true;
+    const wal = [
+      "set synchronous_commit = local",
+      "insert into waste values ('x')",
+      "select pg_switch_wal()",
+      "checkpoint",
+    ];
+    if (status.primary) await testbed.sql(status.primary, ...wal).catch(() => {});
     return false;
   });
-  await waitForSuccessor(testbed, FIRST_PRIMARY);
   return { cause: /disk-full/, removeCause: () => chmodSync(testbed.archiveDirectory, 0o700), mayLose: true };
+}
+
+async function fillPrimaryWithWal(testbed: Testbed): Promise<Fault> {
+  const fault = await breakArchive(testbed, ({ primary }) => primary !== FIRST_PRIMARY);
+  await waitForSuccessor(testbed, FIRST_PRIMARY);
+  return fault;
+}
+
+async function fillBothWithWal(testbed: Testbed): Promise<Fault> {
+  const isFull = (name: string): boolean => readFreeShare(testbed, name) * DISK_MIB < SEGMENT_MIB;
+  const fault = await breakArchive(testbed, () => testbed.members.every(isFull));
+  await testbed.write("select pg_switch_wal()").catch(() => {});
+  await sleep(20_000);
+  const { epoch } = await testbed.cluster.status();
+  if (epoch > MAX_EPOCH) throw new Finding(`the full members were promoted again and again, up to epoch ${epoch}`);
+  return fault;
 }
 
 async function bootWithoutVolume(testbed: Testbed): Promise<Fault> {
@@ -123,7 +151,14 @@ export const CASES: Case[] = [
     setup: {
       beforeStart: (members, pristine) => mountDisks(members.slice(0, 1), { what: "both" }, pristine, DISK_MIB),
     },
-    inject: breakArchive,
+    inject: fillPrimaryWithWal,
+  },
+  {
+    name: "disk/archive-fills-both",
+    engines: POSTGRES,
+    needs: { isPair: true, archive: true },
+    setup: { beforeStart: (members, pristine) => mountDisks(members, { what: "both" }, pristine, DISK_MIB) },
+    inject: fillBothWithWal,
   },
   {
     name: "disk/volume-missing",

@@ -113,6 +113,23 @@ test("promotions that keep failing get growing pauses, and count as one failover
   expectQuickReturn(cluster);
 });
 
+test("a member whose disk is full is tried once, and again as soon as it has room", () => {
+  const full = { health: { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full" as const, detail: "/data" }] } };
+  const cluster = pair(full);
+  const { obey } = failingPromotions("fenced");
+  killServer(cluster, "db1");
+  live(cluster, 60_000, {
+    obey: (host, command) => ({ ...obey?.(host, command), ...(host === "db2" && { server: full }) }),
+  });
+  expect(epochOf(cluster)).toBe(2);
+  expect(listProblems(cluster.state)[0]?.detail).toContain(
+    "db2 has the most log, but cannot be promoted: its disk is full",
+  );
+  say(cluster, "db2", { server: { health: UNKNOWN_HEALTH } });
+  live(cluster, 1_000, DB1_STAYS_DOWN);
+  expect(activePrimary(cluster.state)).toBe("db2");
+});
+
 test("a sound replica with as much log takes over, as it was forecast", () => {
   const cluster = runningCluster();
   say(cluster, "db2", { server: stopped() });
