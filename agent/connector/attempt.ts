@@ -8,7 +8,7 @@ import { KeptBufferSocket } from "./socket-io.ts";
 import type { WireProtocol } from "./protocol/wire-protocol.ts";
 import { KEEP_ALIVE_SOON_MS, keepAlive } from "./keepalive.ts";
 
-export interface AttemptOptions {
+interface AttemptOptions {
   target: Upstream;
   /** The PROXY protocol header with the client's address, or null if the server does not expect one. */
   proxyHeader: Buffer | null;
@@ -27,6 +27,8 @@ export interface AttemptOptions {
    */
   onFailed: (why: string, isDown: boolean) => void;
 }
+
+export type AttemptEvents = Pick<AttemptOptions, "onConnected" | "onResponse" | "onFailed">;
 
 export class Attempt {
   readonly #options: AttemptOptions;

@@ -12,7 +12,7 @@ import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
-import type { SendProxy } from "./connection.ts";
+import type { SendProxy } from "./connection-context.ts";
 import { DrainGate } from "./drain-gate.ts";
 import { type PredictedCut, Forecast } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";

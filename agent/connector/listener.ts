@@ -5,13 +5,16 @@
  */
 import { once } from "node:events";
 import { createServer, type AddressInfo, type LookupFunction, type Server, type Socket } from "node:net";
+import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { keepAlive } from "./keepalive.ts";
-import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
-import type { DrainGate, GatedPort } from "./drain-gate.ts";
+import type { ConnectionContext, SendProxy } from "./connection-context.ts";
+import { Connection } from "./connection.ts";
+import type { DrainGate, GatedClient, GatedPort } from "./drain-gate.ts";
 import type { PredictedCut } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
+import type { SessionMover } from "./keep/mover.ts";
 import { withKeptBuffer, getDescriptor } from "./socket-io.ts";
 import { AdmissionPacer, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -105,7 +108,7 @@ const PENDING_LOGINS_TIMEOUT_MS = 1_000;
 export class Listener<State, AnyRoute extends Route> implements GatedPort {
   readonly #options: ListenerOptions<State, AnyRoute>;
   readonly #server: Server;
-  readonly #context: ConnectionContext;
+  readonly #context: ConnectionContext<Connection>;
   readonly #connections = new Set<Connection>();
   /** Clients whose PROXY header has not arrived yet, or that came without one. */
   readonly #unproxied = new Set<Socket>();
@@ -241,7 +244,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     this.#watchProof();
     if (change === "changed") this.#queueHeld();
     for (const connection of this.#connections) {
-      if (change === "changed") connection.followHandover();
+      if (change === "changed") connection.mover?.followHandover();
       if (!this.#waiting.has(connection)) connection.onRoute(change);
     }
     // Sessions that this route has taken their server from wait for their turn too.
@@ -289,20 +292,22 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
    * only if its client sends something. A reader's transaction that has been silent for `readersMs` is not waited for
    * during the hold either. Spec: KEEP-7
    */
-  prepare(member: MemberName, signal: AbortSignal, readersMs = Infinity): Connection[] {
+  prepare(member: MemberName, signal: AbortSignal, readersMs = Infinity): SessionMover[] {
     this.#isPreparing = true;
     signal.addEventListener("abort", () => {
       this.#isPreparing = false;
       // A long read query that started during the preparation may also have used up its grace period.
-      for (const connection of this.#connections) if (connection.idleMs >= readersMs) connection.setOverdue(true);
+      for (const { mover } of this.#connections) if (mover && mover.idleMs >= readersMs) mover.setOverdue(true);
       this.#queueHeld();
       this.#admit(INITIAL_ADMISSIONS);
     });
-    return this.#idlestFirst().filter(({ destination }) => destination?.target.member === member);
+    return this.#idlestFirst().flatMap(
+      ({ destination, mover }) => (destination?.target.member === member && mover) || [],
+    );
   }
 
-  get clients(): ReadonlySet<Connection> {
-    return this.#connections;
+  get clients(): GatedClient[] {
+    return Array.from(this.#connections, ({ gated }) => gated);
   }
 
   /** Whether the server of the current route is known to have been running after `ms`. */
@@ -314,11 +319,11 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   }
 
   onGateClosed(): void {
-    for (const connection of this.#idlestFirst()) connection.onGateClosed();
+    for (const connection of this.#idlestFirst()) connection.gated.onGateClosed();
   }
 
   #idlestFirst(): Connection[] {
-    return [...this.#connections].toSorted((a, b) => a.lastTrafficMs - b.lastTrafficMs);
+    return [...this.#connections].toSorted((a, b) => (a.mover?.lastTrafficMs ?? 0) - (b.mover?.lastTrafficMs ?? 0));
   }
 
   /** Whether the newest route lets new clients in. */
@@ -329,9 +334,9 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   /** How many sessions still have to leave their server, and how many are saved but not yet restored. */
   get moving(): { leaving: number; parked: number } {
     const moving = { leaving: 0, parked: 0 };
-    for (const { isLeaving, isParked } of this.#connections) {
-      if (isLeaving) moving.leaving += 1;
-      if (isParked) moving.parked += 1;
+    for (const { mover } of this.#connections) {
+      if (mover?.isLeaving) moving.leaving += 1;
+      if (mover?.isParked) moving.parked += 1;
     }
     return moving;
   }
@@ -344,40 +349,41 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     const isForReaders = this.#options.service === "read-only";
     const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor, MAX_FORECAST_ACCOUNTS);
     // Iterates over a copy, or the count would never finish while clients connect faster than they are counted.
-    for (const connection of Array.from(this.#connections)) {
-      const [reason, { destination }] = [connection.findBlocker(isPasswordMissing), connection];
-      if (reason === null || destination === null) yield null;
+    for (const { mover, destination, hasOpenSession } of Array.from(this.#connections)) {
+      const reason = this.#options.moves?.keepsSessions ? mover?.findBlocker(isPasswordMissing) : NOT_KEPT;
+      if (!hasOpenSession || !reason || destination === null) yield null;
       else yield isForReaders && !destination.isFallback ? { reason, target: destination.target.member } : { reason };
     }
   }
 
   /** The sessions for which nothing is known that would keep them from moving. */
-  listMovable(): Connection[] {
+  listMovable(): SessionMover[] {
     const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor);
-    return [...this.#connections].filter(
-      (connection) => connection.phase === "session" && connection.findBlocker(isPasswordMissing) === null,
+    return [...this.#connections].flatMap(({ phase, mover }) =>
+      phase === "session" && mover?.findBlocker(isPasswordMissing) === null ? mover : [],
     );
   }
 
   /** Yields what a failover would do to each connection. Spec: KEEP-8 */
   *predictFailover(): Generator<PredictedCut> {
     const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor, MAX_FORECAST_ACCOUNTS);
-    for (const connection of Array.from(this.#connections)) {
-      const reason = connection.predictFailover(isPasswordMissing);
-      yield reason === null ? null : { reason };
-    }
+    for (const { mover, hasOpenSession } of Array.from(this.#connections))
+      yield hasOpenSession && mover && this.#options.moves?.keepsSessions
+        ? { reason: mover.predictFailover(isPasswordMissing) }
+        : null;
   }
 
   endSessions(): void {
     for (const connection of this.#connections)
-      if (connection.phase === "session" || connection.phase === "talking" || connection.isParked) connection.destroy();
+      if ((connection.destination && connection.phase !== "opening") || connection.mover?.isParked)
+        connection.destroy();
   }
 
   /** Puts all held clients into the admission queue. */
   #queueHeld(): void {
     const held = [...this.#connections].filter(({ phase }) => phase === "held");
     this.#waiting = new Set(held);
-    this.#urgent = new Set(held.filter(({ isDormant }) => !isDormant));
+    this.#urgent = new Set(held.filter(({ mover }) => !mover?.isDormant));
     this.#pace = new AdmissionPacer(this.#options.now());
   }
 
@@ -388,10 +394,10 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
 
   #queueOrphans(): void {
     for (const connection of this.#connections) {
-      if (connection.phase !== "held" || !connection.isDormant) continue;
-      connection.followHandover();
+      if (connection.phase !== "held" || !connection.mover?.isDormant) continue;
+      connection.mover?.followHandover();
       this.#waiting.add(connection);
-      if (connection.isOrphan) this.#orphanTimer ??= setTimeout(this.#admitOrphans, ORPHAN_DELAY_MS).unref();
+      if (connection.mover?.isOrphan) this.#orphanTimer ??= setTimeout(this.#admitOrphans, ORPHAN_DELAY_MS).unref();
     }
     this.#orphanTimer?.refresh();
   }
@@ -403,7 +409,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   #turnWaitMs(connection: Connection): number {
     if (connection.phase === "opening" && this.#admitted.delete(connection)) return this.#options.dialTimeoutMs;
     const { moves, holdTimeoutMs, now } = this.#options;
-    if (this.#isPreparing && connection.isDormant && this.isAccepting) return holdTimeoutMs;
+    if (this.#isPreparing && connection.mover?.isDormant && this.isAccepting) return holdTimeoutMs;
     const isQueued = this.#waiting.has(connection) && this.#destinations().length > 0;
     const progressMs = Math.max(isQueued ? this.#pace.latestMs : -Infinity, moves?.latestSaveMs ?? -Infinity);
     return Math.max(0, progressMs + holdTimeoutMs - now());
@@ -460,20 +466,20 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     for (let left = turns; left > 0;) {
       const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
       if (!connection) return;
-      if (connection.isDormant && (this.#orphanTimer || this.#countIdleRestores() >= MAX_IDLE_RESTORES)) return;
+      if (connection.mover?.isDormant && (this.#orphanTimer || this.#countIdleRestores() >= MAX_IDLE_RESTORES)) return;
       this.#urgent.delete(connection);
       this.#waiting.delete(connection);
       connection.onRoute("changed");
       if (connection.phase !== "opening") continue;
       this.#admitted.add(connection);
-      if (connection.isDormant) this.#idleRestores.add(connection);
+      if (connection.mover?.isDormant) this.#idleRestores.add(connection);
       left -= 1;
     }
   }
 
   #countIdleRestores(): number {
     for (const connection of this.#idleRestores)
-      if (!connection.isParked || connection.destination === null) this.#idleRestores.delete(connection);
+      if (!connection.mover?.isParked || connection.destination === null) this.#idleRestores.delete(connection);
     return this.#idleRestores.size;
   }
 
@@ -496,14 +502,14 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     };
   }
 
-  #contextFor(client: Socket, header: Buffer | null): ConnectionContext {
+  #contextFor(client: Socket, header: Buffer | null): ConnectionContext<Connection> {
     if (!this.#options.isSticky) return this.#context;
     const { choose, leave } = this.#sticky.join(header ? readClientAddress(header) : (client.remoteAddress ?? ""));
     client.once("close", leave);
     return { ...this.#context, nextDestination: this.#createDestinationPicker(choose) };
   }
 
-  #makeContext(): ConnectionContext {
+  #makeContext(): ConnectionContext<Connection> {
     const { protocol, now, dialTimeoutMs, holdTimeoutMs, lookup, sendProxy, nextCarrier, rules, refusals } =
       this.#options;
     return {

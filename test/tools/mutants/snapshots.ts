@@ -210,8 +210,8 @@ export const SNAPSHOT_FAULTS: readonly Fault[] = [
   {
     id: "killed-session-waits",
     what: "a session that was ended on purpose waits for a failover",
-    file: "agent/connector/connection.ts",
-    search: "awaitsFailover && this.#context.wasServerSeenAfter(orphan.sinceMs + REPORT_MARGIN_MS)",
+    file: "agent/connector/keep/mover.ts",
+    search: "this.#context.wasServerSeenAfter(orphan.sinceMs + REPORT_MARGIN_MS)",
     replace: "false",
     titles: "MariaDB.* was killed",
     ...ON_BINLOG,
@@ -219,9 +219,9 @@ export const SNAPSHOT_FAULTS: readonly Fault[] = [
   {
     id: "busy-session-survives",
     what: "a session survives in the middle of a transaction",
-    file: "agent/connector/connection.ts",
-    search: "const isUnaware = keeper.isIdle &&",
-    replace: "const isUnaware =",
+    file: "agent/connector/keep/move-rules.ts",
+    search: "&& isIdle &&",
+    replace: "&&",
     titles: "in a transaction is cut",
     ...ON_POSTGRES,
   },

@@ -1,0 +1,44 @@
+import { expect, test } from "vitest";
+import { ChannelClosed } from "../../../../agent/connector/keep/channel.ts";
+import { RestartLogin, ServerUnavailable } from "../../../../agent/connector/keep/errors.ts";
+import { decideAfterFailure, decideHeld, mayOutliveServer } from "../../../../agent/connector/keep/move-rules.ts";
+
+// Spec: KEEP-8
+test.each([
+  ["unknown", "stay"],
+  ["replaced", "dial"],
+  ["running", "close"],
+] as const)("a session whose lost server is %s must %s", (lostServer, decision) => {
+  expect(decideHeld({ lostServer, isDormant: true, isSwitchPrepared: false })).toBe(decision);
+});
+
+// Spec: KEEP-7
+test("while a switch is prepared, a saved session is restored only for a request", () => {
+  const decide = (isDormant: boolean) => decideHeld({ lostServer: null, isDormant, isSwitchPrepared: true });
+  expect([decide(true), decide(false)]).toEqual(["stay", "dial"]);
+});
+
+// Spec: KEEP-8
+test.each([
+  { keepsInFailover: false },
+  { isForReaders: true },
+  { isVacated: true },
+  { isIdle: false },
+  { isClientUnaware: false },
+  { blocker: "not-saved" as const },
+])("a session does not outlive its server with %o", (doubt) => {
+  const port = { keepsInFailover: true, isForReaders: false, isVacated: false };
+  const sound = { ...port, isIdle: true, isClientUnaware: true, blocker: null };
+  expect([mayOutliveServer(sound), mayOutliveServer({ ...sound, ...doubt })]).toEqual([true, false]);
+});
+
+test.each([
+  ["login", new RestartLogin(), "log-in-again"],
+  ["login", new ServerUnavailable("starting"), "try-another"],
+  ["login", new ChannelClosed("closed"), "close"],
+  ["restore", new ChannelClosed("closed"), "try-another"],
+  ["save", new ServerUnavailable("stopping"), "close"],
+  ["snapshot", new ChannelClosed("closed"), "server-lost"],
+] as const)("a %s that fails with %s leads to %s", (purpose, error, decision) => {
+  expect(decideAfterFailure(purpose, error)).toBe(decision);
+});
