@@ -14,6 +14,7 @@ export const CLOSE_OWN_STATEMENT = message("C", `S${OWN_STATEMENT_NAME}\0`);
 const SYNC = message("S");
 /** It returns no row, and lasts until the end of its batch. */
 const LIMIT_LOCK_WAITS_SQL = "SELECT WHERE pg_catalog.set_config('lock_timeout', '50ms', true) IS NULL";
+const LOCK_NOT_AVAILABLE = "55P03";
 const BINARY = Buffer.concat([int16(1), int16(1)]);
 
 /** The server's response to the messages up to one Sync. */
@@ -26,6 +27,10 @@ export interface BatchResult {
   /** The body of the ErrorResponse, if there was one. */
   error: Buffer | null;
   isIdle: boolean;
+}
+
+function createResult(): BatchResult {
+  return { rows: [], ends: [], description: "", error: null, isIdle: false };
 }
 
 export class PostgresQueries {
@@ -65,12 +70,29 @@ export class PostgresQueries {
    * session.
    */
   async runBatches(...batches: Buffer[][]): Promise<BatchResult[]> {
-    const first = this.#avoidsLocks ? [statement(LIMIT_LOCK_WAITS_SQL)] : [];
-    await this.#server.write(Buffer.concat(batches.flatMap((batch) => [...first, ...batch, SYNC])));
     const results: BatchResult[] = [];
-    while (results.length < batches.length) results.push(await this.#readBatchResult());
+    if (!this.#avoidsLocks) await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
+    while (results.length < batches.length) {
+      const read = this.#avoidsLocks ? this.#runUntilError(batches.slice(results.length)) : this.#readUntilReady();
+      for (const result of await read) results.push(result);
+    }
     if (this.#bytesLeft < 0) throw new CannotMove("too-large");
-    for (const { ends } of results) ends.splice(0, first.length);
+    return results;
+  }
+
+  /**
+   * Runs the batches in one transaction, so that the server skips the rest after an error. A locked table then costs
+   * one wait and one line in the server's log, however many prepared statements use it.
+   */
+  async #runUntilError(batches: Buffer[][]): Promise<BatchResult[]> {
+    const separator = statement("");
+    const separated = batches.flatMap((batch) => [separator].concat(batch));
+    await this.#server.write(Buffer.concat([statement(LIMIT_LOCK_WAITS_SQL), ...separated, SYNC]));
+    const [first, ...results] = await this.#readUntilReady();
+    const error = (results.at(-1) ?? first)?.error;
+    const isFatal = error && (results.length === 0 || parseErrorResponse(error).sqlState === LOCK_NOT_AVAILABLE);
+    if (isFatal) throw errorResponseToError(error);
+    if (results.length === 0) throw new Error("the session was not idle");
     return results;
   }
 
@@ -96,14 +118,20 @@ export class PostgresQueries {
     await queries.queryRows();
   }
 
-  async #readBatchResult(): Promise<BatchResult> {
-    const result: BatchResult = { rows: [], ends: [], description: "", error: null, isIdle: false };
+  /** Reads up to the next ReadyForQuery. The response to an empty statement begins another result. */
+  async #readUntilReady(): Promise<BatchResult[]> {
+    let result = createResult();
+    const results = [result];
     for (;;) {
       if (await this.#skipExcessRow()) continue;
       const received = await readMessage(this.#server, this.#maxBytes);
       const { type, body } = received;
       if ("ASTt".includes(type)) this.#bytesLeft -= body.length;
-      if (type === "Z") return { ...result, isIdle: body.toString("latin1") === "I" };
+      if (type === "Z") {
+        for (const each of results) each.isIdle = body.toString("latin1") === "I";
+        return results;
+      }
+      if (type === "I") results.push((result = createResult()));
       if (type === "D") result.rows.push(parseDataRow(body));
       if (type === "C") result.ends.push(result.rows.length);
       if (type === "t" || type === "T") result.description += body.toString("latin1");

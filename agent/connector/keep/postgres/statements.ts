@@ -57,8 +57,8 @@ export interface StatementHistory {
  * other statement.
  */
 const IS_ONE_PREPARE = /^\s*prepare\s(?!\s*transaction\s)[^;]*[;\s]*$/i;
-/** The SQLSTATE classes of a statement that can no longer be parsed, or would return other columns. */
-const IS_INVALID = /^(?:0A|22|26|3[4F]|42)/;
+/** The SQLSTATE classes of a statement that can no longer be parsed or explained, or would return other columns. */
+const IS_INVALID = /^(?:0A|2[236]|3[4F]|42)/;
 
 /**
  * Returns the statements to prepare on the next server, or the reason why they cannot move. `rows` is the result of
