@@ -162,6 +162,10 @@ export class SessionMover implements Mover {
     return snapshots.isDue(this.#context.now(), { lastTrafficMs, mayRepeat: blocker === "not-saved" });
   }
 
+  get isFirstSnapshot(): boolean {
+    return this.#kept.snapshots.isFirst;
+  }
+
   get isReadyForSnapshot(): boolean {
     const [view, { keeper }, { gate, isPreparing }] = [this.#controls.session(), this.#kept, this.#context];
     if (!view?.mayPass() || gate.isDraining || isPreparing()) return false;

@@ -10,6 +10,8 @@ import type { CatalogOutcome } from "./keeper.ts";
 const SWEEP_EVERY_MS = 500;
 /** Snapshots are taken one at a time, for at most this share of the time. Spec: KEEP-8 */
 const TIME_SHARE = 0.05;
+/** A large pool of idle sessions is covered sooner. Each needs that only once, and no client waits for it. */
+const FIRST_TIME_SHARE = 0.5;
 /** This much work may be done without a pause, so that a new pool is covered at once. */
 const BURST_MS = 2_000;
 const SLICE_MS = 2;
@@ -38,6 +40,10 @@ export class SnapshotSchedule {
     return hasPauseEnded || nowMs - lastTrafficMs >= LONG_IDLE_MS;
   }
 
+  get isFirst(): boolean {
+    return this.#pauseMs === SESSION_PAUSE.firstMs;
+  }
+
   recordTaken(nowMs: number): void {
     this.#takenMs = nowMs;
     this.#pauseMs = Math.min(SESSION_PAUSE.maxMs, 2 * this.#pauseMs);
@@ -49,6 +55,7 @@ export interface WatchedSession {
   readonly catalogKey: string | null;
   readonly acceptedMs: number;
   readonly isSnapshotDue: boolean;
+  readonly isFirstSnapshot: boolean;
   /** Whether a snapshot could be taken right now without the client noticing. */
   readonly isReadyForSnapshot: boolean;
   readonly idleMs: number;
@@ -103,8 +110,9 @@ export class Snapshots {
       sliceMs %= SLICE_MS;
       if (!isSnapshotDue || !(await this.#findGap(session))) continue;
       const beganMs = this.#now();
+      const share = session.isFirstSnapshot && session.idleMs >= LONG_IDLE_MS ? FIRST_TIME_SHARE : TIME_SHARE;
       await session.takeSnapshot();
-      this.#charge(beganMs);
+      this.#charge(beganMs, share);
     }
   }
 
@@ -138,9 +146,9 @@ export class Snapshots {
   }
 
   /** Returns how long the work has taken. Only `BURST_MS` of it count, because the server may have been paused. */
-  #charge(sinceMs: number): number {
+  #charge(sinceMs: number, share = TIME_SHARE): number {
     const tookMs = this.#now() - sinceMs;
-    this.#paidUntilMs = Math.max(this.#paidUntilMs, sinceMs) + Math.min(tookMs, BURST_MS) / TIME_SHARE;
+    this.#paidUntilMs = Math.max(this.#paidUntilMs, sinceMs) + Math.min(tookMs, BURST_MS) / share;
     return tookMs;
   }
 }

@@ -36,6 +36,7 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       UPDATE,
       LISTS_VARIABLES,
     ],
+    "a pool's reset, and then ordinary work": [{ command: "reset" }, UPDATE, LISTS_VARIABLES],
     "a trigger that only changes its row": [addTrigger("set new.s = 'y'"), UPDATE, LISTS_VARIABLES],
   },
   "cut not-saved": {

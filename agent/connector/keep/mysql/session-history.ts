@@ -48,6 +48,11 @@ export class SessionHistory {
     return Object.values(this.#fragile).includes(true);
   }
 
+  /** A reset turns profiling off. The profiles survive it, but the counters that would reveal them do not. */
+  get mayHaveProfiles(): boolean {
+    return this.hasTraced || this.wasReset;
+  }
+
   get mayHaveWarnings(): boolean {
     return this.#fragile.warnings;
   }
@@ -117,8 +122,7 @@ export class SessionHistory {
     this.restart();
     this.losses.reset();
     this.#changes.clear();
-    // Assume that the session has profiles: they survive the reset, but the counters that would reveal them do not.
-    this.hasTraced = true;
+    this.hasTraced = false;
     [this.variables, this.blocker, this.wasReset] = [new Set(), null, true];
   }
 }

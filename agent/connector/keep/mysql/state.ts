@@ -104,7 +104,7 @@ export class MysqlStateTransfer {
       return state;
     }
     const losses = await undoQueries(queries, original);
-    if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    if (history.mayHaveProfiles || counters.hasUnseenSet) losses.push("the profiles");
     for (const loss of losses) history.losses.add(loss, code);
     return stayReason;
   }
@@ -147,7 +147,7 @@ export class MysqlStateTransfer {
     const privileges = await probePrivileges(queries, identity[0] ?? null);
     const { last, losses } = await queryRemainingState(queries, known);
     if (!listed) losses.push("a user variable");
-    if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    if (history.mayHaveProfiles || counters.hasUnseenSet) losses.push("the profiles");
     return { identity, privileges, system, userVariables, last, diagnostics: original.diagnostics, losses, code };
   }
 
