@@ -16,7 +16,7 @@ export const CUT_REASONS = {
   "stale-statements": "a prepared statement might mean something else if it were prepared again",
   "too-large": "their state is beyond the connector's limits",
   "not-saved": "their state had not been saved since it last changed",
-  "unsynced-commits": "they may have turned synchronous_commit off",
+  "unsynced-commits": "they may have turned synchronous_commit off, or used an unlogged table",
   "no-handover": "the next primary is not known to have all commits",
   failed: "they could not be saved or restored; the log of the connector's agent says why",
 } as const;

@@ -95,6 +95,19 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       { ...START, before: "create table own.t (n int, b bool default pg_try_advisory_lock(7))" },
       INSERT,
     ],
+    "TRUNCATE CASCADE reaches a trigger": [
+      {
+        ...START,
+        before: `create table own.parent (n int primary key); create table own.t (n int references own.parent);
+          ${withTrigger("set work_mem = '9MB'").replace("insert on own.t for each row", "truncate on own.t")};
+          grant all on own.parent, own.t to public`,
+      },
+      send("truncate own.parent cascade"),
+    ],
+    "SELECT INTO with pg_temp first in the search path": [
+      send("set search_path = pg_temp, own"),
+      send("select 1 as a into secrets"),
+    ],
     "a function in C": [START, send("select set_limit(0.45)")],
     "a new policy reads a setting that the snapshot did not ask for": [
       { ...START, before: TABLE },
@@ -108,6 +121,19 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
     "a trigger lets commits not wait": [
       { ...INSERT, before: `${TABLE}; ${withTrigger("set local synchronous_commit = off")}` },
     ],
+    "a comment before the SET names an update": [
+      send("begin", "/*action='update'*/ SET LOCAL synchronous_commit TO off", "commit"),
+    ],
+    "a trigger lets commits not wait after it has tested for an UPDATE": [
+      {
+        ...INSERT,
+        before: `${TABLE}; ${withTrigger("if tg_op <> 'UPDATE' then set local synchronous_commit = off; end if")}`,
+      },
+    ],
+    "the session has rows in an unlogged table": [{ ...INSERT, before: "create unlogged table own.t (n int)" }],
+  },
+  "cut unknown-settings": {
+    "a transaction sets a name that is computed": [send("select set_config('synchronous' || '_commit', 'off', true)")],
   },
   "cut busy": { "the unnamed statement has not run yet": [START, send({ parse: "select $1::int + 1", as: "" })] },
   "cut listen": { LISTEN: [send("listen news")] },

@@ -46,17 +46,17 @@ export interface SqlEffects {
 
 const KEYWORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b/gi;
 /**
- * Matches what can precede a statement: the start of the text, a semicolon, the end of a comment, or the opening of a
- * versioned comment.
+ * Matches what can precede a statement: the start of the text, a semicolon, the end of a comment, the opening of a
+ * versioned comment, or the FOR of MariaDB's SET STATEMENT.
  */
-const BEFORE_STATEMENT = /(?:^|;|\*\/|\/\*M?!\d{0,6})$/;
+const BEFORE_STATEMENT = /(?:^|;|\*\/|\/\*M?!\d{0,6}|\bfor)$/i;
 const ANYWHERE = new Set(["sql_calc_found_rows", "execute", "end"]);
 const LOOK_BEHIND = 64;
 /** Whether autocommit is on is known from every response. */
 const KEEPS_STATE =
   /^[\s(]{0,64}(select|insert|update|delete|replace|with|begin|start|commit|rollback|savepoint|release|show|set(?= autocommit ?= ?[01] ?;?$))\b/i;
 /** The functions of the `sys` schema set user variables, and no catalog lists them. */
-const RARE_FUNCTIONS = /get_lock|last_insert_id|@@[\w.`]{0,16}identity|\bsys`?\s{0,64}\./gi;
+const RARE_FUNCTIONS = /get_lock|last_insert_id|@@[\w.`\s]{0,64}identity|\bsys\b/gi;
 
 /** The pattern expects a text in which whitespace and comments are collapsed to single spaces. */
 export const NEXT_TRANSACTION = /set transaction\b|@@`?(?:tx|transaction)_(?:isolation|read_only)`? ?:?=/i;
@@ -115,7 +115,9 @@ function findKeywords(text: string): Set<string> {
     const before = text.slice(Math.max(0, match.index - LOOK_BEHIND), match.index);
     const trimmed = before.trimEnd();
     const isAfterComment = hasLineComment && before.includes("\n", trimmed.length);
-    if (ANYWHERE.has(word) || isAfterComment || BEFORE_STATEMENT.test(trimmed)) found.add(word);
+    // The mark before the statement may have been cut off.
+    const isCutOff = before.length === LOOK_BEHIND && trimmed.length < "/*M!100000".length;
+    if (ANYWHERE.has(word) || isAfterComment || isCutOff || BEFORE_STATEMENT.test(trimmed)) found.add(word);
   }
   return found;
 }

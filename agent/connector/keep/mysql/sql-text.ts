@@ -1,6 +1,6 @@
 /** Scans SQL text in linear time, without parsing it. Spec: KEEP-5 */
 
-const OPENING = /['"`#]|--(?=\s)|\/\*(?:M?!\d{0,6})?|\*\//g;
+const OPENING = /['"`#]|--(?![!-~\x80-\uffff])|\/\*(?:M?!\d{0,6})?|\*\//g;
 const VARIABLE = /(?<!@)@(?!@)(?:[`'"]((?:[^`'"]|``|''|""){1,256})[`'"]|([\w$.\x80-\uffff]{1,256}))/g;
 const ASSIGNED_AFTER = /\binto ?(?:@[^ ,]+ ?, ?)*$/i;
 const BEFORE_ASSIGNMENT = /(?:\bset|,|\bdiagnostics|\bcondition \d+) ?$/i;

@@ -108,11 +108,11 @@ const SOURCES_SQL = `
   ) AS objects (tableoid, oid, language, source)
   WHERE language NOT IN ('', 'sql', 'plpgsql', 'c', 'internal') OR source ~* $1`;
 const MAY_MATTER = [
-  String.raw`set_config|current_setting|${STATEFUL_FUNCTIONS}|\mload\M`,
+  String.raw`set_config|current_setting|synchronous_commit|${STATEFUL_FUNCTIONS}|\mload\M`,
   String.raw`\m(set|reset|show)\M\s*((session|local)\M\s*)?([^\s=]*\s?[.%'$&]|/\*|--|"?(seed|time|date|interval|standard|lc_))`,
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
-const MAY_CHANGE_STATE = String.raw`${MAY_MATTER}|\m(${STATE_CHANGING_COMMANDS}|${STATE_CHANGING_WORDS}|hold|temp|temporary)\M`;
+const MAY_CHANGE_STATE = String.raw`${MAY_MATTER}|\\[nrtf]|\m(${STATE_CHANGING_COMMANDS}|${STATE_CHANGING_WORDS}|hold|temp|temporary)\M`;
 /**
  * Lists the functions in C that statements can call, and that may do anything. The two libraries that are left out only
  * compute values, and are common in the defaults of columns.
@@ -122,9 +122,12 @@ const VOLATILE_C_SQL = `
   WHERE p.oid >= 16384 AND lanname IN ('c', 'internal') AND provolatile = 'v'
     AND 'internal'::regtype <> ALL (proargtypes::oid[]) AND coalesce(probin, '') !~ '\\m(uuid-ossp|pgcrypto)$'`;
 
+/** No replica has the rows of these tables. */
+const UNLOGGED_SQL = "SELECT tableoid || ':' || oid FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'";
+
 /**
  * Returns the names of all objects that lead to the objects in `$1`, or to functions whose source has one of the words
- * in `$2`.
+ * in `$2`. With CASCADE, any TRUNCATE may fire a trigger for that event.
  */
 const ENTRY_POINTS_SQL = `
   WITH RECURSIVE reached (class, id) AS (
@@ -143,18 +146,20 @@ const ENTRY_POINTS_SQL = `
     SELECT proname FROM pg_proc WHERE class = tableoid AND oid = id
     UNION ALL SELECT relname FROM pg_class WHERE class = tableoid AND oid = id
     UNION ALL SELECT typname FROM pg_type WHERE class = tableoid AND oid = id
+    UNION ALL SELECT 'truncate' FROM pg_trigger WHERE class = tableoid AND oid = id AND tgtype & 32 <> 0
     UNION ALL SELECT '${MATCHES_ALL}' WHERE class IN ('pg_operator'::regclass, 'pg_cast'::regclass, 'pg_event_trigger'::regclass)
   ) AS names (name)`;
 
 async function readCatalog(queries: PostgresQueries, purpose: CatalogPurpose): Promise<Catalog> {
   const catalog = new Catalog();
   const isForFailover = purpose === "failover";
-  const [, rows = [], inC = []] = await queries.queryRows(
+  const [, rows = [], inC = [], unlogged = []] = await queries.queryRows(
     USE_NEUTRAL_SETTINGS,
     statement(SOURCES_SQL, isForFailover ? MAY_CHANGE_STATE : MAY_MATTER),
-    ...(isForFailover ? [statement(VOLATILE_C_SQL)] : []),
+    ...(isForFailover ? [statement(VOLATILE_C_SQL), statement(UNLOGGED_SQL)] : []),
   );
   const objects = new Map<CatalogEffect, string[]>(inC.length > 0 ? [["changes-state", inC.flat()]] : []);
+  if (unlogged.length > 0) objects.set("unsynced", unlogged.flat());
   for (const [object = "", language = "", text = ""] of rows) {
     const { names, effects } = analyzeSource(text, language);
     if (isForFailover && mayOutdateSnapshot(text, language)) effects.add("changes-state");

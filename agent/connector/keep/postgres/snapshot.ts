@@ -9,7 +9,7 @@ import { readCString } from "./messages.ts";
 import type { SavedSettings } from "./settings.ts";
 import { classifyMention, findSettingMentions, type SettingMention, stripNonCode } from "./sql-text.ts";
 import type { SavedStatements } from "./statements.ts";
-import { mayChangeState } from "./state-changes.ts";
+import { mayRequestChangeState } from "./state-changes.ts";
 import type { SessionTraces, SnapshotObserver } from "./traces.ts";
 
 /** A session that prepares more statements than this needs a new snapshot, even if it closes them again. */
@@ -70,12 +70,12 @@ export class PostgresSnapshot implements SnapshotObserver {
 
   /** `code` is the text of a Query or Parse, without the strings and comments that are certainly not executed. */
   inspectSql(code: string, isQuery: boolean): void {
-    if (this.isStale || !mayChangeState(code)) return;
+    if (this.isStale || !mayRequestChangeState(code)) return;
     const closed = isQuery ? DEALLOCATE.exec(code.trim().toLowerCase())?.[1] : undefined;
     if (closed !== undefined && closed !== "all") return this.closeStatement(closed);
     // Pools send this when they get a connection back. It does nothing to a session without settings of its own.
     const isIdleReset = this.state.settings.present.own.size === 0;
-    this.isStale = !isIdleReset || mayChangeState(code.replaceAll(/\breset all\b/gi, "select"));
+    this.isStale = !isIdleReset || mayRequestChangeState(code.replaceAll(/\breset all\b/gi, "select"));
   }
 
   inspectMention(mention: SettingMention): void {
@@ -112,7 +112,7 @@ export class PostgresSnapshot implements SnapshotObserver {
   /** A setting whose name is a parameter is judged when it is bound. */
   #changesAtEachUse(text: string): boolean {
     const mentions = findSettingMentions(text).filter(({ name }) => typeof name !== "number");
-    return mayChangeState(stripNonCode(text)) || mentions.some((mention) => this.#changesSetting(mention));
+    return mayRequestChangeState(stripNonCode(text)) || mentions.some((mention) => this.#changesSetting(mention));
   }
 
   #changesSetting(mention: SettingMention): boolean {

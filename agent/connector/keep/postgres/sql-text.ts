@@ -1,8 +1,10 @@
 /**
  * Finds in SQL text the signs of session state that cannot be queried from the server. Nothing is parsed: patterns also
  * match in strings and comments, because those may be executed. Every repetition is bounded, so the time is linear.
+ * What exceeds a bound, or cannot be read for another reason, counts as the worst that it could be.
  * Texts are bytes, decoded as latin1.
  */
+import { mayBeginStatement } from "./state-changes.ts";
 
 /**
  * `peek` is `current_setting(name, true)`. It is the only way to read a setting that does not fail if the setting was
@@ -38,17 +40,27 @@ const PARSING_SETTINGS = [...REPORTED_PARSING_SETTINGS, "lc_monetary"];
 
 const LETTER = String.raw`[\w$\u0080-\u00ff]`;
 const PART = `"?${LETTER}{1,63}(?!${LETTER})"?`;
-const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}(?!\s)`;
+/** In a string that is executed, a word can also follow an escaped line break. */
+const WORD_START = String.raw`(?:\b|(?<=\\[nrtf]))`;
+const SIMPLE_GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n\r\\]{0,200}[\n\r]){0,200}`;
+const GAP = String.raw`${SIMPLE_GAP}(?!\s)`;
+/** The start of a gap that `GAP` may be unable to pass: a comment, an escape, or very much space. */
+const ODD_GAP = String.raw`(?:\s{0,199}(?:/\*|--|\\)|\s{200})`;
+const OPENS_CALL = String.raw`"?(?:${GAP}\(|${ODD_GAP})`;
 const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
-const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
-const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|synchronous_commit|${PARSING_SETTINGS.join("|")})\b`;
+const DOTTED = String.raw`${PART}(?:${GAP}\.${GAP}${PART}){1,8}`;
+const NOTABLE = String.raw`"?(?:seed(?="?${GAP}(?:=|to\b))|time\b${GAP}zone|synchronous_commit|${PARSING_SETTINGS.join("|")})\b`;
 /** Matches a name that is continued by `||` or `format()`, or that has Unicode escapes. */
 const UNFINISHED = String.raw`[\w."]{0,255}(?:%|(?:'{1,4}|\$\w{0,63}\$)\s{0,200}(?:\|\||,))|u&"`;
 const MENTIONS = new RegExp(
-  String.raw`\b(?:(set|reset|show)\b${GAP}(?:(session|local)\b${GAP})?(?:(${UNFINISHED})|("[\w$-]{1,63}\.${NAME}"|${DOTTED})|(${NOTABLE}))|(set_config|current_setting)"?${GAP}\()`,
+  String.raw`${WORD_START}(?:(set|reset|show)\b${GAP}(?:(session|local)\b${GAP})?(?:(${UNFINISHED})|("[\w$-]{1,63}\.${NAME}"|${DOTTED})|(${NOTABLE}))|(set_config|current_setting)${OPENS_CALL})`,
   "gi",
 );
+const SETS = new RegExp(String.raw`${WORD_START}(?:re)?set\b`, "gi");
+/** Matches a gap and the word or dot after it. Enough of them cover `SET LOCAL app . part . name`. */
+const NEXT_WORD = new RegExp(String.raw`${SIMPLE_GAP}(${PART}|\.)?`, "y");
+const MAX_WORDS = 7;
 const FIRST_ARGUMENT = new RegExp(
   String.raw`[\s(]{0,200}(?![\s(])(?:cast\s?\()?${GAP}(?:e?('{1,8})(${NAME})\1|(\$\w{0,63}\$)(${NAME}?)\3|\$(\d{1,5}))(?:\s{0,20}(?:::|as\s)\s?[\w."]{1,30}(?: varying)?|\s{0,20}\)(?=\s{0,20}[,:)])){0,6}${GAP}[,)]`,
   "iy",
@@ -61,7 +73,7 @@ const MAX_CALLS = 256;
  * queried to see which of them exist.
  */
 export function findSettingMentions(text: string): SettingMention[] {
-  const mentions: SettingMention[] = [];
+  const mentions: SettingMention[] = hasUnreadableSet(text) ? [{ use: "set", name: null }] : [];
   let calls = 0;
   MENTIONS.lastIndex = 0;
   for (let match = MENTIONS.exec(text); match; match = MENTIONS.exec(text)) {
@@ -73,13 +85,38 @@ export function findSettingMentions(text: string): SettingMention[] {
     }
     const use = /^show/i.test(verb ?? "") ? "read" : /^l/i.test(scope ?? "") ? "set-local" : "set";
     const before = text.slice(Math.max(0, match.index - 200), match.index);
-    if (dotted !== undefined) mentions.push({ use, name: normalizeSettingName(dotted.replaceAll(/["\s]/g, "")) });
-    else if (/\b(?:update|alter)\b[^;]*$/i.test(before)) continue;
-    else if (notable !== undefined)
-      mentions.push({ use, name: normalizeSettingName(notable.replaceAll(/["\s]/g, "")) });
+    if (dotted !== undefined) mentions.push({ use, name: readWrittenName(dotted) });
+    else if (scope === undefined && isClauseOfOtherStatement(before)) continue;
+    else if (notable !== undefined) mentions.push({ use, name: readWrittenName(notable) });
     else if (unfinished?.endsWith('&"') || BEGINS_DYNAMIC_SQL.test(before)) mentions.push({ use, name: null });
   }
+  // Outliving a lost commit is the worst mistake, so this name counts wherever it is not certainly just read.
+  const written = text.match(/synchronous_commit/gi)?.length ?? 0;
+  if (written > mentions.filter(({ name }) => name === "synchronous_commit").length)
+    mentions.push({ use: "set", name: "synchronous_commit" });
   return mentions;
+}
+
+function readWrittenName(written: string): string | null {
+  return normalizeSettingName(written.replaceAll(/\/\*[^*]*\*\/|--[^\n\r]*|["\s]/g, ""));
+}
+
+/** Whether a SET after this text is certainly part of an UPDATE or ALTER, because no statement can begin there. */
+function isClauseOfOtherStatement(before: string): boolean {
+  return /\b(?:update|alter)\b[^;]*$/i.test(before) && !mayBeginStatement(before, 200);
+}
+
+/** Whether the name after some SET is hidden behind a gap that the patterns cannot pass. */
+function hasUnreadableSet(text: string): boolean {
+  SETS.lastIndex = 0;
+  while (SETS.test(text)) {
+    NEXT_WORD.lastIndex = SETS.lastIndex;
+    let count = 0;
+    while (count < MAX_WORDS && NEXT_WORD.exec(text)?.[1] !== undefined) count += 1;
+    const rest = text.slice(NEXT_WORD.lastIndex, NEXT_WORD.lastIndex + 2);
+    if (count < MAX_WORDS && /^(?:\/\*|--|\\|\s)/.test(rest)) return true;
+  }
+  return false;
 }
 
 /** Matches the opening of a string that is executed or assigned to a variable. */
@@ -158,7 +195,7 @@ export const STATEFUL_FUNCTIONS = [
 ].join("|");
 
 const LEAVES_HIDDEN_STATE = new RegExp(
-  String.raw`\b(?:(?:${STATEFUL_FUNCTIONS})"?${GAP}\(|load(?<=(?:^|[;'$/\n]|\b(?:begin|then|else|loop))\s{0,200}load)(?=[\s/-])${GAP}(?:e?'{1,8}[\w$/%]|\$\w{0,63}\$)|language\s{1,20}["']?pl(?:perl|python|tcl|v8|js|lua|r\b))`,
+  String.raw`${WORD_START}(?:(?:${STATEFUL_FUNCTIONS})${OPENS_CALL}|load(?<=(?:^|[;'$/\n\r]|\\[nrtf]|\s{200}|\b(?:begin|then|else|loop))\s{0,200}load)(?:${GAP}(?:(?:e|u&)?'{1,8}[\w$/%]|\$\w{0,63}\$)|${ODD_GAP})|pl(?:perl|python|tcl|v8|js|lua)|language\b${GAP}["']?plr\b)`,
   "i",
 );
 

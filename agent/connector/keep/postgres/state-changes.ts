@@ -13,11 +13,11 @@ export const STATE_CHANGING_COMMANDS = "set|reset|discard|prepare|deallocate|lis
 export const STATE_CHANGING_WORDS = `execute|pg_settings|pg_temp|${STATE_CHANGING_FUNCTIONS}`;
 
 const CANDIDATES = new RegExp(
-  String.raw`\b(?:(${STATE_CHANGING_WORDS})|(hold)|(temp|temporary)|${STATE_CHANGING_COMMANDS})\b`,
+  String.raw`(?:\b|(?<=\\[nrtf]))(?:(${STATE_CHANGING_WORDS})|(hold)|(temp|temporary)|${STATE_CHANGING_COMMANDS})\b`,
   "gi",
 );
 const ENDS_WITH_TRANSACTION = /set\s{1,20}(?:local|transaction|constraints)\s/iy;
-const ENDS_STATEMENT = /(?:^|[;'$/]|\b(?:begin|atomic|then|else|loop))$/i;
+const ENDS_STATEMENT = /(?:^|[;'$/]|\\[nrtf]|\b(?:begin|atomic|then|else|loop))$/i;
 const LOOK_BEHIND = 300;
 
 export function mayChangeState(text: string): boolean {
@@ -37,11 +37,23 @@ export function mayChangeState(text: string): boolean {
   return false;
 }
 
-/** Whether a statement may begin after this text. That is assumed after any comment, which hides what came before it. */
-function mayBeginStatement(before: string): boolean {
+/**
+ * Whether a statement may begin after `before`, which has at most `maxLength` characters of the text. That is assumed
+ * after any comment, which hides what came before it.
+ */
+export function mayBeginStatement(before: string, maxLength = LOOK_BEHIND): boolean {
   const trimmed = before.trimEnd();
-  if (ENDS_STATEMENT.test(trimmed.slice(-7))) return true;
+  // A keyword may have been cut off.
+  if (ENDS_STATEMENT.test(trimmed.slice(-7)) || (before.length === maxLength && trimmed.length < 7)) return true;
   if (!/[\n\r]/.test(before.slice(trimmed.length))) return false;
   const lineStart = trimmed.lastIndexOf("\n");
-  return trimmed.includes("--", lineStart + 1) || (lineStart < 0 && before.length === LOOK_BEHIND);
+  return trimmed.includes("--", lineStart + 1) || (lineStart < 0 && before.length === maxLength);
+}
+
+/**
+ * Like `mayChangeState`, for a client's request. There SELECT INTO creates a table, which is temporary if `pg_temp` is
+ * first in the search path.
+ */
+export function mayRequestChangeState(code: string): boolean {
+  return mayChangeState(code) || /\binto\b(?<!\b(?:insert|merge)\s{1,200}into)/i.test(code);
 }

@@ -89,8 +89,14 @@ export class PostgresStateTransfer {
   ): CutReason | null {
     if (!snapshot || !catalog) return "not-saved";
     const blocker = this.findBlocker(traces, catalog) ?? snapshot.findBlocker(traces, catalog);
+    // A name that is computed may be `synchronous_commit`.
+    if (blocker === null && this.#setsUnknownLocals(traces, catalog)) return "unknown-settings";
     // A statement that was parsed after the snapshot is dropped, and one that has not run yet is certainly still needed.
     return blocker ?? (snapshot.hasRun && unnamed?.hasRun === false ? "busy" : null);
+  }
+
+  #setsUnknownLocals(traces: SessionTraces, catalog: Catalog): boolean {
+    return this.#declared.length === 0 && mayHaveEffect("set-local-unknown", traces, catalog);
   }
 
   hasCatalogForSnapshots(database: string): boolean {
@@ -157,7 +163,7 @@ export class PostgresStateTransfer {
     const statements = await checkStatements(queries, rows, { traces, unnamed, setsParsing });
     if (typeof statements === "string") return stays(statements);
     collect();
-    const mayLackLocals = this.#declared.length === 0 && mayHaveEffect("set-local-unknown", traces, catalog);
+    const mayLackLocals = this.#setsUnknownLocals(traces, catalog);
     const lists = [this.#declared, this.commonNames, catalog.names, traces.names, traces.queriedNames ?? []];
     const settings = await getSettings(new Set(lists.flatMap((list) => Array.from(list))));
     if (!settings.present.rounded.every((number) => traces.isExact(number))) throw new CannotMove("hidden-state");
@@ -192,8 +198,7 @@ export class PostgresStateTransfer {
     if (blocker) throw new CannotMove(blocker);
     const { state, hasRun } = snapshot;
     const statements = hasRun ? { ...state.statements, unnamed: null } : state.statements;
-    const mayLackLocals = this.#declared.length === 0 && mayHaveEffect("set-local-unknown", activity.traces, catalog);
-    const reported = await this.restore(server, { ...state, statements, mayLackLocals }, activity);
+    const reported = await this.restore(server, { ...state, statements }, activity);
     if (await hasBecomeAmbiguous(queries, statements, activity.traces)) throw new CannotMove("stale-statements");
     return reported;
   }
