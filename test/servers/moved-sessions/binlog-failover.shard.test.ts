@@ -36,7 +36,6 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       UPDATE,
       LISTS_VARIABLES,
     ],
-    "a pool's reset, and then ordinary work": [{ command: "reset" }, UPDATE, LISTS_VARIABLES],
     "a trigger that only changes its row": [addTrigger("set new.s = 'y'"), UPDATE, LISTS_VARIABLES],
   },
   "cut not-saved": {
@@ -69,6 +68,11 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
     "a trigger may take a lock": [addTrigger("do get_lock('l', 30)")],
   },
   [`cut ${LATER}`]: {
+    "a session that its pool has reset survives, until it reads its profiles": [
+      { command: "reset" },
+      UPDATE,
+      LISTS_VARIABLES,
+    ],
     "LAST_INSERT_ID() is first read after the failover": [START, NEW_ID],
   },
 };
