@@ -37,6 +37,9 @@ export class DrainPass {
   readonly #acceptedMs: number;
   #wasLetIn = false;
   #isInTransaction = false;
+  #hasEndedTransaction = false;
+  /** The client has begun another transaction in a way that was not recognised, and could do so for ever. */
+  #hasBegunUnseen = false;
   /** In "again" the session has had a transaction since the round began, and may have another. */
   #repeat: "no" | "first" | "again" = "no";
   #trafficMs = 0;
@@ -56,7 +59,12 @@ export class DrainPass {
   reset(): void {
     [this.allowance, this.arrival, this.#beginWaitedRounds] = ["statements", null, null];
     this.#wasLetIn = this.#isInTransaction = this.hasStalled = false;
+    this.#hasEndedTransaction = this.#hasBegunUnseen = false;
     this.#repeat = "no";
+  }
+
+  get #allowanceAfterTransaction(): Allowance {
+    return this.#hasBegunUnseen ? "nothing" : "statements";
   }
 
   /** Called when the client connects during a hold, or has a request that must wait. */
@@ -80,7 +88,7 @@ export class DrainPass {
   endRepeats(quietSinceMs?: number): void {
     const isAtWork = this.#repeat === "first" || this.#isInTransaction || this.#trafficMs > (quietSinceMs ?? 0);
     if (quietSinceMs !== undefined && isAtWork) return;
-    if (this.#repeat === "again") this.allowance = "nothing";
+    if (this.#repeat === "again" && !this.#isInTransaction) this.allowance = this.#allowanceAfterTransaction;
     this.#repeat = "no";
   }
 
@@ -89,9 +97,13 @@ export class DrainPass {
     const nowMs = this.#now();
     if (nowMs - this.#trafficMs >= IDLE_MS) this.#resumedMs = nowMs;
     this.#trafficMs = nowMs;
-    // A session that has had its transaction gets no more, however its client begins them.
-    if (isInTransaction) [this.allowance, this.arrival] = ["nothing", null];
-    else if (this.#isInTransaction) {
+    if (isInTransaction) {
+      this.#hasBegunUnseen ||= this.#hasEndedTransaction && this.allowance === "statements";
+      [this.allowance, this.arrival] = ["nothing", null];
+    } else if (this.#isInTransaction) {
+      // A pool hands out next the session that came back last, perhaps as somebody's second session.
+      this.#hasEndedTransaction = true;
+      this.allowance = this.#allowanceAfterTransaction;
       // After the transaction of a second session, its thread goes back to the first one instead of beginning another.
       if (this.hasStalled || !this.#wasLetIn) this.#gate.recordCommit();
       if (this.hasStalled) {

@@ -15,6 +15,8 @@ const TIMEOUT = { timeout: 300_000 };
 const QUERY_TIMEOUT_MS = 35_000;
 const WORK_MS = 200;
 const CLIENTS = 3;
+const WORKERS = 8;
+const SWITCHES = 5;
 
 interface Habit {
   title: string;
@@ -74,6 +76,41 @@ function startClient({ database, connectorPort: port }: RealCluster, habit: Habi
   return { writer, stop: () => writer.stop().finally(() => pooled?.cut("the test is over")) };
 }
 
+/** Workers that take both of their sessions from one pool, which hands out the session that came back last. */
+function startSharedPool({ database, connectorPort: port }: RealCluster, second: string[]) {
+  const idle: ReturnType<typeof database.open>[] = [];
+  const seen = { commits: 0, errors: [] as string[], isOver: false };
+  const borrow = async (work: (client: SqlClient) => Promise<void>) => {
+    let session = idle.pop();
+    if (!session) await (session = database.open(port)).client.connect();
+    await work(session.client).catch((error: unknown) => {
+      session.cut("it has failed");
+      throw error;
+    });
+    idle.push(session);
+  };
+  const write = (client: SqlClient) => client.query(database.sql.direct, [(lastNumber += 1)]);
+  const transact = async (client: SqlClient) => {
+    await client.query("begin");
+    await write(client);
+    await pause(50);
+    await borrow(async (other) => {
+      for (const sql of second) await (sql === "write" ? write(other) : other.query(sql));
+    });
+    await client.query("commit");
+    seen.commits += 1;
+  };
+  const workers = Array.from({ length: WORKERS }, async () => {
+    while (!seen.isOver) await borrow(transact).catch((error: unknown) => seen.errors.push(String(error)));
+  });
+  const stop = async () => {
+    seen.isOver = true;
+    await Promise.all(workers);
+    for (const session of idle) session.cut("the test is over");
+  };
+  return { seen, stop };
+}
+
 describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
   describe.each([true, false])("with keep_sessions = %s", (keepsSessions) => {
     let stage: Stage;
@@ -126,6 +163,23 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     });
 
     if (!keepsSessions) return;
+
+    test.each(["write", "begin, write, commit"])(
+      "workers that share a pool lose no transaction: %s",
+      TIMEOUT,
+      async (second) => {
+        const { seen, stop } = startSharedPool(cluster, second.split(", "));
+        onTestFinished(stop);
+        for (let count = 0; count < SWITCHES; count += 1) {
+          const before = seen.commits;
+          await until("commits", () => seen.commits > before + 4 * WORKERS);
+          await cluster.untilSettled();
+          const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+          await untilSwitched(cluster, op);
+        }
+        expect(seen.errors).toEqual([]);
+      },
+    );
 
     test("a lock that is held for a moment is waited for", TIMEOUT, async () => {
       const [take, release] =

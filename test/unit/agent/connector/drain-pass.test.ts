@@ -1,6 +1,6 @@
 /** Which waiting clients a round of a switch lets in. Spec: SWITCH-12 */
 import { expect, test } from "vitest";
-import { guessSecondSessions } from "../../../../agent/connector/drain-pass.ts";
+import { DrainPass, guessSecondSessions } from "../../../../agent/connector/drain-pass.ts";
 
 const client = (name: string, firstMs: number, { latestMs = firstMs, followsCommit = false } = {}) => ({
   name,
@@ -33,4 +33,14 @@ test("so is a client that came early, and has been held again since", () => {
 test("a transaction that the previous guess did not help gets the client that has waited longest", () => {
   const waiting = [client("new", 700), client("held again", 50, { latestMs: 120, followsCommit: true })];
   expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["held again"]);
+});
+
+test("after its transaction a session may run statements, until it begins another one unseen", () => {
+  const gate = { isDraining: false, recordCommit: () => {}, endRepeats: () => {}, takeRecentCommit: () => false };
+  const pass = new DrainPass(gate, () => 0);
+  const allowances = [true, false, true, false].map((isInTransaction) => {
+    pass.recordTraffic(isInTransaction);
+    return pass.allowance;
+  });
+  expect(allowances).toEqual(["nothing", "statements", "nothing", "nothing"]);
 });
