@@ -1,6 +1,6 @@
 /** A real dataservice with data and a writing client, and what a case can do to it. */
 import { appendFileSync, chownSync, mkdirSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -242,8 +242,8 @@ function binlogArchiveKeys(engine: EngineName, directory: string): Record<string
 }
 
 /** As PostgreSQL's manual asks, the command never overwrites a file, and accepts one with the same content. */
-function archiveWal({ dataDirectory }: RealMember, archive: string): void {
-  const [target, scratch] = [join(archive, "%f"), join(dirname(dataDirectory), "%f.part")];
+function archiveWal({ name, dataDirectory }: RealMember, archive: string): void {
+  const [target, scratch] = [join(archive, "%f"), join(archive, `.${name}-%f.part`)];
   const settings = [
     "archive_mode = on",
     `archive_command = 'if test -f ${target}; then cmp -s %p ${target}; else cp %p ${scratch} && mv ${scratch} ${target}; fi'`,

@@ -37,12 +37,15 @@ export async function removeArchivedWal(
   const old = readdirSync(walPath(dataDirectory, ""))
     .filter((file) => /^[0-9A-F]{24}$/.test(file) && file.slice(8) < firstNeeded && isDone(dataDirectory, file))
     .toSorted();
-  for (const file of old.slice(0, MAX_REMOVED)) {
+  let removed = 0;
+  for (const file of old) {
+    if (removed === MAX_REMOVED) return;
     const segment = walPath(dataDirectory, file);
     let state = await find?.(segment);
     if (state === "absent" && mayArchive(file) && (await store(segment)) === null) state = await find?.(segment);
     if (state !== "same") continue;
     for (const path of [file, `archive_status/${file}.done`]) rmSync(walPath(dataDirectory, path), { force: true });
+    removed += 1;
     log.info({ file }, "removed archived WAL from the full disk");
   }
 }

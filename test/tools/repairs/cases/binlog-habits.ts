@@ -166,6 +166,7 @@ function commonHabits(dialect: Dialect): Habit[] {
 const ONLY_MARIADB: Habit[] = [
   {
     name: "skip-transaction",
+    needs: { members: 3, durability: "async" },
     actions: [
       // The statement that is skipped changes nothing, so the members' data must be equal afterwards.
       ({ testbed }) => testbed.writer.stop(),

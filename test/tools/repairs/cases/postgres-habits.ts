@@ -129,7 +129,11 @@ const SETTINGS: Habit[] = [
   reloaded("commit-off", "synchronous_commit", "off"),
   reloaded("read-only", "default_transaction_read_only", "on"),
   reloaded("delay", "recovery_min_apply_delay", "1h", { cause: /delay/ }),
-  reloaded("timeouts", "idle_session_timeout", "1s"),
+  reloaded("timeouts", "idle_session_timeout", "1s", {
+    // The timeout ends the administrator's own session, so the first reload fails.
+    errors: /not queryable/,
+    undo: ["alter system reset idle_session_timeout", RELOAD, RELOAD],
+  }),
   reloaded("archive-off", "archive_command", "false", { needs: { archive: true } }),
   restarted("more-connections", { max_connections: "120" }, /max_connections|stopp|has failed/),
   restarted("fewer-connections", { max_connections: "50" }, /max_connections|stopp|has failed/),
