@@ -35,7 +35,9 @@ export async function submitAndFollow(session: Session, submission: CommandSubmi
 export async function submitCommand(session: Session, { label, command }: CommandSubmission): Promise<OperationStatus> {
   const service = requireService(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
-  if (findCommandRow(command.command)?.isExpert || isForced) await confirmExpert(session, label);
+  const isInPlace = "inPlace" in command && command.inPlace === true;
+  if (isInPlace) await confirmExpert(session, `${label} --in-place`, IN_PLACE_WARNING);
+  else if (findCommandRow(command.command)?.isExpert || isForced) await confirmExpert(session, label);
   if (maySwitch(command)) await confirmSlotLoss(session, { label, command });
   return getClient(session).command(service, command);
 }
@@ -67,11 +69,17 @@ or make the cluster unavailable.
 
 `;
 
+const IN_PLACE_WARNING = `
+WARNING: --in-place overwrites or deletes this member's data
+before the repair is complete, even if the disk has room for a copy.
+
+`;
+
 /**
  * Returns in expert mode, with --yes, or if the operator agrees. Otherwise it throws a Failure, also if there is no
  * terminal to ask on.
  */
-export async function confirmExpert(session: Session, what: string): Promise<void> {
+export async function confirmExpert(session: Session, what: string, warning = WARNING): Promise<void> {
   if (session.state.isExpert || session.isAssumingYes) return;
   const { ask, write } = session.screen;
   if (!ask) {
@@ -81,7 +89,7 @@ export async function confirmExpert(session: Session, what: string): Promise<voi
       "add --yes, or put `expert` first in the script",
     );
   }
-  write(WARNING);
+  write(warning);
   const answer = await ask(QUESTION);
   if (!isYes(answer)) throw failure("not-confirmed", `'${what}' was not carried out`, "");
 }

@@ -21,7 +21,8 @@ const SUBCOMMANDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_JOB_KINDS, 
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
 const IN_PLACE: OptionSpec = {
   flags: "--in-place",
-  summary: "if a clone does not fit: `recover` rewinds PostgreSQL, and `provision` first deletes the old data",
+  summary:
+    "keep no copy of the old data, for a disk that has no room for one: `recover` rewinds PostgreSQL, and `provision` deletes the data first. Expert-level",
 };
 
 /** Changes the state of one datasource. */

@@ -114,6 +114,9 @@ export const AGENT: CommandSpec = {
     if (call.operands[0] === "status") return runStatusCommand(call, session);
     if (call.operands[0] === "continue") return runContinueCommand(call, session);
     const verb = parseServiceVerb(call);
+    // Ignoring the option could stop another server than the one that was meant.
+    if (verb !== null && (call.options["config"] ?? DEFAULT_CONFIG) !== DEFAULT_CONFIG)
+      throw failure("usage", `'agent service' acts only on the server of ${DEFAULT_CONFIG}`, "leave --config out");
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
     const entry = parseContainerCall(call);
     if (entry)

@@ -13,7 +13,7 @@ import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
 import { areInDifferentSites } from "../sites.ts";
 import { getJobRecords } from "../jobs/records.ts";
-import { refuseInPlace } from "./recovery-commands.ts";
+import { isDataMissing, refuseInPlace, refuseMissingData } from "./recovery-commands.ts";
 
 /**
  * Handles `datasource M provision` and `datasource M restore`. Both replace the member's data whatever it holds, so
@@ -50,6 +50,8 @@ export function provision(
   const isInPlace = request.kind === "datasource-provision" && request.inPlace === true;
   const unable = isInPlace && refuseInPlace(ctx, name, "provision");
   if (unable) return unable;
+  // Only PostgreSQL's agent can make the directory.
+  if (isDataMissing(ctx, name) && poll?.server?.engine !== "postgres") return refuseMissingData(name);
   const newest = getJobRecords(ctx, "backup").find(({ state }) => state === "done");
   if (restoring && !force && newest?.verified === "failed") {
     const remedy = `run \`datasource ${name} provision\`, or take a new \`backup\` first; if you have fixed the cause, \`backup verify\``;

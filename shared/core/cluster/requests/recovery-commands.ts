@@ -81,6 +81,16 @@ export function refuseInPlace(
   return refused("not-supported", `only PostgreSQL can be rewound: ${remedy}`);
 }
 
+export function isDataMissing(ctx: StepContext, name: MemberName): boolean {
+  const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
+  return isReporting(ctx, name) && troubles.some(({ code }) => code === "data-missing");
+}
+
+export function refuseMissingData(name: MemberName): ClusterResponse {
+  const remedy = "mount its volume, or make it an empty directory of the server's account if the data is lost for good";
+  return refused("wrong-state", `the data directory of '${name}' does not exist: ${remedy}`);
+}
+
 /** Recovers one member. With force, this also lets an agent back in that has lost its state. Spec: RECOVER-4 */
 export function recoverOne(
   ctx: StepContext,
@@ -91,6 +101,7 @@ export function recoverOne(
   const { name, state } = record;
   const unable = isInPlace && refuseInPlace(ctx, name, "recover");
   if (unable) return unable;
+  if (isDataMissing(ctx, name)) return refuseMissingData(name);
   const primary = activePrimary(ctx);
   if (primary === name && force) {
     return refused(

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
-import type { Command } from "#shared/domain/messages.ts";
+import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { KNOWS_IN_PLACE } from "#shared/domain/protocol-history.ts";
 import { ask, type Cluster, MEMBERS, runningCluster } from "../builders.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
@@ -54,4 +54,14 @@ test("an agent of an earlier release is never told to repair in place", () => {
   expect(firstRepair(old(), RECOVER)).not.toHaveProperty("inPlace");
   for (const request of [RECOVER, PROVISION])
     expect(ask(old(), { ...request, inPlace: true }).answer).toMatchObject({ refusal: { code: "not-supported" } });
+});
+
+test("a member whose data directory is missing is not recovered, and its volume is named", () => {
+  const cluster = diverged();
+  const troubles = [{ code: "data-missing" as const, detail: "/data" }];
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
+  live(cluster, 500);
+  expect(ask(cluster, RECOVER).answer).toMatchObject({
+    refusal: { detail: expect.stringContaining("mount its volume") },
+  });
 });
