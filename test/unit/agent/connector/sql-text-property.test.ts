@@ -1,5 +1,5 @@
 /** However a statement that changes a session is written, the connector notices it. Spec: KEEP-3, KEEP-5, KEEP-8 */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { findEffects, type SqlEffects } from "../../../../agent/connector/keep/mysql/sql-effects.ts";
 import {
@@ -46,17 +46,19 @@ function spellings(statement: string, gaps: string[], wrappers: Wrapper[]): fc.A
   return fc.tuple(fc.constantFrom(...wrappers), fc.tuple(...words)).map(([wrap, parts]) => wrap(parts.join("")));
 }
 
+/** Returns the simplest spelling that is not noticed, or null if all are. */
+function search(texts: fc.Arbitrary<string>, isNoticed: (text: string) => boolean): string | null {
+  return fc.check(fc.property(texts, isNoticed), OPTIONS).counterexample?.[0] ?? null;
+}
+
 /** A name that cannot be read keeps the session from moving. */
 function sets(text: string, wanted: string): boolean {
   return findSettingMentions(text).some(({ use, name }) => use.startsWith("set") && (name === wanted || name === null));
 }
 
 describe("PostgreSQL", () => {
-  const check = (statement: string, isNoticed: (text: string) => boolean): void =>
-    fc.assert(
-      fc.property(spellings(statement, POSTGRES_GAPS, POSTGRES_WRAPPERS), (text) => isNoticed(text)),
-      OPTIONS,
-    );
+  const findMissed = (statement: string, isNoticed: (text: string) => boolean) =>
+    search(spellings(statement, POSTGRES_GAPS, POSTGRES_WRAPPERS), isNoticed);
 
   test.each([
     "set local synchronous_commit to off",
@@ -64,7 +66,8 @@ describe("PostgreSQL", () => {
     "select set_config ( 'synchronous_commit' , 'off' , true )",
     "update pg_settings set setting = 'off' where name = 'synchronous_commit'",
   ])("%s is known to make commits unsafe", (statement) => {
-    check(statement, (text) => findSettingMentions(text).some((each) => classifyMention(each) === "unsynced"));
+    const isNoticed = (text: string) => findSettingMentions(text).some((each) => classifyMention(each) === "unsynced");
+    expect(findMissed(statement, isNoticed)).toBeNull();
   });
 
   test.each([
@@ -75,14 +78,18 @@ describe("PostgreSQL", () => {
     ["set seed to 0.5", "seed"],
     ["set local time zone 'UTC'", "timezone"],
     ["set datestyle = 'dmy'", "datestyle"],
-  ])("%s is known to set %s", (statement, name) => check(statement, (text) => sets(text, name)));
+  ])("%s is known to set %s", (statement, name) => {
+    expect(findMissed(statement, (text) => sets(text, name))).toBeNull();
+  });
 
   test.each([
     "select setseed ( 0.5 )",
     "load 'auto_explain'",
     "select dblink_connect ( '' )",
     "do language plperl '1'",
-  ])("%s is known to leave hidden state", (statement) => check(statement, leavesHiddenState));
+  ])("%s is known to leave hidden state", (statement) => {
+    expect(findMissed(statement, leavesHiddenState)).toBeNull();
+  });
 
   test.each([
     "set role reader",
@@ -93,7 +100,9 @@ describe("PostgreSQL", () => {
     "select 1 into t",
     "declare c cursor with hold for select 1",
     "select pg_advisory_lock ( 1 )",
-  ])("%s outdates a snapshot", (statement) => check(statement, (text) => mayRequestChangeState(stripNonCode(text))));
+  ])("%s outdates a snapshot", (statement) => {
+    expect(findMissed(statement, (text) => mayRequestChangeState(stripNonCode(text)))).toBeNull();
+  });
 
   test.each([
     "UPDATE users SET timezone = $1 WHERE id = $2",
@@ -121,11 +130,11 @@ describe("MariaDB and MySQL", () => {
     ["select sys . format_path ( '' )", () => true],
     ["create temporary table t ( id int )", () => true],
   ])("%s is noticed, and outdates a snapshot", (statement, isNoticed) => {
-    const property = fc.property(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
+    const missed = search(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
       const effects = findEffects(text, true);
       // The count of rows has a check of its own.
       return isNoticed(effects) && (effects.plainCommand === null || effects.countsRows);
     });
-    fc.assert(property, OPTIONS);
+    expect(missed).toBeNull();
   });
 });
