@@ -129,12 +129,13 @@ export class ArchiveKeeper {
     // A standby that is not streaming may have diverged, so its own position cannot be trusted. The history of the
     // later timeline in the archive shows where it forked.
     const position = role === "primary" || role === "streaming" ? observation.position : null;
-    // If all disks are full, no primary can open and archive its history. The segments before this server's last fork
-    // were the dataservice's when it was promoted, or followed that fork.
-    const surviving = position ?? later ?? (isFull ? observation.position : null);
-    const survives = beforeLastFork({ timeline, history: [], ...surviving, segmentBytes });
-    if (isFull) await removeArchivedWal(options, archive, survives);
+    // If all disks are full, no primary opens. The archive then gets what a working archiver would have had long ago.
+    const known = later ?? observation.position;
+    if (isFull)
+      await removeArchivedWal(options, archive, (file) => !!known && isOnLineage({ ...known, segmentBytes }, file));
+    const surviving = position ?? later;
     if (!surviving) return;
+    const survives = beforeLastFork({ timeline: surviving.timeline, history: surviving.history, segmentBytes });
     if (position && role === "primary") {
       this.#foreignTimeline = later?.timeline ?? null;
       await this.#timelines.archiveMissingHistories(archive, dataDirectory, position);
