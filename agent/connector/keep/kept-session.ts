@@ -115,7 +115,13 @@ export class KeptSession {
     const interrupt = (): void => exchange.interrupt("the preparation is over");
     signal.addEventListener("abort", interrupt);
     const reading = signal.aborted ? null : this.keeper.readCatalog(exchange.server, purpose);
-    const outcome = (await reading?.then(() => "read" as const, classifyFailure)) ?? "interrupted";
+    const onFailure = (error: unknown): CatalogOutcome => {
+      if (error instanceof ChannelClosed || error instanceof ServerUnavailable) return "interrupted";
+      const why = `the connector's own login or query was refused: ${error instanceof Error ? error.message : String(error)}`;
+      moves.logFailure({ step: "catalog", member: connection.destination.target.member, why });
+      return "refused";
+    };
+    const outcome = (await reading?.then(() => "read" as const, onFailure)) ?? "interrupted";
     signal.removeEventListener("abort", interrupt);
     exchange.end();
     exchange.server.link.stream.destroySoon();
@@ -146,10 +152,6 @@ export class KeptSession {
     this.keeper.close();
     this.moves.changed();
   }
-}
-
-function classifyFailure(error: unknown): CatalogOutcome {
-  return error instanceof ChannelClosed || error instanceof ServerUnavailable ? "interrupted" : "refused";
 }
 
 export interface KeeperExchangeOptions {

@@ -14,7 +14,7 @@ import type { Channel } from "../channel.ts";
 import type { CatalogPurpose, SessionAccount } from "../keeper.ts";
 import type { PostgresActivity } from "./activity.ts";
 import { Catalog, PostgresCatalogs } from "./catalog.ts";
-import type { Message } from "./messages.ts";
+import { type Message, readCString } from "./messages.ts";
 import { PostgresQueries, statement } from "./queries.ts";
 import { peekSettings, restoreSettings, type SavedSettings, saveSettings } from "./settings.ts";
 import type { PostgresSessionState, PostgresSnapshot } from "./snapshot.ts";
@@ -135,6 +135,11 @@ export class PostgresStateTransfer {
       await queries.recover();
       return error instanceof CannotMove ? error.reason : "not-saved";
     });
+    // PostgreSQL 13 reports the snapshot's own change of role, although that is rolled back.
+    const others = queries.asyncMessages.filter(
+      ({ type, body }) => type !== "S" || readCString(body, 0) !== "is_superuser",
+    );
+    queries.asyncMessages.splice(0, Infinity, ...others);
     // A setting that was reported just now may have changed after it was read.
     const hasChanged = queries.asyncMessages.length > 0;
     collectAsyncMessages(queries, activity, asyncMessages);
