@@ -2,10 +2,32 @@
  * The operations that a password rotation needs on the replication login that setup creates. Passwords are in the form
  * in which the coordinator sends them.
  */
-import type { Endpoint } from "#shared/domain/messages.ts";
+import type { Endpoint, ProblemReport } from "#shared/domain/messages.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { getBlockLines } from "../os/file-blocks.ts";
+import { DEFAULT_REPLICATION_USER } from "./configuration.ts";
 
 /** The title of the login's block in the password file. */
 export const LOGIN_BLOCK = "the login of replicas";
+
+/**
+ * Adds to a refusal's `names` whether setup has made the login, and so can restore it, or whether this host has lost
+ * its password. Spec: FOUND-15
+ */
+export function withLoginOrigin(
+  refusal: ProblemReport,
+  { replicationUser, passwordFile }: { replicationUser: string; passwordFile: string | null },
+): ProblemReport {
+  if (replicationUser !== DEFAULT_REPLICATION_USER || passwordFile === null) return refusal;
+  const add = (origin: string): ProblemReport => ({ ...refusal, names: [...(refusal.names ?? []), origin] });
+  try {
+    const text = readIfExists(passwordFile) ?? "";
+    if (getBlockLines(text, LOGIN_BLOCK).length > 0) return add("from-setup");
+    return new RegExp(`[[:]${replicationUser}[\\]:]`).test(text) ? refusal : add("no-password");
+  } catch {
+    return refusal;
+  }
+}
 
 export interface LoginSession {
   id: number;

@@ -15,6 +15,7 @@ import type { RebuildContext } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
 import type { SemiSyncDialect } from "./replication/semi-sync.ts";
 import type { RelayLogApplier } from "./replication/take-tail.ts";
+import type { QueryTimeline } from "./service-table.ts";
 import type { Program } from "./server/start.ts";
 import type { EngineCheck } from "../requirements.ts";
 
@@ -47,6 +48,7 @@ export interface Dialect {
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   receiving: RelayLogApplier;
   gtids: GtidDialect;
+  queryTimeline?: QueryTimeline;
   follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
   adopt: (control: Control) => Promise<void>;
   promote: (control: Control, promotion: PromotionContext) => Promise<void>;

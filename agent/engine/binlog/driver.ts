@@ -114,6 +114,7 @@ const RESTORE_MS = 3_000;
  * damaged, every attempt fails.
  */
 const REFETCH_EVERY_MS = 60_000;
+const ACCOUNT_REVIEW_MS = 2_000;
 
 /**
  * How long a primary must be short of acknowledging replicas before the agent checks for hung dump threads, and how
@@ -170,6 +171,8 @@ class BinlogDriver implements Driver {
   #acknowledgers: readonly string[] = [];
   /** The dump threads that existed when `#helpWaitingCommits` last acted. */
   #helpedStreams = "";
+  #nextAccountReview = new Deadline(0);
+  #isUnfounded = false;
   /** When to check next for hung dump threads; null while a check is running. */
   #nextStreamCheck: Deadline | null = new Deadline(0);
   #afterPromotion: Promise<unknown> = Promise.resolve();
@@ -211,6 +214,7 @@ class BinlogDriver implements Driver {
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),
       tasks: supervisor,
+      isBootstrapped: () => !this.#isUnfounded,
     });
     this.conditions = watchConditions({
       dialect,
@@ -254,6 +258,7 @@ class BinlogDriver implements Driver {
   }
 
   async observe(rights?: ObserveOptions): Promise<Observation> {
+    if (rights) this.#isUnfounded = rights.getDesired?.()?.role === "unfounded";
     const probed = await this.#probeAfterNewLogin();
     const { report } = probed;
     if (report.state === "stopped") this.#blockedFollow.expect(null);
@@ -480,8 +485,8 @@ class BinlogDriver implements Driver {
   }
 
   tryLogin(...[server, ms]: Parameters<Engine["tryLogin"]>): ReturnType<Engine["tryLogin"]> {
-    if (server === null) return tryOwnLogin(this.#localTarget(), this.#dialect.rights, ms);
-    return tryReplicaLogin(this.#remoteTarget(server), this.#options, ms);
+    if (server !== null) return tryReplicaLogin(this.#remoteTarget(server), this.#options, ms);
+    return tryOwnLogin(this.#localTarget(), this.#dialect.rights, ms, (query) => this.#probe.checkServiceTable(query));
   }
 
   rebuild(task: CopyTask): Promise<string> {
@@ -577,14 +582,17 @@ class BinlogDriver implements Driver {
    */
   async #helpWaitingCommits(): Promise<void> {
     const { waiting } = this.#probe;
-    if (waiting === null || this.#probe.commitsBypassReplicas || waiting.streams === this.#helpedStreams) return;
-    this.#helpedStreams = waiting.streams;
+    if (waiting === null || this.#probe.commitsBypassReplicas) return;
+    const isNew = waiting.streams !== this.#helpedStreams;
+    // The accounts are tried again, because the common one that they are copied from may have been missing.
+    if (!isNew && !(waiting.areTooFew && this.#nextAccountReview.isExpired)) return;
+    [this.#helpedStreams, this.#nextAccountReview] = [waiting.streams, new Deadline(ACCOUNT_REVIEW_MS)];
     const { semiSync } = this.#dialect;
     const onChange = () => this.#blockedLogins.release();
     await this.#runExclusively(REVIEW_MS.change, (control) =>
       createMemberAccounts({ ...control, semiSync, onChange }, this.#acknowledgers),
     );
-    await this.#withExtraConnection((connection) => wakeCommits(connection, semiSync)).catch(() => {});
+    if (isNew) await this.#withExtraConnection((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
   /**

@@ -6,6 +6,8 @@ import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
 import type { PromotionContext } from "../binlog/dialect.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { killOlderSessions, createApplyProgressCallback } from "../binlog/server/sessions.ts";
+import { buildServiceStatements, findServiceFault } from "../binlog/service-table.ts";
+import { SERVICE_TABLE_SQL } from "./check.ts";
 import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { parseGtids, getGtidTimeline } from "./gtid.ts";
 import { findOwnWrite } from "./own-write.ts";
@@ -45,6 +47,11 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
       remainingMs,
     );
     await logEndOfReign(control, opener, timeline);
+    const query = (sql: string) => opener.query(sql, remainingMs);
+    const { systemId } = readMetadata(control.options.dataDirectory);
+    // Setup restores the table only on a primary, so a promotion cannot leave that to it. Spec: FOUND-15
+    if (systemId !== null && (await findServiceFault(query, systemId)) !== null)
+      for (const sql of buildServiceStatements(SERVICE_TABLE_SQL, systemId, 1)) await query(sql);
     await opener.query(`UPDATE interrex.service SET timeline = ${timeline}`, remainingMs);
     if (readMetadata(control.options.dataDirectory).awaited > 0)
       await enableSemiSync((sql) => opener.query(sql, remainingMs), MARIADB_SEMI_SYNC, 1);

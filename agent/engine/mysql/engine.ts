@@ -10,7 +10,7 @@ import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
 import { logStatusSql } from "./log-end.ts";
 import { MYSQL_GTIDS } from "./errant.ts";
-import { countGtids, type GtidSet, parseGtidSet, union } from "./gtid.ts";
+import { countGtids, type GtidSet, parseGtidSet, union, queryTimeline } from "./gtid.ts";
 import { readPreviousGtids, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
 import { finishInitFile } from "./package-script.ts";
@@ -53,6 +53,7 @@ export const MYSQL: Dialect = {
   numberBefore: async (file, dataDirectory) =>
     countGtids(union(await readPreviousGtids(file), readPurged(dataDirectory))),
   receiving: RECEIVING,
+  queryTimeline,
   gtids: MYSQL_GTIDS,
   follow,
   adopt,

@@ -6,6 +6,7 @@
  * its UUID encodes the dataservice and the timeline, and its number is the position at which the reign begins. A
  * server's GTID set therefore contains its timeline history.
  */
+import type { QueryTimeline } from "../binlog/service-table.ts";
 import { formatLsn, type Position } from "#shared/domain/position.ts";
 
 /** Numbers from `first` to `last`, both included. */
@@ -164,6 +165,11 @@ export function computeMysqlPosition({ systemId, held, errant = NO_GTIDS }: Mysq
     ...(errant.size > 0 && { own: formatLastErrant(errant) }),
   };
 }
+
+export const queryTimeline: QueryTimeline = async (query, systemId) => {
+  const [row] = await query("SELECT @@global.gtid_executed AS executed");
+  return computeMysqlPosition({ systemId, held: parseGtidSet(String(row?.["executed"])) }).timeline;
+};
 
 /** Returns a short identifier for a replica's local writes, which changes with each further write. */
 function formatLastErrant(errant: GtidSet): string {

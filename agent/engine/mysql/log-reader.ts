@@ -2,6 +2,7 @@
 import type { ProbeFacts, DeadServer, LogReader, LogView, RemoteTargetFactory } from "../binlog/probe/log-reader.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { isEnabled, columnText } from "../binlog/connection/connection.ts";
+import { readServiceRows } from "../binlog/service-table.ts";
 import { problemReport } from "../engine.ts";
 import {
   countGtids,
@@ -100,12 +101,15 @@ export class MysqlLogReader implements LogReader {
    */
   async #readReign(executed: GtidSet, { systemId, query }: Pick<ProbeFacts, "systemId" | "query">): Promise<void> {
     if (systemId === "0" || (this.#reign?.systemId === systemId && this.#findForeign(executed).size === 0)) return;
-    const [row] = await query("SELECT timeline, server, written FROM interrex.service");
+    const row = (await readServiceRows(query)).find(({ id }) => String(id) === systemId);
+    // A row that a dump has brought would make this reign's own transactions look errant.
+    if (row === undefined || Number(row["timeline"]) < computeMysqlPosition({ systemId, held: executed }).timeline)
+      return;
     this.#reign = {
       systemId,
-      timeline: Number(row?.["timeline"]),
-      server: columnText(row?.["server"]).toLowerCase(),
-      written: parseGtidSet(columnText(row?.["written"])),
+      timeline: Number(row["timeline"]),
+      server: columnText(row["server"]).toLowerCase(),
+      written: parseGtidSet(columnText(row["written"])),
     };
   }
 }

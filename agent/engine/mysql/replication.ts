@@ -8,6 +8,8 @@ import { tlsClause } from "../binlog/replication/tls-clause.ts";
 import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
 import type { PromotionContext } from "../binlog/dialect.ts";
 import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
+import { buildServiceStatements, findServiceFault } from "../binlog/service-table.ts";
+import { SERVICE_TABLE_SQL } from "./conditions.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { chooseCredentials, type Login } from "../binlog/replication/login.ts";
 import { killOlderSessions, createApplyProgressCallback } from "../binlog/server/sessions.ts";
@@ -114,26 +116,30 @@ export async function promote(
   }
 }
 
-async function beginReign({ deadline }: Control, opener: ServerConnection, timeline: number): Promise<void> {
+async function beginReign({ deadline, options }: Control, opener: ServerConnection, timeline: number): Promise<void> {
   const query = (sql: string) => opener.query(sql, deadline.remainingMs);
   // `read_only` stays on, so only administrators can write.
   await query("SET GLOBAL super_read_only = 0");
   await query("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
+  const { systemId } = readMetadata(options.dataDirectory);
+  // Setup restores the table only on a primary, so a promotion cannot leave that to it. The marker must be the reign's
+  // first transaction, so the statements are logged only after it. Spec: FOUND-15
+  const isBroken = systemId !== null && (await findServiceFault(query, systemId)) !== null;
   const row = await opener.queryOne(
-    "SELECT id, @@global.gtid_executed AS executed FROM interrex.service",
+    `SELECT ${isBroken ? `${quoteString(systemId)} AS id` : "id"}, @@global.gtid_executed AS executed${isBroken ? "" : " FROM interrex.service"}`,
     deadline.remainingMs,
   );
   const executed = columnText(row["executed"]);
   const marker = `${buildMarkerUuid(String(row["id"]), timeline)}:${countGtids(parseGtidSet(executed)) + 1}`;
   await query(`SET SESSION gtid_next = ${quoteString(marker)}`);
   // The WHERE clause guards against a lost session. A reopened one would have no `gtid_next`, and must write nothing.
-  await query(
-    `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoteString(executed)}
-       WHERE @@session.gtid_next = ${quoteString(marker)}`,
-  );
+  const update = `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoteString(executed)}
+       WHERE @@session.gtid_next = ${quoteString(marker)}`;
+  await query(isBroken ? "COMMIT" : update);
   await query("SET SESSION gtid_next = 'AUTOMATIC'");
   const [done] = await query(`SELECT GTID_SUBSET(${quoteString(marker)}, @@global.gtid_executed) AS value`);
   if (Number(done?.["value"]) !== 1) throw new Refusal("not-opened", "the session that opened the server was ended");
+  if (isBroken) for (const sql of buildServiceStatements(SERVICE_TABLE_SQL, systemId, timeline)) await query(sql);
 }
 
 /** Takes over a running primary without affecting its sessions. Fails with `in-recovery`. Spec: OPEN-4, OPEN-6 */

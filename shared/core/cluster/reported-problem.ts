@@ -26,7 +26,8 @@ export function reportedProblem(state: ClusterState, member: MemberName, report:
   const { policy, settings } = state.durable;
   const automatic = code === "slot-let-go" && policy === "automatic" && settings.autoRebuild && { isAutomatic: true };
   const primary = activePrimary(state);
-  const onPrimary = isMemoryTableLost(report) && primary !== null && { primary };
+  const onPrimary = (isMemoryTableLost(report) || report.code === "no-service-table") &&
+    primary !== null && { primary };
   const facts = { member, isPrimary: primary === member, engine, log, said, names, advice, ...automatic };
   const server = state.live.hosts[member]?.poll.server;
   const isStuck = server?.report.state !== "running" || server.health.noSpaceMs !== undefined;

@@ -219,8 +219,10 @@ export const SERVER_PROBLEMS = {
     detail: ({ member, said }) => `The server of ${member} refuses its agent's login: ${said}`,
     remedy: (facts) =>
       hasWal(facts)
-        ? "Add a line that admits this role to the file that is named, then run `SELECT pg_reload_conf()` there. Clients are served meanwhile."
-        : "If that account has a password, write it to the account's group in the agent's password_file. Clients are served meanwhile.",
+        ? `Add a line that admits this role to the file that is named, then run \`SELECT pg_reload_conf()\` there. If setup has installed the agent, \`rex agent setup --apply\` on ${facts.member} does both. Clients are served meanwhile.`
+        : facts.said.startsWith("ENOENT")
+          ? `Restore that password file. If setup has written it, run \`rex agent setup --apply\` on ${facts.member}. Clients are served meanwhile.`
+          : "If that account has a password, write it to the account's group in the agent's password_file. A dump of all databases brings the old server's password. Clients are served meanwhile.",
     severity: "warning",
     note: "The agent cannot read enough of the server's state to manage it.",
   }),
@@ -514,10 +516,12 @@ export const SERVER_PROBLEMS = {
   }),
   "no-service-table": serverRow({
     detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
-    remedy: ({ member }) =>
-      `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements. If the primary has it, wait until ${member} has applied it: a delayed replica does so after its delay.`,
+    remedy: ({ member, isPrimary, primary }) =>
+      isPrimary || primary === undefined
+        ? `Run \`rex agent setup --apply\` on ${isPrimary ? member : "the primary's host"}, which creates that table.`
+        : `Run \`rex agent setup --apply\` on ${primary}, which restores that table. If the primary has it, wait until ${member} has applied it: a delayed replica does so after its delay.`,
     severity: "warning",
-    note: "MariaDB and MySQL. The dataservice cannot be bootstrapped. `rex agent setup --apply` on the primary's host creates the table.",
+    note: "MariaDB and MySQL. The table `interrex.service` is missing, or a dump has replaced it. The dataservice cannot be bootstrapped, and backups fail or name the wrong dataservice.",
   }),
 };
 

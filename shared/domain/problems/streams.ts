@@ -8,7 +8,10 @@ const REFUSAL_EXAMPLE = {
   refused: ["db1"] as readonly string[],
   said: "...",
   advice: "",
-  /** Has "account" if the fault is in the account, which the replicas get from the primary. */
+  /**
+   * Has "account" if the fault is in the account, which the replicas get from the primary. Has "from-setup" if setup
+   * has made that account, and "no-password" if the refused host has lost its password.
+   */
   names: [] as readonly string[],
 };
 
@@ -29,7 +32,17 @@ export const STREAM_PROBLEMS = {
   "replication-refused": defineRows(REFUSAL_EXAMPLE)({
     detail: ({ member, refused, said }) =>
       withFullStop(`The server of ${member} refuses new replication connections of ${joinWithAnd(refused)}: ${said}`),
-    remedy: ({ advice }) => advice,
+    remedy: ({ member, primary, refused, advice, names }) => {
+      const [setup, others] = ["`rex agent setup --apply`", joinWithAnd(refused)];
+      if (names.includes("other") || !names.some((name) => name === "from-setup" || name === "no-password"))
+        return advice;
+      if (names.includes("rule"))
+        return `Run ${setup} on ${member}, which restores its lines in pg_hba.conf. No rule above them may reject the role.`;
+      if (names.includes("no-password")) return `Run ${setup} on ${others}, which restores the password file.`;
+      return member === primary
+        ? `Run ${setup} on ${member}, which restores the account. If the problem remains, run it on ${others} too.`
+        : `Run ${setup} on ${others}, which corrects the password file. If the problem remains although ${member} has caught up, provision ${member}.`;
+    },
     severity: "warning",
     note: "Open streams continue, but after a restart, a switch or a failover commits would wait or be unprotected. A switch to that member needs `--force`.",
   }),

@@ -2,6 +2,7 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import type { ReachFinding } from "#shared/domain/reach.ts";
 import { problemReport, refusedStreamReport } from "../../engine.ts";
+import { withLoginOrigin } from "../../replication-login.ts";
 import { getErrorMessage } from "../../requirements.ts";
 import { buildGrantRemedy, findMissingPrivileges, REPLICATION_PRIVILEGE } from "../check.ts";
 import {
@@ -12,6 +13,7 @@ import {
   ServerConnection,
 } from "../connection/connection.ts";
 import type { BinlogOptions } from "../options.ts";
+import { PLUGIN_NOT_LOADED } from "../replication/login.ts";
 
 /**
  * These errors pass, or have a problem of their own: too many connections, a shutdown, a killed session, a lock, a
@@ -19,9 +21,16 @@ import type { BinlogOptions } from "../options.ts";
  */
 const PASSING_ERRORS = new Set<unknown>([1_040, 1_203, 1_053, 1_317, 1_927, 1_205, 1_969, 3_024, 3_032]);
 
-export function tryOwnLogin(target: ConnectionTarget, rights: readonly string[], ms: number): Promise<ReachFinding> {
+/** `inspect` runs in the same session, and its errors are no refusal. */
+export function tryOwnLogin(
+  target: ConnectionTarget,
+  rights: readonly string[],
+  ms: number,
+  inspect: (query: QueryFn) => Promise<void>,
+): Promise<ReachFinding> {
   const findFault = async (query: QueryFn): Promise<ProblemReport | null> => {
     const missing = await findMissingPrivileges(query, rights);
+    await inspect(query).catch(() => {});
     return missing.length === 0
       ? null
       : problemReport("question-refused", `${target.user} lacks ${missing.join(", ")}`);
@@ -30,14 +39,15 @@ export function tryOwnLogin(target: ConnectionTarget, rights: readonly string[],
 }
 
 export function tryReplicaLogin(target: ConnectionTarget, options: BinlogOptions, ms: number): Promise<ReachFinding> {
+  const report = (found: string, remedy: string) =>
+    withLoginOrigin(refusedStreamReport({ found, remedy }, "account"), options);
   const findFault = async (query: QueryFn): Promise<ProblemReport | null> => {
     const missing = await findMissingPrivileges(query, [REPLICATION_PRIVILEGE]);
     if (missing.length === 0) return null;
-    const remedy = await buildGrantRemedy(query, missing);
-    return refusedStreamReport({ found: `${target.user} may not replicate`, remedy }, "account");
+    return report(`${target.user} may not replicate`, await buildGrantRemedy(query, missing));
   };
   const remedy = `see on the primary that the account ${target.user} exists, is not locked, and has the password that ${options.passwordFile ?? "server.password_file"} on ${options.applicationName} has`;
-  return tryLogin(target, ms, findFault, (found) => refusedStreamReport({ found, remedy }, "account"));
+  return tryLogin(target, ms, findFault, (found) => report(found, remedy));
 }
 
 async function tryLogin(
@@ -51,8 +61,13 @@ async function tryLogin(
     const refusal = await findFault((sql) => connection.query(sql, ms));
     return { isReached: true, ...(refusal && { refusal }) };
   } catch (error) {
-    const message = getErrorMessage(error);
-    const isRefused = isServerError(error) ? !PASSING_ERRORS.has(getErrorCode(error)) : /certificate/i.test(message);
+    const hint =
+      getErrorCode(error) === PLUGIN_NOT_LOADED ? " (MySQL also says so of an account that does not exist)" : "";
+    const message = getErrorMessage(error) + hint;
+    const isFileUnreadable = (error as NodeJS.ErrnoException).syscall === "open";
+    const isRefused = isServerError(error)
+      ? !PASSING_ERRORS.has(getErrorCode(error))
+      : isFileUnreadable || /certificate/i.test(message);
     return isRefused ? { isReached: true, refusal: describeRefusal(message) } : { isReached: isServerError(error) };
   } finally {
     connection.discard();

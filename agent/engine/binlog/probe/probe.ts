@@ -29,12 +29,14 @@ import {
   type ConnectionTarget,
   isEnabled,
   isServerError,
+  type QueryFn,
   type Row,
   ServerConnection,
   columnText,
   TOO_MANY_CONNECTIONS,
 } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
+import { findServiceFault, readServiceRows } from "../service-table.ts";
 import { LogHistory } from "../errant/history.ts";
 import { isLoginRefused, PLUGIN_NOT_LOADED } from "../replication/login.ts";
 import {
@@ -61,8 +63,6 @@ const FACTS_SQL = `
   SELECT @@global.read_only AS read_only, @@version AS version, @@global.log_bin_index AS log_index,
     @@global.relay_log_index AS relay_index, @@global.innodb_read_only AS innodb_read_only`;
 
-const NO_SUCH_TABLE = 1_146;
-const NO_SUCH_DATABASE = 1_049;
 const ACCESS_DENIED = 1_045;
 
 type ProbeResult = { kind: "answered"; observation: Observation } | { kind: "failed"; error: unknown };
@@ -87,6 +87,7 @@ export interface ProbeOptions {
   tasks: Pick<Supervision, "isIdle" | "lastTaskEndMs">;
   /** Whether the server is only watched, not managed. It then has no `interrex.service` table. */
   isWatched?: boolean;
+  isBootstrapped?: () => boolean;
 }
 
 export class Probe {
@@ -97,6 +98,8 @@ export class Probe {
   /** When the latest probe began. */
   #beganMs = 0;
   #systemId: string | null = null;
+  /** While this is set, each probe reads `interrex.service`. Otherwise a client's lock on it could block the probes. */
+  #isServiceTableInDoubt = true;
   readonly #log: LogReader;
   readonly #logStart: LogStart;
   readonly #commits = new CommitWatch();
@@ -164,10 +167,17 @@ export class Probe {
     return this.#connection.id;
   }
 
+  /** Pass a session other than the probe's. The next probe reports what this has found. */
+  async checkServiceTable(query: QueryFn): Promise<void> {
+    const fault = await findServiceFault(query, this.#systemId ?? "0", this.#options.dialect.queryTimeline);
+    this.#isServiceTableInDoubt ||= fault !== null;
+  }
+
   /** Call this when the data directory has been replaced, so that nothing about the old one is reported again. */
   forget(): void {
     this.#last = null;
     this.#systemId = null;
+    this.#isServiceTableInDoubt = true;
     this.#log.forget();
     this.history.forget();
     this.#hasLogStopped = false;
@@ -434,19 +444,20 @@ export class Probe {
   }
 
   /**
-   * Reads the id of the dataservice that the server belongs to. It is cached, because it never changes while the server
-   * runs.
+   * Finds the id of the dataservice that the server belongs to. After the bootstrap the recorded id counts, because a
+   * dump may replace the table, and the coordinator would then refuse this member. Spec: FOUND-15
    */
   async #identify(): Promise<ProblemReport[]> {
-    if (this.#options.isWatched === true) this.#systemId = "0";
-    if (this.#systemId !== null) return [];
-    try {
-      const [row] = await this.#connection.query("SELECT id FROM interrex.service");
-      this.#systemId = row ? String(row["id"]) : null;
-    } catch (error) {
-      if (getErrorCode(error) !== NO_SUCH_TABLE && getErrorCode(error) !== NO_SUCH_DATABASE) throw error;
-    }
-    return this.#systemId === null ? [problemReport("no-service-table", "there is no row in interrex.service")] : [];
+    const { isWatched, isBootstrapped, dataDirectory, dialect } = this.#options;
+    if (isWatched === true) this.#systemId = "0";
+    if (isWatched === true || !this.#isServiceTableInDoubt) return [];
+    const query = (sql: string) => this.#connection.query(sql);
+    if (isBootstrapped?.() === true) this.#systemId ??= readMetadata(dataDirectory).systemId;
+    if (isBootstrapped?.() !== true || this.#systemId === null)
+      this.#systemId = (await readServiceRows(query)).map(({ id }) => String(id))[0] ?? this.#systemId;
+    const fault = await findServiceFault(query, this.#systemId ?? "0", dialect.queryTimeline);
+    this.#isServiceTableInDoubt = fault !== null || this.#systemId === null;
+    return fault === null ? [] : [problemReport("no-service-table", fault)];
   }
 
   #findReplicationProblems(replica: Row | undefined): ProblemReport[] {

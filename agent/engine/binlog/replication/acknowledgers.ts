@@ -72,7 +72,8 @@ export function memberAccountNames({ options, semiSync }: AccountContext, member
 /** Creates or updates the account of each of these members, with the password and all options of the common account. */
 export async function createMemberAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
   const { replicationUser } = context.options;
-  const common = (await listReplicationAccounts(context)).filter(({ user }) => user === replicationUser);
+  const accounts = await listReplicationAccounts(context);
+  const common = accounts.filter(({ user }) => user === replicationUser);
   const statements: string[] = [];
   for (const { host } of common) {
     const model = await showCreateUser(context, { user: replicationUser, host });
@@ -81,7 +82,8 @@ export async function createMemberAccounts(context: AccountContext, members: rea
       // If the name was not substituted, the statement would replace the common account and drop its privileges.
       if (wanted === model)
         throw new Refusal("account-not-copied", `${replicationUser}: give replicas an account with a plain name`);
-      if ((await showCreateUser(context, { user, host })) === wanted) continue;
+      const isGranted = accounts.some((each) => each.user === user && each.host === host && each.mayReplicate);
+      if (isGranted && (await showCreateUser(context, { user, host })) === wanted) continue;
       statements.push(...context.semiSync.buildCreateStatements(quotedName({ user, host }), wanted));
     }
   }
@@ -131,13 +133,17 @@ export async function listAcknowledgerStreams(control: Control): Promise<{ id: n
   return rows.map((row) => ({ id: Number(row["id"]), user: columnText(row["user"]) }));
 }
 
-async function listReplicationAccounts(control: Control): Promise<AcknowledgerAccount[]> {
+async function listReplicationAccounts(control: Control): Promise<(AcknowledgerAccount & { mayReplicate: boolean })[]> {
   const { replicationUser } = control.options;
   const rows = await runQuery(
     control,
-    `SELECT user AS user, host AS host FROM mysql.user WHERE user = ${quoteString(replicationUser)} OR ${isAcknowledgerSql("user", replicationUser)}`,
+    `SELECT user AS user, host AS host, repl_slave_priv AS may FROM mysql.user WHERE user = ${quoteString(replicationUser)} OR ${isAcknowledgerSql("user", replicationUser)}`,
   );
-  return rows.map((row) => ({ user: columnText(row["user"]), host: columnText(row["host"]) }));
+  return rows.map((row) => ({
+    user: columnText(row["user"]),
+    host: columnText(row["host"]),
+    mayReplicate: columnText(row["may"]) === "Y",
+  }));
 }
 
 /** Returns the account's CREATE USER statement, or the empty string if the account does not exist. */

@@ -1,6 +1,7 @@
 /** Tries the logins that a failover needs, on new connections. Spec: REACH-4 */
 import type { ReachFinding } from "#shared/domain/reach.ts";
 import { problemReport, refusedStreamReport } from "../../engine.ts";
+import { withLoginOrigin } from "../../replication-login.ts";
 import { explainLoginError } from "./remedies.ts";
 import { type ConnectionTarget, getErrorCode, isServerError, ServerConnection } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -33,7 +34,8 @@ export async function tryReplicaLogin(
   } catch (error) {
     const finding = explainLoginError(error, target, options);
     if (finding.level !== "fail") return { isReached: isServerError(error) };
-    return { isReached: true, refusal: refusedStreamReport(finding, findCause(getErrorCode(error), finding.found)) };
+    const refusal = refusedStreamReport(finding, findCause(getErrorCode(error), finding.found));
+    return { isReached: true, refusal: withLoginOrigin(refusal, options) };
   } finally {
     connection.logOut();
   }
@@ -41,5 +43,5 @@ export async function tryReplicaLogin(
 
 function findCause(sqlState: string, message: string): Parameters<typeof refusedStreamReport>[1] {
   if (message.includes("pg_hba.conf")) return "rule";
-  return /^(?:28|42501)/.test(sqlState) ? "account" : "other";
+  return /^(?:28|42501)/.test(sqlState) || /password|for role/.test(message) ? "account" : "other";
 }
