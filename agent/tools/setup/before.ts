@@ -17,6 +17,9 @@ export type OriginalState = z.infer<typeof zOriginalState>;
 
 export const beforeFile = (host: Host): string => join(host.configuration, "before.json");
 
+/** Holds the networks of `--allow`, so that setup can write the same rules again. */
+export const networksFile = (host: Host): string => join(host.configuration, "replica-networks");
+
 /** Null if nothing was stored, or it cannot be read. */
 export function readOriginalState(host: Host): OriginalState | null {
   return zOriginalState.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;

@@ -146,6 +146,17 @@ export interface Software {
   inheritRole?: (host: Host, found: FoundServer, view: HostView) => Promise<Omit<Inheritance, "passwordFile">>;
   /** Plans the settings, access rules and replication account with which any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
+  /** Plans to restore what the agent needs, whoever has made the replication account. */
+  repair: (host: Host, found: FoundServer, agent: { table: ConfigTable; isBootstrapped: boolean }) => Promise<Change[]>;
+  /** Plans to restore the rules and settings that `arrange` has written. `view` is null without the coordinator. */
+  repairFiles: (
+    host: Host,
+    found: FoundServer,
+    agent: { table: ConfigTable; view: HostView | null },
+  ) => Promise<Change[]>;
+  /** Plans to create or correct the replication account. Returns no change if the account is already correct. */
+  makeAccount: (found: FoundServer, login: { name: string; password: string }) => Promise<Change[]>;
+  storePassword: (host: Host, found: FoundServer, login: { file: string; name: string; password: string }) => Change[];
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;
   /**
@@ -234,6 +245,8 @@ export interface SetupOptions {
   streamTag?: string | undefined;
   /** Restart the agent even though none of its files has changed. */
   isAgentOutdated?: boolean;
+  /** The repairs that this run has made already. None is tried twice. */
+  repaired?: readonly string[];
   /** A Debian cluster name, such as `15/main`. */
   cluster?: string | undefined;
   dataDirectory?: string | undefined;

@@ -11,6 +11,7 @@ import { clientTlsAdvice, clientTlsNotes } from "./connector-tls.ts";
 import type { Host } from "./host.ts";
 import { inherit, inheritTimer } from "./inherit.ts";
 import { addressTasks, assertReachable, waitUntilAddressKnown } from "./new-address.ts";
+import { planRepairs } from "./repair.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { planServices } from "./services.ts";
 import { planStartHandover, takeOverAfterBootstrap } from "./start-handover.ts";
@@ -52,6 +53,15 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
     };
     return { found: [], changes: rules, tasks: [], next };
   }
+  const isManaged = found !== null && configured !== null && !isWatching(configured);
+  const repairs = isManaged ? await planRepairs(host, options, { found, configured }) : { changes: [], tasks: [] };
+  const pending = repairs.changes.filter(({ what }) => !options.repaired?.includes(what));
+  if (pending.length > 0) {
+    // One repair may reveal the need for another, as when setup could not log in before.
+    const repaired = [...(options.repaired ?? []), ...pending.map(({ what }) => what)];
+    const next = { what: "check the rest", plan: () => planSetup(host, { ...options, repaired }) };
+    return { found: [], changes: pending, tasks: repairs.tasks, next };
+  }
   const addresses = findHostAddresses(found);
   const values = buildConfigValues(host, options, { found, configured });
   assertReachable(configured, values, found);
@@ -84,6 +94,7 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
     ],
     changes: [...files, ...preparations, ...timer, ...service.changes, ...start.changes],
     tasks: [
+      ...repairs.tasks,
       ...addressTasks(values),
       ...(configured === null && options.legacy ? inherit(host, options.legacy).tasks : []),
       ...service.tasks,

@@ -49,7 +49,10 @@ function addressFamily(address: string): "ipv4" | "ipv6" {
 }
 
 /** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
-export function admitMembers(server: ServerConfig, members: MemberAddresses): string[] | null {
+export function admitMembers(
+  server: Pick<ServerConfig, "config_file" | "data_directory" | "host">,
+  members: MemberAddresses,
+): string[] | null {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
   const path = findSettingValue(readSettingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
   const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, findNetwork(server.host));

@@ -4,18 +4,21 @@ import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
-import type { Arranged, Arrangement, FoundServer, ServerFacts } from "../server.ts";
+import type { Arranged, Arrangement, FoundServer, ServerFacts, Software } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { isEnabled } from "../../../engine/binlog/connection/connection.ts";
 import { replicaServerId } from "../../../engine/binlog/replication/server-id.ts";
 import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
 import { loggingSettings } from "../../../engine/binlog/settings.ts";
+import { makeAccount } from "./account.ts";
 import { queryAsAdmin, queryGlobalVariables } from "./administrator.ts";
 import type { SetupDialect, GlobalVariables } from "./dialect.ts";
 import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
 import { listensOnlyLocally, liveChanges, liveSettings, unsupported } from "./requirements.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, type Change } from "../../../os/file-changes.ts";
+import { isLoopbackAddress } from "../../../os/networks.ts";
+import { readServerOptions } from "./find.ts";
 import { formatTasks } from "../tasks.ts";
 
 /** The accounts that the servers and their packages create. */
@@ -60,10 +63,6 @@ export async function arrange(
 ): Promise<Arranged> {
   const { server, facts } = found;
   const { member, streamTag, isCopied } = wanted;
-  // The server ID is derived from the member's name. On MariaDB a replacement host also includes its tag (`streamTag`),
-  // so that its ID differs from the old host's. The old host may still be replicating, and of two replicas with one ID,
-  // MariaDB disconnects the older. On MySQL both hosts get the same ID, whose acknowledgements MySQL counts only once.
-  const serverId = replicaServerId(1, dialect.engine === "mariadb" ? buildStreamName(member, streamTag) : member);
   const usage = await queryUsage(dialect, found);
   const variables = usage === null ? null : await queryGlobalVariables(facts);
   assertSupported(dialect, variables, isCopied);
@@ -71,20 +70,13 @@ export async function arrange(
   const missing = loggingSettings(dialect.engine).filter(({ name }) => !isEnabled(variables?.[name]));
   const lines = [
     ...missing.map(({ name, wanted: value }) => `${name} = ${value}`),
-    ...(isCopied || !isEnabled(variables?.["log_bin"]) ? [`server_id = ${serverId}`] : []),
+    ...(isCopied || !isEnabled(variables?.["log_bin"])
+      ? [`server_id = ${computeServerId(dialect, member, streamTag)}`]
+      : []),
     ...(listensOnlyLocally(facts) ? ["bind-address = 0.0.0.0"] : []),
     ...own.afterRestart,
   ];
-  const live = liveSettings(dialect).map(({ line }) => line);
-  const file = new ManagedOptionFile(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
-  // Keep the lines that an interrupted setup has written. They may be in effect by now, and so no longer appear to be
-  // missing.
-  const settings = [...new Set([...file.settings, ...lines, ...live, ...own.others])];
-  const header = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
-  const changes = file.put([header, `[${dialect.program}]`, ...settings], {
-    what: `write ${file.path}`,
-    details: settings,
-  });
+  const changes = writeOptions(dialect, openOptionFile(dialect, host, facts), lines, own.others);
   const restart =
     isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, usage?.sessions === 0);
   if (restart.tasks.length > 0) return { changes, tasks: restart.tasks, options: {}, awaitsRestart: true };
@@ -96,6 +88,53 @@ export async function arrange(
     tasks: own.tasks,
     options: { rebuild: "clone", ...login.options },
   };
+}
+
+/**
+ * The server ID is derived from the member's name. On MariaDB a replacement host also includes its tag (`streamTag`),
+ * so that its ID differs from the old host's. The old host may still be replicating, and of two replicas with one ID,
+ * MariaDB disconnects the older. On MySQL both hosts get the same ID, whose acknowledgements MySQL counts only once.
+ */
+function computeServerId({ engine }: SetupDialect, member: string, streamTag: string | undefined): number {
+  return replicaServerId(1, engine === "mariadb" ? buildStreamName(member, streamTag) : member);
+}
+
+function openOptionFile(dialect: SetupDialect, host: Host, facts: ServerFacts): ManagedOptionFile {
+  return new ManagedOptionFile(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
+}
+
+function writeOptions(dialect: SetupDialect, file: ManagedOptionFile, lines: string[], others: string[]): Change[] {
+  const live = liveSettings(dialect).map(({ line }) => line);
+  // Keep the lines that an interrupted setup has written. They may be in effect by now, and so no longer appear to be
+  // missing.
+  const settings = [...new Set([...file.settings, ...lines, ...live, ...others])];
+  const header = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
+  return file.put([header, `[${dialect.program}]`, ...settings], { what: `write ${file.path}`, details: settings });
+}
+
+/** The running server may still have the lost options, so the other option files show what is missing. Spec: FOUND-15 */
+export async function repairOptions(
+  dialect: SetupDialect,
+  ...[host, { server, facts }, { table, view }]: Parameters<Software["repairFiles"]>
+): Promise<Change[]> {
+  const file = openOptionFile(dialect, host, facts);
+  if (file.settings.length > 0) return [];
+  const options = await readServerOptions(dialect, host, server);
+  const own = await dialect.arrange(host, { facts, variables: null }, { isPrimary: false, isCopied: false });
+  // MySQL logs by default, and naming its binary log would start another one.
+  const logging = dialect.engine === "mysql" ? [] : loggingSettings(dialect.engine);
+  const isLocal = listensOnlyLocally({ ...facts, listenAddresses: options.get("bind-address") ?? "*" });
+  const lines = [
+    ...logging
+      .filter(({ name }) => !options.has(name.replaceAll("_", "-")))
+      .map(({ name, wanted }) => `${name} = ${wanted}`),
+    ...(view && !options.has("server-id")
+      ? [`server_id = ${computeServerId(dialect, view.host, view.streamTag)}`]
+      : []),
+    ...(isLocal && !isLoopbackAddress(String(table["host"])) ? ["bind-address = 0.0.0.0"] : []),
+    ...own.afterRestart,
+  ];
+  return writeOptions(dialect, file, lines, own.others);
 }
 
 async function planLiveChanges(
@@ -120,6 +159,11 @@ function assertSupported(dialect: SetupDialect, variables: GlobalVariables | nul
   if (refusal) throw new SetupError([`${title} cannot be taken over. Nothing was changed.`, ...formatTasks([refusal])]);
 }
 
+export function storePassword({ file, name, password }: Parameters<Software["storePassword"]>[2]): Change[] {
+  const lines = [`[${name}]`, `password = ${password}`];
+  return putBlock(file, { title: LOGIN_BLOCK, lines, place: "last", isSecret: true }, { uid: 0, gid: 0, mode: 0o600 });
+}
+
 async function arrangeLogin(
   dialect: SetupDialect,
   host: Host,
@@ -128,12 +172,10 @@ async function arrangeLogin(
 ): Promise<Omit<Arranged, "tasks">> {
   if (login === null) return { changes: [], options: {} };
   const [name, password] = [login.name, dialect.derivePassword(login.password)];
-  const lines = [`[${name}]`, `password = ${password}`];
-  const block = { title: LOGIN_BLOCK, lines, place: "last", isSecret: true } as const;
   return {
     changes: [
-      ...putBlock(passwordsFile(host), block, { uid: 0, gid: 0, mode: 0o600 }),
-      ...(isPrimary ? await dialect.makeAccount(facts, { name, password }) : []),
+      ...storePassword({ file: passwordsFile(host), name, password }),
+      ...(isPrimary ? await makeAccount(dialect, facts, { name, password }) : []),
     ],
     options: { replicationUser: name, passwordFile: passwordsFile(host) },
   };

@@ -3,6 +3,7 @@ import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts } from "../server.ts";
 import type { EngineChecks } from "../../../engine/binlog/check.ts";
 import type { Row } from "../../../engine/binlog/connection/connection.ts";
+import type { QueryTimeline } from "../../../engine/binlog/service-table.ts";
 import type { GlobalVariables } from "../../../engine/binlog/support.ts";
 import type { Change } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
@@ -20,8 +21,16 @@ export interface SetupDialect {
   /** The names that packages give to the server's systemd unit. */
   units: readonly string[];
   checks: Pick<EngineChecks, "needs" | "serviceTable" | "copyRights">;
-  /** The table of accounts, and the SQL condition for accounts that require TLS. */
-  accounts: { table: string; needsTls: string };
+  accounts: {
+    /** The table of accounts, and the SQL condition for accounts that require TLS. */
+    table: string;
+    needsTls: string;
+    /** Whether the replication account has this password and its privileges, and is neither locked nor to expire. */
+    isFit: (facts: ServerFacts, login: { name: string; password: string }) => Promise<boolean>;
+    /** Builds the `IDENTIFIED` clause for a password. */
+    identify: (password: string) => string;
+  };
+  queryTimeline?: QueryTimeline;
   /** The variables that a replica refuses to change while its SQL thread runs. */
   notWhileApplying: readonly string[];
   /**
@@ -41,13 +50,11 @@ export interface SetupDialect {
   ) => Task[];
   /** Derives the password of the account that `--join` creates from the password that the coordinator provides. */
   derivePassword: (given: string) => string;
-  /** Plans to create the replication account. Returns no change if the account is already correct. */
-  makeAccount: (facts: ServerFacts, login: { name: string; password: string }) => Promise<Change[]>;
   /** Plans the engine-specific part of `--join`. `variables` is null while the server is down. Throws a SetupError. */
   arrange: (
     host: Host,
     server: { facts: ServerFacts; variables: GlobalVariables | null },
-    wanted: Arrangement,
+    wanted: Pick<Arrangement, "isPrimary" | "isCopied">,
   ) => Promise<DialectArrangement>;
   /** Plans to undo what the agent has set in the server itself, and lists what is left for the operator to undo. */
   restore: (facts: ServerFacts) => { changes: Change[]; tasks: Task[] };

@@ -5,7 +5,6 @@ import { softwareFor } from "./software.ts";
 import { MARIADB_CHECKS } from "../../../engine/mariadb/check.ts";
 import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
-import type { Change } from "../../../os/file-changes.ts";
 
 /**
  * Lets a server purge its binary logs although no replica is connected to it. From 11.4 on, it would otherwise keep
@@ -27,7 +26,12 @@ export const MARIADB: Software = softwareFor({
   client: "mariadb",
   units: ["mariadb.service"],
   checks: MARIADB_CHECKS,
-  accounts: { table: "mysql.global_priv", needsTls: "JSON_VALUE(priv, '$.ssl_type') > 0" },
+  accounts: {
+    table: "mysql.global_priv",
+    needsTls: "JSON_VALUE(priv, '$.ssl_type') > 0",
+    isFit,
+    identify: (password) => `IDENTIFIED BY PASSWORD '${nativeHash(password)}'`,
+  },
   notWhileApplying: [],
   replicationFile: "90-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(REQUIRED_SETTINGS).filter(([name]) => name !== OPERATOR_OPTION)),
@@ -36,24 +40,13 @@ export const MARIADB: Software = softwareFor({
       ? [{ why: "It replicates without GTIDs. Run", lines: [formatCommand(SWITCH_TO_GTID_SQL)] }]
       : [],
   derivePassword: (given) => given,
-  makeAccount,
   arrange: async () => ({ afterRestart: [], others: [ALLOW_PURGE], changes: [], tasks: [] }),
   restore: () => ({ changes: [], tasks: [] }),
 });
 
-async function makeAccount(
-  facts: ServerFacts,
-  { name, password }: { name: string; password: string },
-): Promise<Change[]> {
-  const hash = nativeHash(password);
-  const existsSql = `SELECT 1 FROM mysql.user WHERE user = '${name}' AND authentication_string = '${hash}' AND repl_slave_priv = 'Y'`;
-  if ((await queryAsAdmin(facts, existsSql)).length > 0) return [];
-  const account = `${name}@'%'`;
-  const apply = async (): Promise<void> =>
-    void (await queryAsAdmin(
-      facts,
-      `CREATE OR REPLACE USER ${account} IDENTIFIED BY PASSWORD '${hash}'`,
-      `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
-    ));
-  return [{ what: `create the account ${account}, which may replicate`, details: [], apply }];
+async function isFit(facts: ServerFacts, { name, password }: { name: string; password: string }): Promise<boolean> {
+  const sql = `SELECT 1 FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '${name}'
+    AND authentication_string = '${nativeHash(password)}' AND repl_slave_priv = 'Y' AND password_expired = 'N'
+    AND priv NOT RLIKE '"account_locked": ?true|"password_lifetime": ?[1-9]'`;
+  return (await queryAsAdmin(facts, sql)).length > 0;
 }

@@ -10,12 +10,14 @@ import { queryAsAdmin, formatClientCommand } from "./administrator.ts";
 import type { DialectArrangement, GlobalVariables } from "./dialect.ts";
 import { softwareFor } from "./software.ts";
 import { MYSQL_CHECKS } from "../../../engine/mysql/check.ts";
+import { queryTimeline } from "../../../engine/mysql/gtid.ts";
 import { PERSISTED_AS_ON, START_SETTINGS } from "../../../engine/mysql/start.ts";
 import { mysqlPassword } from "../../../engine/binlog/replication/login-password.ts";
 import { type Change, hostPath } from "../../../os/file-changes.ts";
 import { unfitError, type Task } from "../tasks.ts";
 
 const CLIENT = { client: "mysql" };
+const LOGIN_TIMEOUT_MS = 10_000;
 
 /**
  * Options that setup does not write to its option file: they are used only when the agent starts the server. A plugin
@@ -29,7 +31,14 @@ export const MYSQL: Software = softwareFor({
   program: "mysqld",
   units: ["mysql.service", "mysqld.service"],
   checks: MYSQL_CHECKS,
-  accounts: { table: "mysql.user", needsTls: "ssl_type <> ''" },
+  accounts: {
+    table: "mysql.user",
+    needsTls: "ssl_type <> ''",
+    isFit,
+    // The statement may contain the plain password, because MySQL hides passwords in its logs.
+    identify: (password) => `IDENTIFIED WITH caching_sha2_password BY ${quoteString(password)}`,
+  },
+  queryTimeline,
   notWhileApplying: ["binlog_format"],
   // This must sort after the packages' file, which is called mysqld.cnf.
   replicationFile: "z-interrex-replication.cnf",
@@ -39,7 +48,6 @@ export const MYSQL: Software = softwareFor({
     ...autoPositionTasks(replica, formatCommand),
   ],
   derivePassword: mysqlPassword,
-  makeAccount,
   arrange,
   restore: resetPersisted,
 });
@@ -72,34 +80,20 @@ function autoPositionTasks(replica: Row | undefined, formatCommand: FormatComman
   ];
 }
 
-/**
- * Plans to create or correct the replication account. The statement may contain the plain password, because MySQL hides
- * passwords in its logs.
- */
-async function makeAccount(
-  facts: ServerFacts,
-  { name, password }: { name: string; password: string },
-): Promise<Change[]> {
-  const rights = `SELECT 1 FROM mysql.global_grants WHERE user = ${quoteString(name)} AND priv = 'BACKUP_ADMIN'`;
+async function isFit(facts: ServerFacts, { name, password }: { name: string; password: string }): Promise<boolean> {
+  const sql = `SELECT host = '%' AND ssl_type = '' AS can_try FROM mysql.user JOIN mysql.global_grants USING (user, host) WHERE user = ${quoteString(name)}
+    AND priv = 'BACKUP_ADMIN' AND repl_slave_priv = 'Y' AND account_locked = 'N' AND password_expired = 'N' AND NOT IFNULL(password_lifetime, 0)`;
+  const rows = await queryAsAdmin(facts, sql);
+  // Only a login can test the password, and an account that is restricted to a network or to TLS cannot use the socket.
+  if (!rows.some(({ can_try }) => Number(can_try) === 1)) return rows.length > 0;
   const login = { at: { socketPath: getSocketPath(facts) }, user: name, password: () => password };
-  if ((await queryAsAdmin(facts, rights)).length > 0 && (await tryLogins([login])).trial === "accepted") return [];
-  const account = `${name}@'%'`;
-  const identified = `${account} IDENTIFIED BY ${quoteString(password)} PASSWORD EXPIRE NEVER`;
-  const apply = async (): Promise<void> => {
-    const existing = await queryAsAdmin(
-      facts,
-      `SELECT 1 FROM mysql.user WHERE user = ${quoteString(name)} AND host = '%'`,
-    );
-    const statement = `${existing.length > 0 ? "ALTER" : "CREATE"} USER ${identified}`;
-    await queryAsAdmin(facts, statement, `GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO ${account}`);
-  };
-  return [{ what: `create the account ${account}, which may replicate and copy`, details: [], apply }];
+  return (await tryLogins([login], LOGIN_TIMEOUT_MS)).trial === "accepted";
 }
 
 async function arrange(
   host: Host,
   { facts, variables }: { facts: ServerFacts; variables: GlobalVariables | null },
-  { isPrimary, isCopied }: Arrangement,
+  { isPrimary, isCopied }: Pick<Arrangement, "isPrimary" | "isCopied">,
 ): Promise<DialectArrangement> {
   const steps = variables === null ? [] : enableGtidTasks(variables, (sql) => formatClientCommand(CLIENT, facts, sql));
   // Setup enables GTIDs by a restart, which would break existing replication. So on a server that has a source or

@@ -3,12 +3,15 @@ import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { tryFindServerProcess } from "../../../os/processes.ts";
 import type { Host } from "../host.ts";
-import type { Software, ServerFacts } from "../server.ts";
+import type { FoundServer, Software, ServerFacts } from "../server.ts";
 import { readPassword } from "../../../engine/binlog/connection/option-file.ts";
 import { MAX_CONNECT_ERRORS } from "../../../engine/binlog/settings.ts";
+import { readMetadata } from "../../../engine/binlog/server/metadata.ts";
+import { buildServiceStatements, findServiceFault } from "../../../engine/binlog/service-table.ts";
+import { makeAccount, runLogged } from "./account.ts";
 import { ADMINISTRATOR, queryAsAdmin, formatClientCommand } from "./administrator.ts";
 import { adopt } from "./adopt.ts";
-import { arrange, isUnused, queryUsage } from "./arrange.ts";
+import { arrange, isUnused, queryUsage, repairOptions, storePassword } from "./arrange.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { gatherBinlogFacts } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
@@ -58,6 +61,10 @@ export function softwareFor(dialect: SetupDialect): Software {
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
+    repair: async (host, found, { isBootstrapped }) => (isBootstrapped ? repairServiceTable(dialect, host, found) : []),
+    repairFiles: (...args) => repairOptions(dialect, ...args),
+    makeAccount: ({ facts }, login) => makeAccount(dialect, facts, login),
+    storePassword: (_host, _found, login) => storePassword(login),
     adopt: (host, found, input) => adopt(dialect, host, found, input),
     passwordFor: ({ facts }, { user, given }) =>
       given === null ? readPassword(facts.passwordFile, user) : dialect.derivePassword(given),
@@ -84,6 +91,24 @@ function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: rea
   if (facts.role !== "primary" || !isMissing) return [];
   const apply = async (): Promise<void> => void (await queryAsAdmin(facts, ...dialect.checks.serviceTable));
   return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];
+}
+
+/** Spec: FOUND-15 */
+async function repairServiceTable(
+  { queryTimeline, checks }: SetupDialect,
+  host: Host,
+  { server, facts }: FoundServer,
+): Promise<Change[]> {
+  const { systemId } = readMetadata(hostPath(host, server.dataDirectory));
+  if (facts.role !== "primary" || facts.queryError !== null || systemId === null) return [];
+  const query = (sql: string) => queryAsAdmin(facts, sql);
+  if ((await findServiceFault(query, systemId, queryTimeline)) === null) return [];
+  const apply = async (): Promise<void> =>
+    runLogged(
+      facts,
+      buildServiceStatements(checks.serviceTable, systemId, (await queryTimeline?.(query, systemId)) ?? 1),
+    );
+  return [{ what: "restore the table interrex.service, by which members know their dataservice", details: [], apply }];
 }
 
 /**

@@ -9,10 +9,11 @@ import { hostAndPort } from "#shared/domain/names.ts";
 import type { AgentConfig } from "../../../config/config.ts";
 import { isTimeout } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
-import { deleteBlock, putBlock } from "../../../os/file-blocks.ts";
+import { deleteBlock, getBlockLines, putBlock } from "../../../os/file-blocks.ts";
+import { networksFile } from "../before.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import type { Host } from "../host.ts";
-import type { Arranged, Arrangement, FoundServer } from "../server.ts";
+import type { Arranged, Arrangement, FoundServer, Software } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
 import { REWIND_FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
@@ -27,11 +28,12 @@ import { memberSlotName } from "../../../engine/postgres/replication/slots.ts";
 import { NO_FREE_SLOT } from "../../../engine/postgres/replication/upstream-slot.ts";
 import { connectionTo } from "./facts.ts";
 import { REPLICA_RULES_TITLE } from "../../../engine/postgres/config/member-rules.ts";
-import { computeScramVerifier } from "../../../engine/postgres/connection/verifier.ts";
+import { computeScramVerifier, isVerifierOf } from "../../../engine/postgres/connection/verifier.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
-import { SetupError, readIfExistsForSetup, type Change, hostPath } from "../../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, type Change, hostPath, writeFile } from "../../../os/file-changes.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
+export const SETTINGS_TITLE = "for replicas and their rewind";
 const QUERY_TIMEOUT_MS = 10_000;
 /** The values of `listen_addresses` with which no other host can connect. */
 export const LOCAL_ONLY_ADDRESSES = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
@@ -82,20 +84,17 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
     ...(isCopied || (willRestart && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
   ];
   const passwordFile = facts.passwordFile ?? join(facts.account.home ?? host.configuration, ".pgpass");
-  const changes = files
-    ? putBlock(files.settings, { title: "for replicas and their rewind", lines, place: "last" })
-    : [];
+  const changes = files ? putBlock(files.settings, { title: SETTINGS_TITLE, lines, place: "last" }) : [];
   if (login !== null) {
-    const password = {
-      title: LOGIN_BLOCK,
-      lines: [`*:*:*:${login.name}:${login.password}`],
-      place: "first",
-      isSecret: true,
-    } as const;
+    const role = isPrimary ? await makeRole(found, login) : [];
+    if (role.length > 0 && facts.role !== "primary")
+      throw new SetupError([
+        `this server is read-only, and the role ${login.name} cannot be created: give --replication-user`,
+      ]);
     changes.push(
-      ...putBlock(hostPath(host, passwordFile), password, { ...facts.account, mode: 0o600 }),
+      ...storePassword(host, found, { file: passwordFile, ...login }),
       ...admit(host, found, wanted.allow),
-      ...(isPrimary ? await makeRole(found, login) : []),
+      ...role,
     );
   }
   // If the server is in use and others can replicate from it, the restart is the one that its archive asks for.
@@ -113,11 +112,16 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   };
 }
 
+export const storePassword: Software["storePassword"] = (host, { facts }, { file, name, password }) => {
+  const block = { title: LOGIN_BLOCK, lines: [`*:*:*:${name}:${password}`], place: "first", isSecret: true } as const;
+  return putBlock(hostPath(host, file), block, { ...facts.account, mode: 0o600 });
+};
+
 /**
  * Locates `postgresql.conf` and `pg_hba.conf`. Returns null if they belong in a data directory that is still empty: the
  * copy brings the primary's.
  */
-function findConfigFiles(
+export function findConfigFiles(
   host: Host,
   { server, facts }: FoundServer,
 ): { settings: string; rules: string; hasTls: boolean } | null {
@@ -130,18 +134,26 @@ function findConfigFiles(
 
 /**
  * Adds `pg_hba.conf` rules that admit the replication role from the networks in `allow`. Without `allow`, existing
- * rules stay as they are.
+ * rules stay as they are, and lost ones come back for the networks that they had.
  */
 export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
   const files = findConfigFiles(host, found);
   const title = REPLICA_RULES_TITLE;
-  if (files === null || (allow === undefined && readIfExistsForSetup(files.rules)?.includes(title))) return [];
-  const lines = (allow ?? ["samenet"]).flatMap((network) =>
+  if (files === null) return [];
+  const written = getBlockLines(readIfExistsForSetup(files.rules) ?? "", title).flatMap(
+    (line) => /^host\S*\s+replication\s+\S+\s+(\S+)/.exec(line)?.[1] ?? [],
+  );
+  const noted = readIfExistsForSetup(networksFile(host))?.match(/\S+/g) ?? ["samenet"];
+  const networks = allow ?? (written.length > 0 ? written : noted);
+  const file = { path: networksFile(host), content: `${networks.join("\n")}\n`, mode: 0o644 };
+  const note = networks.join() === noted.join() ? [] : writeFile(file, `note the replicas' networks in ${file.path}`);
+  if (allow === undefined && written.length > 0) return note;
+  const lines = networks.flatMap((network) =>
     ["replication", "postgres"].map(
       (database) => `${files.hasTls ? "hostssl" : "host"} ${database} interrex ${network} scram-sha-256`,
     ),
   );
-  return withReload(found, putBlock(files.rules, { title, lines, place: "first" }));
+  return [...withReload(found, putBlock(files.rules, { title, lines, place: "first" })), ...note];
 }
 
 /** Restricts the Unix socket to the administrator, if that locks nobody out or if `isWanted` is set. Spec: KERNEL-5 */
@@ -178,18 +190,19 @@ export function withReload({ server }: FoundServer, changes: Change[]): Change[]
   }));
 }
 
-async function makeRole(
+export async function makeRole(
   { facts }: FoundServer,
   { name, password }: { name: string; password: string },
 ): Promise<Change[]> {
   const verifier = computeScramVerifier(password);
-  const checkSql = `SELECT rolpassword = '${verifier}' AND rolreplication AND rolcanlogin AND ${CAN_READ_FILES_SQL} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
+  const checkSql = `SELECT rolpassword, rolreplication AND rolcanlogin AND coalesce(rolvaliduntil > now(), true) AND rolconnlimit <> 0
+    AND has_database_privilege(oid, 'postgres', 'connect') AND ${CAN_READ_FILES_SQL} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
   const [role] = await connectionTo(facts).queryOnce(checkSql, QUERY_TIMEOUT_MS);
-  if (role?.["is_fit"] === true) return [];
-  if (facts.role !== "primary")
-    throw new SetupError([`this server is read-only, and the role ${name} cannot be created: give --replication-user`]);
+  if (role?.["is_fit"] === true && isVerifierOf(String(role["rolpassword"]), password)) return [];
+  // Setup's sessions commit locally, so these statements do not wait for a replica that cannot log in.
   const statements = [
-    `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION PASSWORD '${verifier}'`,
+    `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION CONNECTION LIMIT -1 PASSWORD '${verifier}' VALID UNTIL 'infinity'`,
+    `DO $$ BEGIN IF NOT has_database_privilege('${name}', 'postgres', 'connect') THEN GRANT CONNECT ON DATABASE postgres TO ${name}; END IF; END $$`,
     `GRANT EXECUTE ON FUNCTION ${REWIND_FUNCTIONS.join(", ")} TO ${name}`,
   ];
   const apply = async (): Promise<void> => {

@@ -10,12 +10,22 @@ import type { FoundServer, Software } from "../server.ts";
 import { checksToTasks } from "../trial.ts";
 import { gatherPostgresFacts } from "./facts.ts";
 import { adopt } from "./adopt.ts";
-import { admit, arrange, restrictSocket, holdLog, isUnused, unrestrictSocket } from "./arrange.ts";
+import {
+  admit,
+  arrange,
+  restrictSocket,
+  holdLog,
+  isUnused,
+  makeRole,
+  storePassword,
+  unrestrictSocket,
+} from "./arrange.ts";
 import { createCluster, packagedServers, serverAt } from "./find.ts";
 import { leaveManagedAsPlain } from "../../../engine/postgres/config/files.ts";
 import { inherit, inheritRole } from "./inherit.ts";
 import { restorePlainStreaming } from "./plain.ts";
 import { planRestoreServer } from "./remove.ts";
+import { admitAgent, repairFiles } from "./repair.ts";
 import { replicationTasks } from "./requirements.ts";
 import { readIfExistsForSetup, hostPath } from "../../../os/file-changes.ts";
 import { unfitError } from "../tasks.ts";
@@ -75,6 +85,10 @@ export const POSTGRES: Software = {
   inherit,
   inheritRole,
   arrange,
+  repair: admitAgent,
+  repairFiles,
+  makeAccount: makeRole,
+  storePassword,
   adopt,
   passwordFor: ({ facts: { passwordFile } }, { user, given, server }) =>
     given ?? ((passwordFile && findPassword(passwordFile, { ...server, database: "replication", user })) || ""),

@@ -1,0 +1,56 @@
+/** Creates or corrects the replication account of a MariaDB or MySQL primary. Spec: FOUND-15 */
+import { columnText, quoteString } from "../../../engine/binlog/connection/connection.ts";
+import { readSemiSyncStatus } from "../../../engine/binlog/replication/semi-sync.ts";
+import { Deadline, isTimeout } from "../../../os/deadline.ts";
+import { type Change, SetupError } from "../../../os/file-changes.ts";
+import { until } from "../../../os/wait.ts";
+import type { ServerFacts } from "../server.ts";
+import { queryAsAdmin } from "./administrator.ts";
+import type { SetupDialect } from "./dialect.ts";
+
+const REPLICA_TIMEOUT_MS = 90_000;
+const POLL_INTERVAL_MS = 200;
+
+export async function makeAccount(
+  { accounts, checks }: SetupDialect,
+  facts: ServerFacts,
+  { name, password }: { name: string; password: string },
+): Promise<Change[]> {
+  if (await accounts.isFit(facts, { name, password })) return [];
+  // The operator may have restricted the account to the members' network.
+  const hostsSql = `SELECT host AS host FROM mysql.user WHERE user = '${name}' AND host <> 'localhost'`;
+  const hosts = (await queryAsAdmin(facts, hostsSql)).map(({ host }) => columnText(host));
+  const names = (hosts.length > 0 ? hosts : ["%"]).map((host) => `${name}@${quoteString(host)}`);
+  const identified = names.map((account) => `${account} ${accounts.identify(password)}`).join(", ");
+  // These statements succeed on a replica too, whatever it has of the account.
+  const build = (expiry: string): string[] => [
+    `CREATE USER IF NOT EXISTS ${identified} PASSWORD EXPIRE`,
+    `GRANT ${["REPLICATION SLAVE", ...checks.copyRights].join(", ")} ON *.* TO ${names.join(", ")}`,
+    `ALTER USER ${identified} ACCOUNT UNLOCK PASSWORD EXPIRE ${expiry}`,
+  ];
+  const canCommit = async (): Promise<boolean> => {
+    const { status, clients } = await readSemiSyncStatus((sql) => queryAsAdmin(facts, sql));
+    return status !== "ON" || Number(clients) > 0;
+  };
+  const apply = async (): Promise<void> => {
+    // A logged statement would wait for a replica, which needs the account to connect. So this server gets it first.
+    // The expiry shows a later run that the replicas lack it, if this one is interrupted.
+    if (!(await canCommit())) await queryAsAdmin(facts, "SET SESSION sql_log_bin = 0", ...build("INTERVAL 30 DAY"));
+    if (!(await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(REPLICA_TIMEOUT_MS) }, canCommit)))
+      throw commitWaitsError();
+    await runLogged(facts, build("NEVER"));
+  };
+  const may = checks.copyRights.length > 0 ? "replicate and copy" : "replicate";
+  const what = `${hosts.length > 0 ? "change" : "create"} the account ${names.join(", ")}, which may ${may}`;
+  return [{ what, details: [], apply }];
+}
+
+export async function runLogged(facts: ServerFacts, statements: readonly string[]): Promise<void> {
+  await queryAsAdmin(facts, "SET SESSION autocommit = 1", ...statements).catch((error: unknown) => {
+    throw isTimeout(error) ? commitWaitsError() : new SetupError([`the server refuses: ${(error as Error).message}`]);
+  });
+}
+
+function commitWaitsError(): SetupError {
+  return new SetupError(["commits wait for a replica or a lock: see `rex ls`, then run this command again"]);
+}

@@ -1,0 +1,56 @@
+/** Restores what setup has made, after a dump or a configuration tool has changed it. Spec: FOUND-15 */
+import { DEFAULT_REPLICATION_USER } from "../../engine/configuration.ts";
+import { LOGIN_BLOCK } from "../../engine/replication-login.ts";
+import { getBlockLines } from "../../os/file-blocks.ts";
+import { type Change, hostPath, readIfExistsForSetup, SetupError } from "../../os/file-changes.ts";
+import { readToken } from "./config-files.ts";
+import type { ConfigValues } from "./config-text.ts";
+import { readState } from "./guards.ts";
+import type { Host } from "./host.ts";
+import type { FoundServer, SetupOptions } from "./server.ts";
+import { getSoftware } from "./software.ts";
+import type { Task } from "./tasks.ts";
+import { fetchHostView } from "./trial.ts";
+
+const user = DEFAULT_REPLICATION_USER;
+
+export async function planRepairs(
+  host: Host,
+  options: SetupOptions,
+  { found, configured }: { found: FoundServer; configured: ConfigValues },
+): Promise<{ changes: Change[]; tasks: Task[] }> {
+  const [software, table] = [getSoftware(found.server), configured.tables["server"] ?? {}];
+  const { role, queryError } = found.facts;
+  const isOpen = role !== "down" && queryError === null;
+  const isBootstrapped = readState(configured)?.founded === true;
+  const changes = await software.repair(host, found, { table, isBootstrapped });
+  const passwordFile = String(options.passwordFile ?? table["password_file"] ?? "");
+  if ((options.replicationUser ?? table["replication_user"]) !== user || passwordFile === "")
+    return { changes, tasks: [] };
+  // The checks that follow report a coordinator that cannot be asked.
+  const view = await fetchHostView(host, configured, readToken(host, options)).catch((error: unknown) => {
+    if (error instanceof SetupError) return null;
+    throw error;
+  });
+  const text = readIfExistsForSetup(hostPath(host, passwordFile));
+  const withFile = { ...found, facts: { ...found.facts, passwordFile: text === null ? null : passwordFile } };
+  const server = { host: String(table["host"]), port: found.facts.port };
+  const stored = software.passwordFor(withFile, { user, given: null, server });
+  const given = view?.replicationPassword;
+  const original = given === undefined ? stored : software.passwordFor(found, { user, given, server });
+  const planAccount = (password: string) => (isOpen ? software.makeAccount(found, { name: user, password }) : null);
+  const isFit = async (password: string) => password !== "" && (await planAccount(password))?.length === 0;
+  // The operator's own account may have the same name, but it has neither setup's block nor the coordinator's password.
+  const hasBlock = getBlockLines(text ?? "", LOGIN_BLOCK).length > 0;
+  if (!hasBlock && !(given !== undefined && (stored === "" ? await isFit(original) : stored === original)))
+    return { changes, tasks: [] };
+  changes.push(...(await software.repairFiles(host, found, { table, view })));
+  // A password that works stays, because it may be the operator's choice, or the other one of a rotation.
+  if (given === undefined || (stored !== "" && (!isOpen || (await isFit(stored))))) return { changes, tasks: [] };
+  changes.push(...software.storePassword(host, found, { file: passwordFile, name: user, password: original }));
+  const account = (await planAccount(original)) ?? [];
+  // The account comes first, because other statements may wait for a replica that needs it.
+  if (role === "primary" && view?.primary === view?.host) return { changes: [...account, ...changes], tasks: [] };
+  const why = `The account ${user} is missing or changed on this server. It replicates, so on ${view?.primary ?? "the primary"} run`;
+  return { changes, tasks: account.length > 0 ? [{ why, lines: ["rex agent setup --apply"] }] : [] };
+}

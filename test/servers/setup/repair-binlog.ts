@@ -1,0 +1,175 @@
+/** Interrex's own accounts, table and files are changed or lost on MariaDB or MySQL. Spec: FOUND-15 */
+import { execFileSync } from "node:child_process";
+import { appendFileSync, chmodSync, chownSync, existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { expect, test } from "vitest";
+import { notYet, until } from "../../support/harness/until.ts";
+import type { PackagedMariadb } from "../mariadb/packaged.ts";
+import { PackagedMysql } from "../mysql/packaged.ts";
+import { type JoinedPair, PATIENCE, type Site } from "./joined-pair.ts";
+
+type Server = PackagedMariadb | PackagedMysql;
+
+interface Programs {
+  /** The server whose data is moved in. */
+  old: () => Server;
+  client: () => string;
+  /** The program and the options that the manual gives. */
+  dump: () => string[];
+}
+
+const ID_SQL = "SELECT CAST(id AS CHAR) AS id FROM interrex.service";
+const ACCOUNT = "interrex@'%'";
+
+async function endStreams({ server }: Site<Server>): Promise<void> {
+  const streams = await server.sql(
+    "SELECT id AS id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'",
+  );
+  for (const { id } of streams) await server.sql(`KILL ${Number(id)}`).catch(() => {});
+}
+
+/** Setup would restrict a directory of the server's own, and write that into this machine's /etc/tmpfiles.d. */
+export function shareSocketDirectory({ socket }: Server): void {
+  chownSync(dirname(socket), 0, 0);
+  chmodSync(dirname(socket), 0o1777);
+}
+
+export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Programs): void {
+  let written = 0;
+
+  function load({ server }: Site<Server>, from: Server, ...what: string[]): void {
+    const [program = "", ...options] = dump();
+    const login = (socket: string) => ["--no-defaults", "-uroot", `--socket=${socket}`];
+    const how = { timeout: 120_000, maxBuffer: 2 ** 26 };
+    const input = execFileSync(program, [...login(from.socket), ...options, ...what], how);
+    execFileSync(client(), login(server.socket), { ...how, input });
+  }
+
+  async function write({ server }: Site<Server>): Promise<void> {
+    written += 1;
+    await server.sql(`INSERT INTO shop.orders VALUES (${written})`);
+  }
+
+  async function expectData(): Promise<void> {
+    await write((await pair.untilHealthy())[0]);
+    for (const { server } of pair.sites)
+      await expect
+        .poll(() => server.sql("SELECT COUNT(*) AS n FROM shop.orders"), { timeout: 30_000 })
+        .toEqual([{ n: written }]);
+  }
+
+  test("the application's databases are moved in, and need no repair", async () => {
+    const [primary] = await pair.untilHealthy();
+    await old().sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)");
+    load(primary, old(), "--databases", "shop");
+    for (const site of pair.sites) expect(await pair.setup(site)).not.toContain("Done:");
+    await expectData();
+  });
+
+  test("a dump of all databases removes the accounts, and setup on the primary restores them", async () => {
+    const [primary] = await pair.untilHealthy();
+    load(primary, old(), "--all-databases");
+    written = 0;
+    await primary.server.sql("FLUSH PRIVILEGES");
+    // Now commits wait for a replica that cannot log in.
+    await endStreams(primary);
+    const waiting = write(primary);
+    const said = await pair.repair("replication-refused", primary);
+    expect(said).toContain(`create the account ${ACCOUNT}`);
+    expect(said).not.toMatch(/[0-9a-f]{28}/i);
+    await waiting;
+    // MySQL's dump also drops a table that the replica's applier is using, so the manual says to provision it.
+    if (primary.server instanceof PackagedMysql)
+      for (const line of ["set durability async", "datasource db2 provision", "set durability sync 1"])
+        await pair.rex(...line.split(" "));
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the account is locked, expired, given another password or deprived of its privilege", async () => {
+    const [primary, replica] = await pair.untilHealthy();
+    await primary.server.sql(`REVOKE REPLICATION SLAVE ON *.* FROM ${ACCOUNT}`);
+    await expect.poll(() => pair.setup(replica), { timeout: 30_000 }).toContain(`so on ${primary.name} run`);
+    await pair.repair("replication-refused", primary);
+    for (const change of ["ACCOUNT LOCK", "PASSWORD EXPIRE", "IDENTIFIED BY 'Other-123'"]) {
+      await primary.server.sql(`ALTER USER ${ACCOUNT} ${change}`);
+      expect(await pair.setup(primary)).toContain(`change the account ${ACCOUNT}`);
+    }
+    expect(await pair.setup(primary)).not.toContain("Done:");
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the agent restores a member's account by itself", async () => {
+    const [primary, { name }] = await pair.untilHealthy();
+    await primary.server.sql("SET sql_log_bin = 0", `REVOKE REPLICATION SLAVE ON *.* FROM 'interrex.${name}'@'%'`);
+    await endStreams(primary);
+    await write(primary);
+    await expectData();
+  });
+
+  test("the password file and the option files are lost", async () => {
+    const [, replica] = await pair.untilHealthy();
+    const { optionDirectory } = replica.server;
+    const files = readdirSync(optionDirectory).filter((name) => /interrex(?:-replication)?\.cnf/.test(name));
+    expect(files).toHaveLength(2);
+    for (const name of files) rmSync(join(optionDirectory, name));
+    rmSync(join(replica.host.configuration, "passwords"));
+    await pair.repair("replication-refused", replica);
+    expect(files.filter((name) => !existsSync(join(optionDirectory, name)))).toEqual([]);
+    await pair.rex("datasource", replica.name, "restart");
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the table of another dataservice is loaded, and the agents are restarted", async () => {
+    const [primary] = await pair.untilHealthy();
+    const id = await primary.server.sql(ID_SQL);
+    load({ ...primary, server: old() }, primary.server, "--databases", "interrex");
+    await old().sql("UPDATE interrex.service SET id = 7, timeline = 1");
+    load(primary, old(), "--databases", "interrex");
+    for (const { agent } of pair.sites) await agent.start();
+    await pair.repair("no-service-table", primary);
+    const [next] = await pair.switchOver();
+    expect(await next.server.sql(ID_SQL)).toEqual(id);
+    await expectData();
+  });
+
+  test("the table has an earlier timeline, as after an old dump of this dataservice", async () => {
+    const [primary] = await pair.untilHealthy();
+    await primary.server.sql("UPDATE interrex.service SET timeline = 1");
+    for (const { agent } of pair.sites) await agent.start();
+    // Only MySQL reads the timeline back from the table.
+    if (primary.server instanceof PackagedMysql) await pair.repair("no-service-table", primary);
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the table is emptied, and later dropped just before the primary dies", async () => {
+    const [primary, replica] = await pair.untilHealthy();
+    const id = await primary.server.sql(ID_SQL);
+    await primary.server.sql("DELETE FROM interrex.service");
+    await pair.repair("no-service-table", primary);
+    await primary.server.sql("DROP DATABASE interrex");
+    process.kill(Number(primary.server.pid), "SIGKILL");
+    await until("a failover", PATIENCE, async () => {
+      const status = await pair.client.status("shop");
+      return status.primary === replica.name || notYet(JSON.stringify(status.problems));
+    });
+    await pair.rex("recover").catch(() => {});
+    await expectData();
+    for (const { server } of pair.sites) expect(await server.sql(ID_SQL)).toEqual(id);
+  });
+
+  test("root's new password and an account of the operator's are left alone", async () => {
+    const [primary] = await pair.untilHealthy();
+    await primary.server.sql("CREATE USER own@'%' IDENTIFIED BY 'Own-12345' ACCOUNT LOCK");
+    const file = join(primary.host.configuration, "passwords");
+    appendFileSync(file, "[own]\npassword = Own-12345\n");
+    const before = readFileSync(file, "utf8");
+    expect(await pair.setup(primary, { replicationUser: "own" })).not.toMatch(/(?:create|change) the account/);
+    await primary.server.sql("ALTER USER root@localhost IDENTIFIED BY 'Root-12345'");
+    expect(await pair.setup(primary, { replicationUser: "interrex" })).toMatch(/password/);
+    expect(readFileSync(file, "utf8")).toBe(before);
+  });
+}

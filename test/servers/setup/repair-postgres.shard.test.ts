@@ -1,0 +1,128 @@
+/** Interrex's own role and lines are changed or lost on PostgreSQL. */
+import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
+import { findPostgres } from "../../support/harness/binaries.ts";
+import { fixedPorts } from "../../support/harness/ports.ts";
+import { JoinedPair } from "./joined-pair.ts";
+import { PlainPostgres } from "./plain-postgres.ts";
+
+const NETWORK = "127.0.0.0/24";
+
+function replace({ data }: PlainPostgres, name: string, text: string): void {
+  writeFileSync(join(data, name), text);
+  process.kill(Number.parseInt(readFileSync(join(data, "postmaster.pid"), "utf8")), "SIGHUP");
+}
+
+const login = ({ home, port }: PlainPostgres) => ["-h", home, "-p", String(port)];
+
+// Spec: FOUND-15
+describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", { timeout: 240_000 }, () => {
+  let old: PlainPostgres;
+  let written = 0;
+  const pair: JoinedPair<PlainPostgres> = new JoinedPair(
+    async (homes) => {
+      const ports = await fixedPorts(3);
+      const servers = [join(pair.directory, "old"), ...homes].map(
+        (home, index) => new PlainPostgres(home, findPostgres().binDirectory, Number(ports[index])),
+      );
+      old = servers[0] as PlainPostgres;
+      await Promise.all(servers.map((server) => server.initialise("wal_log_hints = on").then(() => server.start())));
+      return servers.slice(1).map((server) => ({ server, dataDirectory: server.data }));
+    },
+    { allow: [NETWORK], rebuild: "rewind" },
+  );
+
+  async function expectData(): Promise<void> {
+    const [primary] = await pair.untilHealthy();
+    written += 1;
+    await primary.server.sql("\\c shop", `INSERT INTO orders VALUES (${written})`);
+    for (const { server } of pair.sites)
+      await expect
+        .poll(() => server.sql("\\c shop", "SELECT count(*) FROM orders"), { timeout: 30_000 })
+        .toBe(String(written));
+  }
+
+  async function load(program: string, ...options: string[]): Promise<void> {
+    const [{ server }] = await pair.untilHealthy();
+    const file = join(old.home, "dump.sql");
+    await old.run(program, ...login(old), ...options, "-f", file);
+    await server.run("psql", "-X", ...login(server), "-d", "postgres", "-f", file);
+  }
+
+  test("the data is moved in with pg_dumpall or pg_dump, and needs no repair", async () => {
+    await old.sql(
+      "CREATE ROLE app LOGIN",
+      "CREATE DATABASE shop OWNER app",
+      "\\c shop",
+      "CREATE TABLE orders (id int)",
+    );
+    await load("pg_dumpall");
+    await load("pg_dump", "--create", "--clean", "shop");
+    for (const site of pair.sites) expect(await pair.setup(site)).not.toContain("Done:");
+    await expectData();
+  });
+
+  test("pg_dumpall --clean brings another dataservice's role", async () => {
+    const [primary] = await pair.untilHealthy();
+    await old.sql("CREATE ROLE interrex LOGIN REPLICATION PASSWORD 'other'");
+    await load("pg_dumpall", "--clean");
+    written = 0;
+    expect(await pair.repair("replication-refused", primary)).toContain("the role interrex");
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the role is changed, and then dropped while commits wait for the replica", async () => {
+    const [primary] = await pair.untilHealthy();
+    const changes = ["NOLOGIN", "NOREPLICATION", "VALID UNTIL '2001-01-01'"].map(
+      (each) => `ALTER ROLE interrex ${each}`,
+    );
+    for (const sql of [...changes, "DROP OWNED BY interrex"]) {
+      await primary.server.sql(sql);
+      expect(await pair.setup(primary)).toContain("change the role interrex");
+    }
+    await primary.server.sql(
+      "DROP OWNED BY interrex",
+      "DROP ROLE interrex",
+      "SELECT pg_terminate_backend(pid) FROM pg_stat_replication",
+    );
+    expect(await pair.repair("replication-refused", primary)).toContain("create the role interrex");
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("pg_hba.conf is replaced on both hosts", async () => {
+    const [primary, replica] = await pair.untilHealthy();
+    replace(primary.server, "pg_hba.conf", "local all all peer\n");
+    // This one locks out the agent and setup too, because pg_ident.conf has no such map.
+    replace(replica.server, "pg_hba.conf", "local all all peer map=gone\n");
+    await pair.repair("replication-refused", primary);
+    await pair.repair("login-refused", replica);
+    for (const { server } of pair.sites)
+      expect(readFileSync(join(server.data, "pg_hba.conf"), "utf8")).toContain(`replication interrex ${NETWORK}`);
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("the password file and a setting are lost", async () => {
+    const [, replica] = await pair.untilHealthy();
+    const settings = join(replica.server.data, "postgresql.conf");
+    writeFileSync(settings, readFileSync(settings, "utf8").replaceAll(/^(?:wal_log_hints|# Interrex: ).*\n/gm, ""));
+    rmSync(join(replica.server.home, "pgpass"));
+    expect(await pair.repair("replication-refused", replica)).toContain("wal_log_hints = on");
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("a password that the operator has chosen stays, and so does a role of the operator's", async () => {
+    const [primary] = await pair.untilHealthy();
+    const file = join(primary.server.home, "pgpass");
+    await primary.server.sql("ALTER ROLE interrex PASSWORD 'chosen'");
+    writeFileSync(file, readFileSync(file, "utf8").replace(/interrex:\w+/, "interrex:chosen"));
+    expect(await pair.setup(primary)).not.toContain("Done:");
+    writeFileSync(file, "");
+    appendFileSync(file, "*:*:*:interrex:own\n");
+    expect(await pair.setup(primary)).not.toContain("Done:");
+  });
+});
