@@ -1,4 +1,5 @@
 /** A session of PostgreSQL that loses its server is the same on the next one, or is cut. Spec: KEEP-8 */
+import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Stage } from "../../support/harness/stage.ts";
 import { describeOutcome, sample } from "../../tools/moved-sessions/compare.ts";
@@ -171,6 +172,23 @@ test.each<[string, Step[]]>([
   ],
 ])("a snapshot does not disturb a session that %s", async (_, history) => {
   expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
+});
+
+test("a snapshot waits only once for a locked table, however many statements use it", async () => {
+  const countWaits = () => readFileSync(subject.server.logFile, "utf8").split("due to lock timeout").length;
+  const statements = Array.from({ length: 100 }, (_, index) => ({ parse: "table own.t", as: `p${index}` }));
+  const history = [
+    { ...send(...statements), before: TABLE, other: "begin; lock own.t" },
+    {
+      other: "commit",
+      before: "alter system set log_min_messages = error",
+      undo: "alter system reset log_min_messages",
+    },
+  ];
+  const before = countWaits();
+  expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
+  // Each of the rig's two sweeps may attempt a snapshot.
+  expect(countWaits() - before).toBeOneOf([1, 2]);
 });
 
 test("a session in a transaction is cut", async () => {
