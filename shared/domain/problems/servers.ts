@@ -217,12 +217,7 @@ export const SERVER_PROBLEMS = {
   }),
   "login-refused": serverRow({
     detail: ({ member, said }) => `The server of ${member} refuses its agent's login: ${said}`,
-    remedy: (facts) =>
-      hasWal(facts)
-        ? `Add a line that admits this role to the file that is named, then run \`SELECT pg_reload_conf()\` there. If setup has installed the agent, \`rex agent setup --apply\` on ${facts.member} does both. Clients are served meanwhile.`
-        : facts.said.startsWith("ENOENT")
-          ? `Restore that password file. If setup has written it, run \`rex agent setup --apply\` on ${facts.member}. Clients are served meanwhile.`
-          : "If that account has a password, write it to the account's group in the agent's password_file. A dump of all databases brings the old server's password. Clients are served meanwhile.",
+    remedy: (facts) => `${adviseOnLogin(facts)} Clients are served meanwhile.`,
     severity: "warning",
     note: "The agent cannot read enough of the server's state to manage it.",
   }),
@@ -571,3 +566,15 @@ export const UNLOGGED_PROBLEMS = {
     note: "MySQL. These replicas lack what was loaded, and cannot connect again once their stream has ended. No switch and no automatic failover goes to them.",
   }),
 };
+
+/** The server's own words say which repair helps. */
+function adviseOnLogin(facts: Parameters<typeof hasWal>[0] & { member: string; said: string }): string {
+  const { member, said } = facts;
+  if (said.includes("not permitted to log in")) return "Run `ALTER ROLE ... LOGIN` for that role on the primary.";
+  if (/account is locked/i.test(said)) return "Run `ALTER USER ... ACCOUNT UNLOCK` for that account on the primary.";
+  if (hasWal(facts))
+    return `Add a line that admits this role to the file that is named, then run \`SELECT pg_reload_conf()\` there. If setup has installed the agent, \`rex agent setup --apply\` on ${member} does both.`;
+  if (said.startsWith("ENOENT"))
+    return `Restore that password file. If setup has written it, run \`rex agent setup --apply\` on ${member}.`;
+  return "If that account has a password, write it to the account's group in the agent's password_file. A dump of all databases brings the old server's password.";
+}

@@ -44,7 +44,7 @@ export const STREAM_PROBLEMS = {
         : `Run ${setup} on ${others}, which corrects the password file. If the problem remains although ${member} has caught up, provision ${member}.`;
     },
     severity: "warning",
-    note: "Open streams continue, but after a restart, a switch or a failover commits would wait or be unprotected. A switch to that member needs `--force`.",
+    note: "Open streams continue, but after a restart, a switch or a failover commits would wait or be unprotected. A switch to that member needs `--force`. PostgreSQL refuses an expired password (`VALID UNTIL`) in the same words as a wrong one.",
   }),
   "primary-not-sending": defineRows({
     member: "db1",

@@ -114,6 +114,7 @@ describe("of a primary", () => {
         hanging: null,
         degradeMs: null,
         paused: [],
+        backlogged: [],
         behind: [],
         members: ["db2", "db3"],
         streaming: ["db3"],

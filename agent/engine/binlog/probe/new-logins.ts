@@ -46,7 +46,7 @@ export function tryReplicaLogin(target: ConnectionTarget, options: BinlogOptions
     if (missing.length === 0) return null;
     return report(`${target.user} may not replicate`, await buildGrantRemedy(query, missing));
   };
-  const remedy = `see on the primary that the account ${target.user} exists, is not locked, and has the password that ${options.passwordFile ?? "server.password_file"} on ${options.applicationName} has`;
+  const remedy = `see on the primary that the account ${target.user} exists, is not locked or at its connection limit, and has the password that ${options.passwordFile ?? "server.password_file"} on ${options.applicationName} has`;
   return tryLogin(target, ms, findFault, (found) => report(found, remedy));
 }
 
