@@ -88,6 +88,13 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
 
   test("the account is locked, expired, given another password or deprived of its privilege", async () => {
     const [primary, replica] = await pair.untilHealthy();
+    const namesake = "interrex@'10.9.%'";
+    await primary.server.sql(`CREATE USER ${namesake} IDENTIFIED BY 'Mine-12345' ACCOUNT LOCK`);
+    const describeNamesake = async () => [
+      await primary.server.sql(`SHOW CREATE USER ${namesake}`),
+      await primary.server.sql(`SHOW GRANTS FOR ${namesake}`),
+    ];
+    const untouched = await describeNamesake();
     await primary.server.sql(`REVOKE REPLICATION SLAVE ON *.* FROM ${ACCOUNT}`);
     await expect.poll(() => pair.setup(replica), { timeout: 30_000 }).toContain(`so on ${primary.name} run`);
     await pair.repair("replication-refused", primary);
@@ -96,6 +103,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
       expect(await pair.setup(primary)).toContain(`change the account ${ACCOUNT}`);
     }
     expect(await pair.setup(primary)).not.toContain("Done:");
+    expect(await describeNamesake()).toEqual(untouched);
     await pair.switchOver();
     await expectData();
   });

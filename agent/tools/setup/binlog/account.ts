@@ -17,9 +17,7 @@ export async function makeAccount(
   { name, password }: { name: string; password: string },
 ): Promise<Change[]> {
   if (await accounts.isFit(facts, { name, password })) return [];
-  // The operator may have restricted the account to the members' network.
-  const hostsSql = `SELECT host AS host FROM mysql.user WHERE user = '${name}' AND host <> 'localhost'`;
-  const hosts = (await queryAsAdmin(facts, hostsSql)).map(({ host }) => columnText(host));
+  const hosts = await findOwnHosts(facts, name);
   const names = (hosts.length > 0 ? hosts : ["%"]).map((host) => `${name}@${quoteString(host)}`);
   const identified = names.map((account) => `${account} ${accounts.identify(password)}`).join(", ");
   // These statements succeed on a replica too, whatever it has of the account.
@@ -43,6 +41,17 @@ export async function makeAccount(
   const may = checks.copyRights.length > 0 ? "replicate and copy" : "replicate";
   const what = `${hosts.length > 0 ? "change" : "create"} the account ${names.join(", ")}, which may ${may}`;
   return [{ what, details: [], apply }];
+}
+
+/**
+ * Returns the host part of setup's account, if that exists. The operator may have restricted it to the members' network.
+ * Any other account with this name is the operator's.
+ */
+async function findOwnHosts(facts: ServerFacts, name: string): Promise<string[]> {
+  const sql = `SELECT host AS host FROM mysql.user
+    WHERE user = '${name}' AND host <> 'localhost' AND (host = '%' OR Repl_slave_priv = 'Y')`;
+  const hosts = (await queryAsAdmin(facts, sql)).map(({ host }) => columnText(host));
+  return hosts.includes("%") ? ["%"] : hosts;
 }
 
 export async function runLogged(facts: ServerFacts, statements: readonly string[]): Promise<void> {
