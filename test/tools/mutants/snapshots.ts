@@ -13,7 +13,7 @@ export const SNAPSHOT_FAULTS: readonly Fault[] = [
     id: "snapshot-ignores-sql",
     what: "a SET does not outdate a snapshot",
     file: PG_SNAPSHOT,
-    search: "if (this.isStale || !mayChangeState(code)) return;",
+    search: "if (this.isStale || !mayRequestChangeState(code)) return;",
     replace: "if (code !== null) return;",
     titles: "SET ROLE$",
     ...ON_POSTGRES,

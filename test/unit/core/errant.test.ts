@@ -65,7 +65,8 @@ test.each([
   live(cluster, 2_000);
   expect(cluster.state.durable.plan).toMatchObject({ member: "db2", step: { kind: "verifying" } });
   say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
-  live(cluster, 4_000);
+  // A repair of harmless statements first lets their script end.
+  live(cluster, 5_000);
   expect(cluster.state.durable.plan?.step).not.toEqual({ kind: "verifying", isRebuilt: false });
   expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
 });

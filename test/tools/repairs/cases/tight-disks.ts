@@ -142,7 +142,15 @@ const POSTGRES = ["postgres"] as const;
 // Spec: RECOVER-6
 export const CASES: Case[] = [
   { name: "disk/tight/primary-crashes", engines: POSTGRES, setup: SMALL_DISKS, inject: crashWithCommit },
-  { name: "disk/tight/replica-is-written", engines: ["mariadb", "mysql"], ...ON_PAIR, inject: writeOnReplica },
+  { name: "disk/tight/replica-is-written", engines: ["mariadb"], ...ON_PAIR, inject: writeOnReplica },
+  {
+    name: "disk/tight/replica-is-written",
+    engines: ["mysql"],
+    needs: { isPair: true },
+    // MySQL's clone needs an empty server to receive it, which takes about 200 MB.
+    setup: { beforeStart: (members, pristine) => mountDisks(members, { what: "data" }, pristine, 2 * DISK_MIB) },
+    inject: writeOnReplica,
+  },
   { name: "disk/tight/control-file-lost", engines: POSTGRES, ...ON_PAIR, inject: loseControlFile },
   {
     name: "disk/archive-fails",
