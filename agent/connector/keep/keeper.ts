@@ -44,6 +44,9 @@ export interface KeptEnds extends SessionEnds {
   onCutLater?: (reason: CutReason, why: string) => void;
 }
 
+/** Throws `CannotMove` once a request of the client has waited too long for the snapshot. */
+export type GiveWay = () => void;
+
 /** A failover needs more of a catalog than a switch does, because it cannot ask the sessions. */
 export type CatalogPurpose = "switch" | "failover";
 
@@ -111,16 +114,16 @@ export interface Keeper {
   readonly catalogKey: string | null;
   /**
    * Logs in on an extra connection, reads the catalog for all sessions with this key, and logs out. It may run
-   * concurrently with any other method.
+   * concurrently with any other method. Resolves with whether these sessions may have a connection limit.
    */
-  readCatalog: (server: Channel, purpose: CatalogPurpose) => Promise<void>;
+  readCatalog: (server: Channel, purpose: CatalogPurpose) => Promise<{ hasLimit: boolean }>;
   /** Queries the idle session for its state. If the session can move, this also logs out of the server. */
   save: (server: Channel) => Promise<SaveResult>;
   /**
    * Reads the state of the idle session, which then continues unchanged. The catalog must have been read for a failover.
-   * Resolves with the bytes that must be sent to the client. Spec: KEEP-8
+   * It calls `giveWay` before each round trip that it can do without. Spec: KEEP-8, KEEP-9
    */
-  takeSnapshot: (server: Channel) => Promise<Buffer>;
+  takeSnapshot: (server: Channel, giveWay: GiveWay) => Promise<SaveResult>;
   /** Whether the client would not notice a snapshot now, provided that the session is idle. */
   readonly mayTakeSnapshot: boolean;
   /**
@@ -153,8 +156,8 @@ export interface Keeper {
 
 export interface SaveResult {
   /**
-   * Why the session cannot move, in which case it continues unchanged on its server. It is null if the session was
-   * saved.
+   * Why the session cannot move, in which case it continues unchanged on its server. It is null if its state was
+   * read.
    */
   stayReason: CutReason | null;
   /** Messages for the client that the server sent during the save. */

@@ -1,9 +1,10 @@
 /** The extra state of a client connection under `keep_sessions`: its keeper and the progress of its move. */
+import { once } from "node:events";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
 import { Channel, ChannelClosed, type Link } from "./channel.ts";
-import { ServerUnavailable } from "./errors.ts";
+import { CannotMove, ServerUnavailable } from "./errors.ts";
 import type { CatalogOutcome, CatalogPurpose, Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./login-limits.ts";
@@ -20,6 +21,10 @@ const EXCHANGE_TIMEOUT_MS = 10_000;
  * session whose server may only have paused.
  */
 const BACKGROUND_TIMEOUT_MS = 120_000;
+
+/** A snapshot sends no further query once a request has waited this long. It then has only to clean up. Spec: KEEP-9 */
+const MAX_REQUEST_WAIT_MS = 40;
+const LOGOUT_TIMEOUT_MS = 1_000;
 
 export type ExchangePurpose = "login" | "save" | "snapshot" | "restore" | "catalog";
 
@@ -53,13 +58,17 @@ export class KeptSession {
   wasEncrypted = false;
   /** When the session last had traffic. */
   lastTrafficMs = 0;
+  /** Since when a request has been waiting for the current snapshot, by `performance.now()`. */
+  requestedMs = Infinity;
   /** Bytes to send to the client when relaying resumes. */
   #pendingForClient: Buffer[] = [];
   #isCut = false;
+  readonly #now: () => number;
 
-  constructor(moves: Moves, ends: SessionEnds, nowMs: number) {
+  constructor(moves: Moves, ends: SessionEnds, now: () => number) {
     this.moves = moves;
-    this.snapshots = new SnapshotSchedule(nowMs);
+    this.#now = now;
+    this.snapshots = new SnapshotSchedule(now());
     this.keeper = moves.protocol.keeper({ ...ends, onCutLater: (reason, why) => moves.cutLater(reason, why) });
   }
 
@@ -75,7 +84,14 @@ export class KeptSession {
 
   /** Why the session would not survive a failover even if it were idle, or null if no reason is known. Spec: KEEP-8 */
   get failoverBlocker(): CutReason | null {
-    return this.blocker ?? this.keeper.snapshotBlocker;
+    return this.blocker ?? this.snapshotBlocker;
+  }
+
+  get snapshotBlocker(): CutReason | null {
+    const { keeper, moves } = this;
+    const blocker = keeper.snapshotBlocker;
+    if (blocker !== "not-saved" || keeper.mayTakeSnapshot) return blocker;
+    return moves.ownLogins.found.get(keeper.catalogKey) === "refusal" ? "no-login" : blocker;
   }
 
   /**
@@ -83,9 +99,10 @@ export class KeptSession {
    * released here. Rejects if the keeper does.
    */
   async run({ purpose, client, server }: KeeperExchange): Promise<"saved" | "continues"> {
-    if (client) this.passthroughReason = await this.keeper.login(client, server);
+    if (client)
+      this.passthroughReason = await this.moves.ownLogins.runClientLogin(() => this.keeper.login(client, server));
     else if (purpose === "restore") this.#pendingForClient.push(await this.keeper.restore(server));
-    else if (purpose === "snapshot") this.#pendingForClient.push(await this.keeper.takeSnapshot(server));
+    else if (purpose === "snapshot") await this.#takeSnapshot(server);
     else {
       const { stayReason, toClient } = await this.keeper.save(server).finally(() => this.moves.saves.release());
       this.#pendingForClient.push(toClient);
@@ -96,6 +113,17 @@ export class KeptSession {
     return "continues";
   }
 
+  async #takeSnapshot(server: Channel): Promise<void> {
+    this.requestedMs = Infinity;
+    const { stayReason, toClient } = await this.keeper.takeSnapshot(server, () => {
+      if (performance.now() - this.requestedMs > MAX_REQUEST_WAIT_MS) throw new CannotMove("not-saved");
+    });
+    this.#pendingForClient.push(toClient);
+    // Giving way is no failure: the snapshot may well succeed when the session is idle.
+    const hasGivenWay = performance.now() - this.requestedMs > MAX_REQUEST_WAIT_MS;
+    this.snapshots.recordAttempt(this.#now(), stayReason !== null && !hasGivenWay);
+  }
+
   /**
    * Reads the catalog over a new connection to the session's server, and then closes that connection. Never rejects.
    */
@@ -103,7 +131,7 @@ export class KeptSession {
     connection: Pick<KeeperExchangeOptions, "destination" | "server" | "mayPass">,
     { signal, purpose }: { signal: AbortSignal; purpose: CatalogPurpose },
   ): Promise<CatalogOutcome> {
-    const { moves, wasEncrypted } = this;
+    const [{ moves, wasEncrypted }, key] = [this, this.keeper.catalogKey];
     const exchange = new KeeperExchange({
       ...connection,
       purpose: "catalog",
@@ -119,12 +147,20 @@ export class KeptSession {
       if (error instanceof ChannelClosed || error instanceof ServerUnavailable) return "interrupted";
       const why = `the connector's own login or query was refused: ${error instanceof Error ? error.message : String(error)}`;
       moves.logFailure({ step: "catalog", member: connection.destination.target.member, why });
+      moves.ownLogins.found.set(key, "refusal");
       return "refused";
     };
-    const outcome = (await reading?.then(() => "read" as const, onFailure)) ?? "interrupted";
+    const onRead = ({ hasLimit }: { hasLimit: boolean }): CatalogOutcome => {
+      moves.ownLogins.found.set(key, hasLimit ? "limit" : "no-limit");
+      return "read";
+    };
+    const outcome = (await reading?.then(onRead, onFailure)) ?? "interrupted";
     signal.removeEventListener("abort", interrupt);
     exchange.end();
-    exchange.server.link.stream.destroySoon();
+    // The connection counts against the account's limit until the server has closed it.
+    const { stream } = exchange.server.link;
+    const closing = { signal: AbortSignal.any([signal, AbortSignal.timeout(LOGOUT_TIMEOUT_MS)]) };
+    if (!stream.closed) await once(stream.end().resume(), "close", closing).catch(() => stream.destroy());
     return outcome;
   }
 

@@ -54,7 +54,7 @@ export class SessionMover implements Mover {
     this.#controls = controls;
     this.#context = context;
     this.#moves = moves;
-    this.#kept = new KeptSession(moves, controls.ends, this.acceptedMs);
+    this.#kept = new KeptSession(moves, controls.ends, context.now);
     this.#locks = new RecentLocks(context.now);
   }
 
@@ -133,7 +133,7 @@ export class SessionMover implements Mover {
 
   /** Like `findBlocker`, for a failover that finds the session idle. Returns "kept" if no reason is known. Spec: KEEP-8 */
   predictFailover(isPasswordMissing: IsPasswordMissing): CutReason | "kept" {
-    return this.findBlocker(isPasswordMissing) ?? this.#kept.keeper.snapshotBlocker ?? "kept";
+    return this.findBlocker(isPasswordMissing) ?? this.#kept.snapshotBlocker ?? "kept";
   }
 
   get #destination(): Destination | null {
@@ -149,10 +149,13 @@ export class SessionMover implements Mover {
    * Reads the catalog on a separate connection, so that the client is not blocked. If this fails ahead of a switch, the
    * first save reads the catalog. Spec: KEEP-7
    */
-  async readCatalog(signal: AbortSignal, purpose: CatalogPurpose = "switch"): Promise<CatalogOutcome> {
-    const destination = this.#destination;
-    const lent = destination && this.catalogKey !== null && (await this.#controls.dialBeside(destination));
-    return lent ? this.#kept.readCatalog(lent, { signal, purpose }) : "interrupted";
+  readCatalog(signal: AbortSignal, purpose: CatalogPurpose = "switch"): Promise<CatalogOutcome> {
+    const read = async (): Promise<CatalogOutcome> => {
+      const destination = this.#destination;
+      const lent = destination && this.catalogKey !== null && (await this.#controls.dialBeside(destination));
+      return lent ? this.#kept.readCatalog(lent, { signal, purpose }) : "interrupted";
+    };
+    return purpose === "switch" ? read() : this.#moves.ownLogins.runOwnLogin(this.#kept.keeper.catalogKey, read);
   }
 
   get isSnapshotDue(): boolean {
@@ -174,9 +177,7 @@ export class SessionMover implements Mover {
 
   /** Reads the session's state, so that it can survive a failover. Spec: KEEP-8 */
   async takeSnapshot(): Promise<void> {
-    if (!this.isReadyForSnapshot) return;
-    this.#kept.snapshots.recordTaken(this.#context.now());
-    await this.#interrupt("snapshot", NOTHING);
+    if (this.isReadyForSnapshot) await this.#interrupt("snapshot", NOTHING);
   }
 
   /** Spec: TLS-2 */
@@ -253,6 +254,7 @@ export class SessionMover implements Mover {
   }
 
   onEarlyData(isFirst: boolean): void {
+    if (isFirst) this.#kept.requestedMs = performance.now();
     if (!this.isParked) return;
     if (isFirst && this.#controls.isHeld()) this.#holdParked();
     if (isFirst && this.#context.gate.isDraining) this.#controls.gated.pass.recordWaiting();

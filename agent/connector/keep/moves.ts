@@ -9,6 +9,7 @@ import type { ClientTls } from "./client-tls.ts";
 import { EndedSessions } from "./ended-sessions.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
 import { MoveCounts } from "./move-counts.ts";
+import { OwnLogins } from "./own-logins.ts";
 
 /** Failures are logged at most this often, because all sessions of a pool fail at once for the same reason. */
 const FAILURE_LOG_INTERVAL_MS = 1_000;
@@ -73,6 +74,7 @@ export class Moves {
   readonly keepsInFailover: boolean;
   readonly passwordFor: Keeping["passwordFor"];
   readonly saves = new SaveSlots(MAX_CONCURRENT_SAVES);
+  readonly ownLogins = new OwnLogins();
   /** The counts since the connector started. */
   readonly totals = new MoveCounts();
   /** The counts since the latest switch or failover began. */

@@ -10,8 +10,8 @@ import type { CatalogOutcome } from "./keeper.ts";
 const SWEEP_EVERY_MS = 500;
 /** Snapshots are taken one at a time, for at most this share of the time. Spec: KEEP-8 */
 const TIME_SHARE = 0.05;
-/** A large pool of idle sessions is covered sooner. Each needs that only once, and no client waits for it. */
-const FIRST_TIME_SHARE = 0.5;
+/** A large pool is covered sooner. Each of its sessions needs that only once. */
+const FIRST = { share: 0.5, afterMs: 10_000 };
 /** This much work may be done without a pause, so that a new pool is covered at once. */
 const BURST_MS = 2_000;
 const SLICE_MS = 2;
@@ -23,11 +23,17 @@ const CATALOG_PAUSE = { factor: 1_000, minMs: 60_000, maxMs: 3_600_000 };
 const SESSION_PAUSE = { firstMs: 1_000, maxMs: 120_000 };
 /** A session that has been idle for this long need not wait for the end of that pause. */
 const LONG_IDLE_MS = 10_000;
+/**
+ * After this many failures in a row, an idle session is left alone, and a busy one is tried rarely. Each attempt restarts
+ * the server's idle timeout, and may log an error. Spec: KEEP-9
+ */
+const GIVE_UP = { failures: 3, maxPauseMs: 3_600_000 };
 
 /** When one session's next snapshot may be taken. */
 export class SnapshotSchedule {
   #takenMs: number;
   #pauseMs = SESSION_PAUSE.firstMs;
+  #failures = 0;
 
   constructor(nowMs: number) {
     this.#takenMs = nowMs;
@@ -35,18 +41,20 @@ export class SnapshotSchedule {
 
   /** `mayRepeat` says that another snapshot may succeed even if the client has sent nothing since the last. */
   isDue(nowMs: number, { lastTrafficMs, mayRepeat }: { lastTrafficMs: number; mayRepeat: boolean }): boolean {
-    const hasPauseEnded = nowMs - this.#takenMs >= this.#pauseMs;
-    if (lastTrafficMs <= this.#takenMs) return hasPauseEnded && mayRepeat;
-    return hasPauseEnded || nowMs - lastTrafficMs >= LONG_IDLE_MS;
+    const [hasPauseEnded, hasGivenUp] = [nowMs - this.#takenMs >= this.#pauseMs, this.#failures >= GIVE_UP.failures];
+    if (lastTrafficMs <= this.#takenMs) return hasPauseEnded && mayRepeat && !hasGivenUp;
+    return hasPauseEnded || (nowMs - lastTrafficMs >= LONG_IDLE_MS && !hasGivenUp);
   }
 
   get isFirst(): boolean {
     return this.#pauseMs === SESSION_PAUSE.firstMs;
   }
 
-  recordTaken(nowMs: number): void {
+  recordAttempt(nowMs: number, hasFailed: boolean): void {
     this.#takenMs = nowMs;
-    this.#pauseMs = Math.min(SESSION_PAUSE.maxMs, 2 * this.#pauseMs);
+    this.#failures = hasFailed ? this.#failures + 1 : 0;
+    const maxMs = this.#failures >= GIVE_UP.failures ? GIVE_UP.maxPauseMs : SESSION_PAUSE.maxMs;
+    this.#pauseMs = Math.min(maxMs, 2 * this.#pauseMs);
   }
 }
 
@@ -69,7 +77,7 @@ export class Snapshots {
   readonly #timer: NodeJS.Timeout;
   readonly #closed = new AbortController();
   /** By key, the latest attempt to read each catalog. */
-  #catalogReads = new Map<string | null, { endedMs: number; tookMs: number; wasRefused: boolean }>();
+  #catalogReads = new Map<string | null, { endedMs: number; tookMs: number; refusals: number }>();
   /** When the work done so far will have been paid for by pauses. */
   #paidUntilMs = -Infinity;
   #sweep: Promise<void> | null = null;
@@ -110,7 +118,7 @@ export class Snapshots {
       sliceMs %= SLICE_MS;
       if (!isSnapshotDue || !(await this.#findGap(session))) continue;
       const beganMs = this.#now();
-      const share = session.isFirstSnapshot && session.idleMs >= LONG_IDLE_MS ? FIRST_TIME_SHARE : TIME_SHARE;
+      const share = session.isFirstSnapshot && beganMs - session.acceptedMs >= FIRST.afterMs ? FIRST.share : TIME_SHARE;
       await session.takeSnapshot();
       this.#charge(beganMs, share);
     }
@@ -123,14 +131,16 @@ export class Snapshots {
     this.#catalogReads = new Map([...this.#catalogReads].filter(([key]) => newest.has(key)));
     const { factor, minMs, maxMs } = CATALOG_PAUSE;
     for (const [key, session] of newest) {
-      const { endedMs = -Infinity, tookMs = 0, wasRefused = false } = this.#catalogReads.get(key) ?? {};
+      const { endedMs = -Infinity, tookMs = 0, refusals = 0 } = this.#catalogReads.get(key) ?? {};
       // A server may lock an account after a few wrong passwords, so a refused login is not repeated soon.
-      const pauseMs = wasRefused && session.acceptedMs < endedMs ? maxMs : Math.max(minMs, factor * tookMs);
+      const pauseMs =
+        refusals > 0 && session.acceptedMs < endedMs ? maxMs : Math.max(minMs * 2 ** refusals, factor * tookMs);
       if (!this.#hasBudget || this.#now() < endedMs + Math.min(maxMs, pauseMs)) continue;
       const sinceMs = this.#now();
       const outcome = await session.readCatalog(this.#closed.signal, "failover");
-      const read = { tookMs: this.#charge(sinceMs), wasRefused: outcome === "refused", endedMs: this.#now() };
-      this.#catalogReads.set(key, outcome === "read" ? read : { ...read, tookMs: 0 });
+      const read = { tookMs: this.#charge(sinceMs), refusals: 0, endedMs: this.#now() };
+      const failed = { ...read, tookMs: 0, refusals: refusals + Number(outcome === "refused") };
+      this.#catalogReads.set(key, outcome === "read" ? read : failed);
     }
   }
 

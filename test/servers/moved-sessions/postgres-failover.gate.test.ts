@@ -177,14 +177,7 @@ test.each<[string, Step[]]>([
 test("a snapshot waits only once for a locked table, however many statements use it", async () => {
   const countWaits = () => readFileSync(subject.server.logFile, "utf8").split("due to lock timeout").length;
   const statements = Array.from({ length: 100 }, (_, index) => ({ parse: "table own.t", as: `p${index}` }));
-  const history = [
-    { ...send(...statements), before: TABLE, other: "begin; lock own.t" },
-    {
-      other: "commit",
-      before: "alter system set log_min_messages = error",
-      undo: "alter system reset log_min_messages",
-    },
-  ];
+  const history = [{ ...send(...statements), before: TABLE, other: "begin; lock own.t" }, { other: "commit" }];
   const before = countWaits();
   expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
   // Each of the rig's two sweeps may attempt a snapshot.

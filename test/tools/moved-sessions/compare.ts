@@ -1,4 +1,5 @@
 /** Runs a history directly on the server, and again through the connector with moves between its steps. Spec: KEEP-1, KEEP-3 */
+import { readFileSync, statSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
 import { seededRandom } from "../../sim/simulator/random.ts";
 import { type Disturbance, DISTURBANCES } from "./disturbances.ts";
@@ -13,8 +14,12 @@ export type Verdict<Step = unknown> = { moves: number } & (
   | { kind: "different"; step: Step; expected: Answer; got: Answer }
 );
 
-export function historyOf<Step>(subject: Subject<Step>, seed: number): Step[] {
-  return subject.generate(seededRandom(seed));
+/** A snapshot that meets a lock makes PostgreSQL log one error. */
+const MAX_MORE_LOGGED = 8;
+
+export function historyOf<Step>(subject: Subject<Step>, seed: number, { isHarmless }: Disturbance): Step[] {
+  const random = seededRandom(seed);
+  return isHarmless && seed % 2 === 0 ? subject.generateWorkload(random) : subject.generate(random);
 }
 
 export async function compare<Step>(
@@ -23,7 +28,27 @@ export async function compare<Step>(
   disturbance = DISTURBANCES.switch,
 ): Promise<Verdict<Step>> {
   const steps = [...history, ...subject.probes(history)];
+  const { logFile } = subject.server;
+  const before = statSync(logFile).size;
   const answers = await directAnswers(subject, history, steps);
+  const between = statSync(logFile).size;
+  const verdict = await compareWith(subject, { history, steps, answers }, disturbance);
+  const [step] = history;
+  if (!disturbance.isHarmless || verdict.kind !== "same" || step === undefined) return verdict;
+  const log = readFileSync(logFile);
+  const listErrors = (from: number, to?: number): string[] =>
+    log.toString("latin1", from, to).match(/(?:ERROR|FATAL|WARNING)\b.*/gi) ?? [];
+  const [direct, through] = [listErrors(before, between), listErrors(between)];
+  if (through.length <= direct.length + MAX_MORE_LOGGED) return verdict;
+  const got = { value: `${through.length} errors are logged, such as ${through[Math.floor(through.length / 2)]}` };
+  return { kind: "different", step, expected: { value: `${direct.length} errors are logged` }, got, moves: 0 };
+}
+
+async function compareWith<Step>(
+  subject: Subject<Step>,
+  { history, steps, answers }: { history: Step[]; steps: Step[]; answers: Answer[] },
+  disturbance: Disturbance,
+): Promise<Verdict<Step>> {
   const { rig } = subject;
   const run = await subject.open(rig.port, history);
   let verdict: Verdict<Step> = { kind: "same", moves: 0 };
@@ -36,6 +61,7 @@ export async function compare<Step>(
       const isProbe = index >= history.length;
       if (!expected || ("lost" in expected && "lost" in got)) break;
       if (!isDeepStrictEqual(expected, got)) {
+        if (disturbance.isHarmless) return { kind: "different", step, expected, got, moves };
         if ("lost" in got && rig.cuts > cuts) return { kind: "cut", reason: "lost at a later statement", moves };
         if (!("error" in got) || !subject.isListed(step, got.error))
           return { kind: "different", step, expected, got, moves };
@@ -101,10 +127,10 @@ export function differenceText<Step>(subject: Subject<Step>, { history, verdict 
   while (common < expected.length && expected[common] === got[common]) common += 1;
   const excerpt = (text: string): string => text.slice(Math.max(0, common - 80), common + 160);
   return [
-    ...history.map((step) => `  ${subject.show(step)}`),
+    ...history.map((step) => `  ${subject.show(step).slice(0, 500)}`),
     `  differs in:    ${subject.show(verdict.step).slice(0, 240)}`,
-    `  without moves: ${excerpt(expected)}`,
-    `  with moves:    ${excerpt(got)}`,
+    `  directly:      ${excerpt(expected)}`,
+    `  by connector:  ${excerpt(got)}`,
     `  as data:       ${JSON.stringify(history)}`,
   ].join("\n");
 }
@@ -151,7 +177,7 @@ export async function sample(
 ): Promise<{ tally: Tally; differences: string[] }> {
   const [tally, differences] = [new Tally(), [] as string[]];
   for (let seed = 1; seed <= seeds; seed += 1) {
-    const history = historyOf(subject, seed);
+    const history = historyOf(subject, seed, disturbance);
     const verdict = await compare(subject, history, disturbance);
     tally.add(verdict);
     if (verdict.kind !== "different") continue;

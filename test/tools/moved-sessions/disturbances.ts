@@ -3,6 +3,8 @@ import { createHash } from "node:crypto";
 import type { Move, Rig } from "./rig.ts";
 
 export interface Disturbance {
+  /** Nothing fails, so the session must not be cut, and the server must log hardly any more errors. Spec: KEEP-9 */
+  isHarmless?: true;
   afterLogin?: (rig: Rig) => Promise<void>;
   /** Called when the session is outside a transaction. Resolves with null if it has left the session on its server. */
   afterStep: (rig: Rig, at: { step: unknown; isFirst: boolean; isLast: boolean }) => Promise<Move | null>;
@@ -34,7 +36,10 @@ export const ONE_FAILOVER: Disturbance = {
   },
 };
 
-/** For a written history: a snapshot follows each step, and the session stays on its server. */
-export const ONLY_SNAPSHOTS: Disturbance = { afterStep: (rig) => rig.takeSnapshots().then(() => null) };
+/** A snapshot follows each step, and the session stays on its server. */
+export const ONLY_SNAPSHOTS: Disturbance = {
+  isHarmless: true,
+  afterStep: (rig) => rig.takeSnapshots().then(() => null),
+};
 
-export const DISTURBANCES = { switch: SWITCHES, failover: FAILOVERS };
+export const DISTURBANCES = { switch: SWITCHES, failover: FAILOVERS, snapshots: ONLY_SNAPSHOTS };

@@ -22,6 +22,8 @@ export interface Subject<Step = unknown> {
   rig: Rig;
   /** Any sublist of a history must be one too, although its steps may fail. */
   generate(random: Random): Step[];
+  /** Like `generate`, but with what may make a snapshot slow or fail. */
+  generateWorkload(random: Random): Step[];
   /** They read everything that the session can read. None depends on the success of another, and there is no move between them. */
   probes(history: Step[]): Step[];
   open(port: number, history: Step[]): Promise<Run<Step>>;

@@ -12,7 +12,11 @@ const ABOUT = `Generates histories of a session, and runs each twice on a real s
 that moves the session between its steps. Then it compares everything that the session can read.
 
 In a switch the session is saved first. In a failover it loses its server's connection without warning, and continues
-from its last snapshot. The same server then plays the new primary.`;
+from its last snapshot. The same server then plays the new primary.
+
+With \`--by snapshots\` nothing fails, and a snapshot follows each step. Every other history then has locks of others,
+procedures, hundreds of statements, a connection limit or an idle timeout. A cut counts as a difference, and so do
+more than a few additional errors in the server's log.`;
 
 const HELP = `
 What becomes of a history:
@@ -35,7 +39,7 @@ function whole(text: string): number {
 const flags = new Command("npm run -s histories --")
   .description(ABOUT)
   .addOption(new Option("--engine <name...>", "only these engines").choices(Object.keys(SUBJECTS)))
-  .addOption(new Option("--by <event...>", "only these ways to move a session").choices(Object.keys(DISTURBANCES)))
+  .addOption(new Option("--by <event...>", "only these events between the steps").choices(Object.keys(DISTURBANCES)))
   .option("--seed <n>", "the first history", whole, 1)
   .option("--runs <n>", "how many histories on each engine, for each way", whole, 200)
   .option("--shrink <n>", "how many differences to shrink and print; the others are counted", whole, 10)
@@ -48,11 +52,11 @@ const say = (text: string) => void process.stdout.write(`${text}\n`);
 
 /** Whether nothing differs. */
 async function runOn(engine: string, subject: Subject, disturbance: Disturbance): Promise<boolean> {
-  const tally = new Tally();
+  const [tally, { snapshots }] = [new Tally(), subject.rig];
   const progress = setInterval(() => say(`${engine} so far: ${tally.text}`), PROGRESS_MS);
   try {
     for (let seed = flags.seed; seed < flags.seed + flags.runs; seed += 1) {
-      const history = historyOf(subject, seed);
+      const history = historyOf(subject, seed, disturbance);
       const verdict = await compare(subject, history, disturbance).catch((cause: unknown) => {
         throw new Error(`${engine}, seed ${seed}: ${String(cause)}`, { cause });
       });
@@ -64,7 +68,7 @@ async function runOn(engine: string, subject: Subject, disturbance: Disturbance)
     }
   } finally {
     clearInterval(progress);
-    say([`${engine}: ${tally.text}`, ...tally.reasons].join("\n  "));
+    say([`${engine}: ${tally.text}, ${subject.rig.snapshots - snapshots} snapshots`, ...tally.reasons].join("\n  "));
   }
   return tally.counts.different === 0;
 }

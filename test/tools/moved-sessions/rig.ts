@@ -42,8 +42,12 @@ export async function startServer(
   const [member] = software.members;
   if (database.engine === "postgres") {
     rmSync(join(member.dataDirectory, "standby.signal"));
-    appendFileSync(join(member.dataDirectory, "postgresql.conf"), "fsync = off\n");
-  } else appendFileSync(optionFilePath(member), "read-only = 0\nsync-binlog = 0\ninnodb-flush-log-at-trx-commit = 0\n");
+    appendFileSync(join(member.dataDirectory, "postgresql.conf"), "fsync = off\nmax_connections = 520\n");
+  } else
+    appendFileSync(
+      optionFilePath(member),
+      "read-only = 0\nmax-connections = 520\nsync-binlog = 0\ninnodb-flush-log-at-trx-commit = 0\n",
+    );
   prepare(member);
   await database.launch(member, software);
   return member;
@@ -68,7 +72,11 @@ export class Rig {
   /** The warnings of the connector, as JSON. */
   readonly warnings: string[] = [];
   port = 0;
-  readonly #server: RealMember;
+  /** How many snapshots have succeeded. */
+  snapshots = 0;
+  /** Called when a snapshot begins. */
+  onSnapshot = (): void => {};
+  readonly #options: RigOptions;
   readonly #events = new EventEmitter();
   readonly #keepers = new Set<Keeper>();
   #epoch = 1;
@@ -76,7 +84,8 @@ export class Rig {
   #skewMs = 0;
   #staysFor: string | null = null;
 
-  private constructor({ database, server, passwords, keys, identity }: RigOptions) {
+  private constructor(options: RigOptions) {
+    const { database, server, passwords, keys, identity } = (this.#options = options);
     const protocol = database.engine === "postgres" ? "postgres" : "mysql";
     const file = join(mkdtempSync(`${server.socketDirectory}-connector-`), "passwords");
     if (passwords) writeFileSync(file, `${passwords.join("\n")}\n`, { mode: 0o600 });
@@ -87,7 +96,6 @@ export class Rig {
     if (!keeping) throw new Error("the rig needs keep_sessions");
     const { keeper } = keeping.protocol;
     keeping.protocol.keeper = (...ends) => this.#watched(keeper(...ends));
-    this.#server = server;
     this.connector = new Connector({
       dataservice: "alpha",
       listenHost: "127.0.0.1",
@@ -107,6 +115,11 @@ export class Rig {
     ({ port: rig.port } = await rig.connector.start());
     rig.#route({ hold: false });
     return rig;
+  }
+
+  /** Starts a second connector like this one. */
+  startAnother(): Promise<Rig> {
+    return Rig.start(this.#options);
   }
 
   /** Moves the sessions, which must be idle. Of several, the result tells of one that has not moved. */
@@ -195,7 +208,8 @@ export class Rig {
   }
 
   #route(fields: { hold: boolean; switchTo?: string; inherits?: number; heardMsAgo?: number }): void {
-    const target = { member: this.#member(this.#epoch), host: this.#server.host, port: this.#server.port };
+    const { host, port } = this.#options.server;
+    const target = { member: this.#member(this.#epoch), host, port };
     const route = { service: "read-write", epoch: this.#epoch, target, validMs: DAY_MS, ...fields } as const;
     this.connector.setRoute(route, performance.now() + this.#skewMs);
   }
@@ -229,6 +243,13 @@ export class Rig {
       const saved = await save(...given).finally(this.#changed);
       this.#staysFor ??= saved.stayReason;
       return saved;
+    };
+    const takeSnapshot = keeper.takeSnapshot.bind(keeper);
+    keeper.takeSnapshot = async (...given) => {
+      this.onSnapshot();
+      const taken = await takeSnapshot(...given);
+      if (taken.stayReason === null) this.snapshots += 1;
+      return taken;
     };
     keeper.restore = (...given) => restore(...given).finally(this.#changed);
     return keeper;

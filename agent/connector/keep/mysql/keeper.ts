@@ -7,6 +7,8 @@ import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
 import { SERVER_LEFT } from "../../session.ts";
 import type { Channel } from "../channel.ts";
 import {
+  type CatalogPurpose,
+  type GiveWay,
   type SessionAccount,
   RECONNECT_HINT,
   type Keeper,
@@ -192,11 +194,18 @@ class MysqlKeeper implements Keeper {
     return blocker ?? (this.#snapshot ? this.#snapshot.findBlocker(session.activity, code) : "not-saved");
   }
 
-  async readCatalog(channel: Channel): Promise<void> {
-    if (!this.#session) return;
-    const { server } = await this.#logInAgain(channel, this.#session);
-    this.#shared.latestCode.set(this.catalogKey, await this.#shared.states.readCatalog(server, this.#session.dialect));
+  async readCatalog(channel: Channel, purpose: CatalogPurpose): Promise<{ hasLimit: boolean }> {
+    const [session, { states, latestCode }] = [this.#session, this.#shared];
+    if (!session) throw new Error("no session has logged in");
+    const { server } = await this.#logInAgain(channel, session);
+    const { code, hasLimit } = await states.readCatalog(server, session.dialect, purpose);
     await channel.write(buildPacket(0, Buffer.of(COM.quit)));
+    if (code === null) {
+      latestCode.delete(this.catalogKey);
+      throw new Error("the account has an hourly quota, which snapshots would use up");
+    }
+    if (purpose === "failover") latestCode.set(this.catalogKey, code);
+    return { hasLimit };
   }
 
   async save(server: Channel): Promise<SaveResult> {
@@ -208,11 +217,12 @@ class MysqlKeeper implements Keeper {
     return { stayReason: null, toClient: NOTHING };
   }
 
-  async takeSnapshot(server: Channel): Promise<Buffer> {
+  async takeSnapshot(server: Channel, giveWay: GiveWay): Promise<SaveResult> {
     const [session, code] = [this.#session, this.#shared.latestCode.get(this.catalogKey)];
-    if (!session || !code) return NOTHING;
-    this.#setSnapshot(session, await this.#shared.states.takeSnapshot(new PacketStream(server), session, code));
-    return NOTHING;
+    if (!session || !code) throw new Error("no catalog was read");
+    const state = await this.#shared.states.takeSnapshot(new PacketStream(server), session, { code, giveWay });
+    this.#setSnapshot(session, state);
+    return { stayReason: this.#snapshotFailure, toClient: NOTHING };
   }
 
   #setSnapshot({ activity }: TrackedMysqlSession, state: MysqlSessionState | CutReason): void {

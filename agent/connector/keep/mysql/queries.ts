@@ -12,6 +12,7 @@ import {
 } from "./packets.ts";
 import { Tally } from "./tally.ts";
 import { CannotMove } from "../errors.ts";
+import type { GiveWay } from "../keeper.ts";
 
 /** The only user variable that the connector sets for itself. */
 export const OWN_VARIABLE = "interrex_keep_sessions";
@@ -32,6 +33,8 @@ export interface MysqlQueryResult {
 
 export class MysqlQueries {
   readonly dialect: ProtocolDialect;
+  /** Set while a snapshot could end before the next query. */
+  giveWay: GiveWay | null = null;
   readonly #server: PacketStream;
   readonly #session: { readonly tally: Tally };
   #bytesLeft = MAX_STATE_BYTES;
@@ -60,6 +63,7 @@ export class MysqlQueries {
     const commands = requests.map((request) =>
       typeof request === "string" ? buildComQuery(this.dialect, Buffer.from(request)) : request,
     );
+    this.giveWay?.();
     await this.#send(commands);
     const results: MysqlQueryResult[] = [];
     for (const [index, command] of commands.entries()) {

@@ -90,14 +90,18 @@ export class SessionHistory {
     if (effects.createsTable) this.tally.tables += 1;
   }
 
-  #recordDiagnostics({ effects, text }: SqlRequest, { error, warnings, affectedRows, rows }: ResponseTracker): void {
+  #recordDiagnostics({ effects, text }: SqlRequest, outcome: ResponseTracker): void {
+    const { error, warnings, affectedRows, rows, results } = outcome;
     const fragile = this.#fragile;
     // SHOW keeps the warnings, and so does any statement without a table on MariaDB.
     const keepsWarnings =
       fragile.warnings && (this.#isMariadb ? !USES_TABLE.test(text) : /\b(?:show|get)\b/i.test(text));
     fragile.warnings = error !== null || warnings > 0 || keepsWarnings;
     fragile.rowCount = affectedRows > 1;
-    if (rows !== null) fragile.foundRows = rows > MAX_FOUND_ROWS_FOR_SNAPSHOT || effects.countsRows;
+    const isLarge = (rows ?? 0) > MAX_FOUND_ROWS_FOR_SNAPSHOT || effects.countsRows;
+    // Only the rows of a single SELECT show what FOUND_ROWS() is now.
+    const isKnown = rows !== null && results === 1 && effects.maySelect && effects.plainCommand !== "show";
+    fragile.foundRows = isLarge || (!isKnown && (fragile.foundRows || effects.maySelect));
   }
 
   /**

@@ -18,6 +18,8 @@ export interface SqlEffects {
   traces: boolean;
   /** The text has SQL_CALC_FOUND_ROWS, which leaves a number for FOUND_ROWS(). */
   countsRows: boolean;
+  /** The text may run a SELECT whose rows the client does not get, and whose number it leaves for FOUND_ROWS(). */
+  maySelect: boolean;
   /** The text may contain FLUSH, which can take a global lock or clear the session's counters. */
   flushes: boolean;
   /**
@@ -85,6 +87,7 @@ export function findEffects(text: string, isAligned: boolean): SqlEffects {
     seeds: SEED.test(sets),
     traces: /profiling|optimizer_trace/i.test(sets),
     countsRows: has("sql_calc_found_rows"),
+    maySelect: /select|call|execute/i.test(text),
     flushes: has("flush"),
     isDynamic: has("execute") || (has("end") && text.includes(";")),
     blocker: findBlocker(text),

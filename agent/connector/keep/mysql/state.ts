@@ -28,6 +28,7 @@ import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./sql-effects.ts";
 import { queryUserVariables, listUserVariables, unlistedVariablesError } from "./user-variables.ts";
 import { NEUTRAL_SETTINGS, restoreSystemVariables, VariableReader } from "./variables.ts";
 import { CannotMove } from "../errors.ts";
+import type { CatalogPurpose, GiveWay } from "../keeper.ts";
 
 const AUTOCOMMIT = 0x02;
 const OVERRIDDEN_SETTINGS = Object.keys(NEUTRAL_SETTINGS);
@@ -70,13 +71,24 @@ export class MysqlStateTransfer {
   readonly #variables = new VariableReader();
   readonly catalogs = new MysqlCatalogs();
 
-  /** Uses a session without a client to fill the caches that all saves of its account share. */
-  async readCatalog(server: PacketStream, dialect: ProtocolDialect): Promise<StoredCode> {
+  /**
+   * Uses a session without a client to fill the caches that all saves of its account share. `code` is null if no
+   * snapshot may be taken, because the account has an hourly quota. Spec: KEEP-9
+   */
+  async readCatalog(
+    server: PacketStream,
+    dialect: ProtocolDialect,
+    purpose: CatalogPurpose,
+  ): Promise<{ code: StoredCode | null; hasLimit: boolean }> {
     const queries = new MysqlQueries(server, dialect);
-    const [, identityResult] = await queries.query("SET", [SET_NEUTRAL_SQL, `SELECT ${IDENTITY}`]);
-    const code = await this.catalogs.get(queries, identityResult?.rows[0] ?? []);
+    const [account] = await queries.tryQuery(["SHOW CREATE USER CURRENT_USER()"]);
+    if (purpose === "failover" && /\bMAX_(?:QUERIES|CONNECTIONS)_PER_HOUR [1-9]/.test(account?.rows[0]?.[0] ?? ""))
+      return { code: null, hasLimit: true };
+    const [, result] = await queries.query("SET", [SET_NEUTRAL_SQL, `SELECT @@max_user_connections, ${IDENTITY}`]);
+    const [limit, ...identity] = result?.rows[0] ?? [];
+    const code = await this.catalogs.get(queries, identity);
     await this.#variables.read(queries);
-    return code;
+    return { code, hasLimit: limit !== "0" };
   }
 
   /**
@@ -116,16 +128,18 @@ export class MysqlStateTransfer {
   async takeSnapshot(
     server: PacketStream,
     { dialect, activity }: SessionContext,
-    code: StoredCode,
+    { code, giveWay }: { code: StoredCode; giveWay: GiveWay },
   ): Promise<MysqlSessionState | CutReason> {
     const queries = new MysqlQueries(server, dialect, activity.history);
     const original = await queryOriginalValues(queries);
+    queries.giveWay = giveWay;
     const state = await queryIdentityAndCounters(queries, activity)
       .then<MysqlSessionState | CutReason>(
         ({ identity, counters }) =>
           counters.blocker ?? this.#read(queries, activity, { original, identity, counters, code, isLeaving: false }),
       )
       .catch((error: unknown) => (error instanceof CannotMove ? error.reason : "failed"));
+    queries.giveWay = null;
     for (const loss of await undoQueries(queries, original)) activity.history.losses.add(loss, code);
     return state;
   }

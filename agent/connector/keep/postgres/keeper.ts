@@ -7,6 +7,7 @@ import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
   type CatalogPurpose,
+  type GiveWay,
   type SessionAccount,
   RECONNECT_HINT,
   type Keeper,
@@ -156,10 +157,11 @@ class PostgresKeeper implements Keeper {
   }
 
   get mayTakeSnapshot(): boolean {
-    return this.#shared.states.hasCatalogForSnapshots(this.#context.database);
+    return !this.#activity.traces.mayListen && this.#shared.states.hasCatalogForSnapshots(this.#context.database);
   }
 
   get snapshotBlocker(): CutReason | null {
+    if (this.#activity.traces.mayListen) return "listen";
     return this.#snapshotFailure ?? this.#shared.states.findSnapshotBlocker(this.#context);
   }
 
@@ -168,11 +170,12 @@ class PostgresKeeper implements Keeper {
     return { user, database, activity: this.#activity, snapshot: this.#snapshot };
   }
 
-  async readCatalog(server: Channel, purpose: CatalogPurpose): Promise<void> {
-    if (!this.#admitted) return;
+  async readCatalog(server: Channel, purpose: CatalogPurpose): Promise<{ hasLimit: boolean }> {
+    if (!this.#admitted) throw new Error("no session has logged in");
     await this.#admitted.logInAgain(server);
-    await this.#shared.states.readCatalog(server, this.#admitted.startup.database, purpose);
+    const found = await this.#shared.states.readCatalog(server, this.#admitted.startup.database, purpose);
     await server.write(message("X"));
+    return found;
   }
 
   async save(server: Channel): Promise<SaveResult> {
@@ -186,10 +189,10 @@ class PostgresKeeper implements Keeper {
     return { stayReason: null, toClient };
   }
 
-  async takeSnapshot(server: Channel): Promise<Buffer> {
-    const { state, asyncMessages } = await this.#shared.states.takeSnapshot(server, this.#context);
+  async takeSnapshot(server: Channel, giveWay: GiveWay): Promise<SaveResult> {
+    const { state, asyncMessages } = await this.#shared.states.takeSnapshot(server, this.#context, giveWay);
     this.#setSnapshot(state);
-    return encodeMessages(asyncMessages);
+    return { stayReason: this.#snapshotFailure, toClient: encodeMessages(asyncMessages) };
   }
 
   #setSnapshot(state: PostgresSessionState | CutReason): void {

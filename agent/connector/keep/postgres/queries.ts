@@ -4,6 +4,7 @@ import type { Channel } from "../channel.ts";
 import { errorResponseToError } from "./login.ts";
 import { HEADER_BYTES, parseErrorResponse, int16, int32, message, type Message, readMessage } from "./messages.ts";
 import { CannotMove } from "../errors.ts";
+import type { GiveWay } from "../keeper.ts";
 
 /** The limit for the texts of all prepared statements and the values of all settings together. */
 const MAX_STATE_BYTES = 8_388_608;
@@ -13,8 +14,12 @@ export const OWN_STATEMENT_NAME = "interrex_keep_sessions";
 export const CLOSE_OWN_STATEMENT = message("C", `S${OWN_STATEMENT_NAME}\0`);
 const SYNC = message("S");
 /** It returns no row, and lasts until the end of its batch. */
-const LIMIT_LOCK_WAITS_SQL = "SELECT WHERE pg_catalog.set_config('lock_timeout', '50ms', true) IS NULL";
+const LIMIT_LOCK_WAITS_SQL = "SELECT WHERE pg_catalog.set_config('lock_timeout', '5ms', true) IS NULL";
 const LOCK_NOT_AVAILABLE = "55P03";
+/** A snapshot can give way to its client after this many batches. */
+const BATCHES_PER_ROUND = 16;
+/** The server logs each error, as of a statement that a migration has outdated. Spec: KEEP-9 */
+const MAX_SNAPSHOT_ERRORS = 2;
 const BINARY = Buffer.concat([int16(1), int16(1)]);
 
 /** The server's response to the messages up to one Sync. */
@@ -39,7 +44,9 @@ export class PostgresQueries {
   readonly #server: Channel;
   readonly #maxBytes: number;
   #bytesLeft: number;
-  #avoidsLocks = false;
+  /** Set for a snapshot. */
+  #giveWay: GiveWay | null = null;
+  #errors = 0;
 
   constructor(server: Channel, maxBytes = MAX_STATE_BYTES, asyncMessages: Message[] = []) {
     this.#server = server;
@@ -56,12 +63,12 @@ export class PostgresQueries {
   }
 
   /**
-   * Returns an instance whose batches fail instead of waiting for a lock. Otherwise a migration that locks one table
-   * would block a client that has merely prepared a statement on it.
+   * Returns an instance for a snapshot. Its batches fail instead of waiting for a lock, because a migration that locks
+   * one table would block a client that has merely prepared a statement on it.
    */
-  withoutLockWaits(): PostgresQueries {
+  forSnapshot(giveWay: GiveWay): PostgresQueries {
     const queries = this.withLimit(this.#maxBytes);
-    queries.#avoidsLocks = true;
+    queries.#giveWay = giveWay;
     return queries;
   }
 
@@ -71,9 +78,11 @@ export class PostgresQueries {
    */
   async runBatches(...batches: Buffer[][]): Promise<BatchResult[]> {
     const results: BatchResult[] = [];
-    if (!this.#avoidsLocks) await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
+    if (!this.#giveWay) await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
     while (results.length < batches.length) {
-      const read = this.#avoidsLocks ? this.#runUntilError(batches.slice(results.length)) : this.#readUntilReady();
+      this.#giveWay?.();
+      const round = batches.slice(results.length, results.length + BATCHES_PER_ROUND);
+      const read = this.#giveWay ? this.#runUntilError(round) : this.#readUntilReady();
       for (const result of await read) results.push(result);
     }
     if (this.#bytesLeft < 0) throw new CannotMove("too-large");
@@ -93,6 +102,7 @@ export class PostgresQueries {
     const isFatal = error && (results.length === 0 || parseErrorResponse(error).sqlState === LOCK_NOT_AVAILABLE);
     if (isFatal) throw errorResponseToError(error);
     if (results.length === 0) throw new Error("the session was not idle");
+    if (error && ++this.#errors >= MAX_SNAPSHOT_ERRORS) throw new CannotMove("stale-statements");
     return results;
   }
 

@@ -11,7 +11,7 @@
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
-import type { CatalogPurpose, SessionAccount } from "../keeper.ts";
+import type { CatalogPurpose, GiveWay, SessionAccount } from "../keeper.ts";
 import type { PostgresActivity } from "./activity.ts";
 import { Catalog, PostgresCatalogs } from "./catalog.ts";
 import { type Message, readCString } from "./messages.ts";
@@ -50,6 +50,14 @@ const BLOCKERS_QUERY = statement(`
     SELECT FROM pg_catalog.pg_lock_status() WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())
   UNION ALL SELECT 'cursors' FROM pg_catalog.pg_cursor() WHERE is_holdable
   UNION ALL SELECT 'listen' FROM pg_catalog.pg_listening_channels()`);
+
+const HAS_LIMIT_QUERY = statement(`
+  SELECT FROM pg_catalog.pg_roles WHERE rolconnlimit >= 0
+  UNION ALL SELECT FROM pg_catalog.pg_database WHERE datconnlimit >= 0 AND datname = pg_catalog.current_database() LIMIT 1`);
+/** With such a short timeout, the server might end the session for the snapshot's own transaction. Spec: KEEP-9 */
+const IS_IMPATIENT_QUERY = statement(`
+  SELECT FROM pg_catalog.unnest(ARRAY['transaction_timeout', 'idle_in_transaction_session_timeout']) name
+  WHERE pg_catalog.current_setting(name, true) ~ '^[0-9]{1,3}ms$'`);
 
 /** Each connector has one instance. */
 export class PostgresStateTransfer {
@@ -103,8 +111,11 @@ export class PostgresStateTransfer {
     return this.#catalogs.failover.peek(database) !== undefined;
   }
 
-  async readCatalog(server: Channel, database: string, purpose: CatalogPurpose): Promise<void> {
-    await this.#catalogs[purpose].get(database, new PostgresQueries(server), performance.now());
+  async readCatalog(server: Channel, database: string, purpose: CatalogPurpose): Promise<{ hasLimit: boolean }> {
+    const queries = new PostgresQueries(server);
+    await this.#catalogs[purpose].get(database, queries, performance.now());
+    const [limits = []] = await queries.queryRows(HAS_LIMIT_QUERY);
+    return { hasLimit: limits.length > 0 };
   }
 
   /** Returns the session's state, after which the session cannot be used, or the reason why it must stay. */
@@ -123,15 +134,24 @@ export class PostgresStateTransfer {
    * Like `save`, but the session continues unchanged, also if a query fails. Rejects only if the session is broken.
    * Spec: KEEP-8
    */
-  async takeSnapshot(server: Channel, { database, user, activity }: SessionContext): Promise<ReadResult> {
+  async takeSnapshot(
+    server: Channel,
+    { database, user, activity }: SessionContext,
+    giveWay: GiveWay,
+  ): Promise<ReadResult> {
     const queries = new PostgresQueries(server);
     const asyncMessages: Message[] = [];
     const catalog = this.#catalogs.failover.peek(database) ?? new Catalog();
-    const state = await this.#read(queries.withoutLockWaits(), activity, {
-      collectAsyncMessages: () => collectAsyncMessages(queries, activity, asyncMessages),
-      getCatalog: () => Promise.resolve(catalog),
-      getSettings: (names) => peekSettings(queries, names, user),
-    }).catch(async (error: unknown) => {
+    const read = async (): Promise<ReadResult["state"]> => {
+      const [timeouts = []] = await queries.queryRows(IS_IMPATIENT_QUERY);
+      if (timeouts.length > 0) return "not-supported";
+      return this.#read(queries.forSnapshot(giveWay), activity, {
+        collectAsyncMessages: () => collectAsyncMessages(queries, activity, asyncMessages),
+        getCatalog: () => Promise.resolve(catalog),
+        getSettings: (names) => peekSettings(queries, names, user),
+      });
+    };
+    const state = await read().catch(async (error: unknown) => {
       await queries.recover();
       return error instanceof CannotMove ? error.reason : "not-saved";
     });

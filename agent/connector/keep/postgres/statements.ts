@@ -18,7 +18,8 @@ import type { ParseConditions, SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
 
 export const STATEMENTS_QUERY = statement(`
-  SELECT name, statement, pg_catalog.array_to_string(parameter_types::pg_catalog.oid[], ' '), from_sql::pg_catalog.text
+  SELECT name, statement, pg_catalog.array_to_string(parameter_types::pg_catalog.oid[], ' '), from_sql::pg_catalog.text,
+    (SELECT pg_catalog.bool_or(typnotnull)::pg_catalog.text FROM pg_catalog.pg_type WHERE oid = ANY (parameter_types::pg_catalog.oid[]))
   FROM pg_catalog.pg_prepared_statement() WHERE name <> '${OWN_STATEMENT_NAME}' ORDER BY from_sql DESC`);
 
 interface PostgresPreparedStatement {
@@ -101,6 +102,9 @@ export async function checkStatements(
     ambiguous.size > 0 && listIdentifiers(text, history).some((word) => ambiguous.has(word));
   for (const [index, each] of all.entries()) each.description = described[index]?.description ?? "";
   const doubtful = named.filter(({ text }) => isAmbiguous(text));
+  // EXPLAIN passes NULL for each parameter, which a NOT NULL domain would refuse with an error in the server's log.
+  const refusesNull = new Set(rows.filter((row) => row[4] === "true").map(([name]) => name));
+  if (doubtful.some(({ name }) => refusesNull.has(name))) return "stale-statements";
   const plans = doubtful.length === 0 ? [] : await queries.runBatches(...doubtful.map(explain), [CLOSE_OWN_STATEMENT]);
   if (plans.some(isInvalid)) return "stale-statements";
   for (const [index, each] of doubtful.entries()) each.plan = formatPlan(plans[index]);

@@ -62,6 +62,8 @@ export class SessionTraces {
   wordsAtChange: WordFilter | null = null;
   changes = 0;
   isTooLarge = false;
+  /** A listener needs no snapshot, and operators look for its LISTEN in `pg_stat_activity`. Spec: KEEP-9 */
+  mayListen = false;
   /** Whether `client_encoding` and `server_encoding` are both UTF8. */
   isUnicode = true;
   hasStandardStrings = true;
@@ -97,6 +99,7 @@ export class SessionTraces {
   inspectSql(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): SettingMention[] {
     const code = isLater || !this.hasStandardStrings ? text : stripNonCode(text);
     this.words.add(code);
+    this.mayListen = this.mayListen ? !/\b(?:unlisten|discard)\b/i.test(code) : /^\s{0,64}listen\s/i.test(code);
     this.snapshot?.inspectSql(code, !hasParameters);
     if (leavesHiddenState(text)) this.effects.add("hidden");
     const mentions = findSettingMentions(text);

@@ -16,6 +16,12 @@ export type Step =
   | { command: "reset" | "ping" | "change user" | "single statements" | "use other" }
   /** In another session. */
   | { admin: string; undo?: string }
+  /** The same, before the session logs in. */
+  | { before: string; undo: string }
+  /** Steps with nothing between them. */
+  | { all: Step[] }
+  /** The session stays idle until the server ends it, or other sessions of its account come and go. */
+  | { meets: "idle timeout" | "connection limit" }
   /** In another session, and its answer counts. */
   | { observe: string }
   /** A query that would wait if the latest observation has failed. */
@@ -176,7 +182,7 @@ class Generator {
       { admin: `create user ${twin}; grant all on app.* to ${twin}`, undo: `drop user ${twin}` },
       { admin: "alter table app.t add column more int default 5", undo: "alter table app.t drop column more, force" },
       { admin: "alter database other character set latin2", undo: "alter database other character set latin1" },
-      { admin: "drop procedure app.spare", undo: "create procedure app.spare() select 1" },
+      { admin: "drop procedure app.spare", undo: "create definer = workload procedure app.spare() select 1" },
     ]);
   }
 }

@@ -3,8 +3,8 @@ import type { Client } from "./client.ts";
 import type { Kind } from "./kinds.ts";
 
 export const ROWS = "delete from app.t; insert into app.t values (1, 'a'), (2, 'b'), (3, 'c'); delete from app.ids";
-/** `plain` has no grant beyond its database, `listed` may list user variables, `boss` may do everything. */
-export const COMMON_ACCOUNTS = ["plain", "listed", "boss"];
+/** `plain` has no grant beyond its database, `listed` may list user variables, `boss` may do everything. `workload` may read and run the programs of its database. */
+export const COMMON_ACCOUNTS = ["plain", "listed", "boss", "workload"];
 /** Of a kind's programs: the `owner` can read their texts. The `caller` cannot, and the `guest` cannot list user variables either. */
 export const RELATIONS = ["owner", "caller", "guest"];
 
@@ -20,7 +20,6 @@ export async function createSchema(admin: Client, kinds: Kind[], isMariadb: bool
     // MyISAM counts from the largest number of the group, so DELETE starts it again.
     "create table ids (k int, id bigint auto_increment, primary key (k, id)) engine = myisam",
     "create table isolation (n int primary key, v int); insert into isolation values (1, 0), (2, 0)",
-    "create procedure spare() select 1",
     "create database other character set latin1",
     "create table other.t (n int primary key, s text) select 100 as n, 'other' as s",
     "create database secret; create table secret.t select 'secret' as s",
@@ -31,6 +30,8 @@ export async function createSchema(admin: Client, kinds: Kind[], isMariadb: bool
     // Only the accounts with programs see one.
     `revoke execute, alter routine, create routine on app.* from ${accounts.join()}`,
     "grant all on *.* to boss",
+    "grant execute on app.* to workload",
+    "create definer = workload procedure spare() select 1",
     ...kinds.flatMap(programsOf),
     ROWS,
   ];

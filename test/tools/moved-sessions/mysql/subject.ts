@@ -7,10 +7,12 @@ import type { Stage } from "../../../support/harness/stage.ts";
 import { until } from "../../../support/harness/until.ts";
 import type { Answer, Run, Subject } from "../history.ts";
 import { Rig, startServer } from "../rig.ts";
+import { outwaitIdleTimeout, useLastConnection } from "../server-limits.ts";
 import { Client, idOf, type Prepared } from "./client.ts";
 import { generate, mayBlock, probesOf, type Step, textOf } from "./generate.ts";
 import { kindsOf } from "./kinds.ts";
 import { accountsOf, createSchema, ROWS, variablesOf } from "./schema.ts";
+import { generateWorkload } from "./workloads.ts";
 
 const DONE: Answer = { value: "" };
 /** A privilege that was revoked while the session had it. */
@@ -34,15 +36,18 @@ export async function startMysqlSubject(stage: Stage, database: Database): Promi
     server,
     rig,
     generate: (random) => generate(catalogue, random),
+    generateWorkload: (random) => generateWorkload(random, isMariadb),
     probes: (history) => probesOf(catalogue, history),
     open: async (port, history) => {
       const [account = "plain"] = history.flatMap((step) =>
         typeof step === "object" && "account" in step ? [step.account] : [],
       );
-      const client = await Client.open({ host: server.host, port }, account);
+      for (const step of history) if (typeof step === "object" && "before" in step) await admin.must(step.before);
+      const logIn = () => Client.open({ host: server.host, port }, account);
+      const client = await logIn();
       // A new session of MariaDB has the FOUND_ROWS() of its thread's last one, and takes InnoDB's defaults when it first reads one.
       if (isMariadb) await client.must("select @@innodb_strict_mode");
-      return new MysqlRun({ client, admin, account, history, isMariadb });
+      return new MysqlRun({ client, admin, account, history, isMariadb, rig, logIn });
     },
     isListed: (_, error) => DENIED.has(error),
     show: (step) => (typeof step === "string" ? step : JSON.stringify(step)),
@@ -58,6 +63,8 @@ interface Course {
   account: string;
   history: Step[];
   isMariadb: boolean;
+  rig: Rig;
+  logIn: () => Promise<Client>;
 }
 
 class MysqlRun implements Run<Step> {
@@ -88,7 +95,12 @@ class MysqlRun implements Run<Step> {
     if (!isMariadb && /lib_(?:variables|assignments)/.test(JSON.stringify(step)) && !mayBlock(history))
       await admin.query("alter procedure app.spare comment ''");
     if (typeof step === "string") return client.query(step);
-    if ("account" in step) return DONE;
+    if ("account" in step || "before" in step) return DONE;
+    if ("meets" in step) return this.#meet(step.meets);
+    if ("all" in step) {
+      for (const each of step.all) await this.take(each);
+      return DONE;
+    }
     if ("admin" in step) return this.#administer(step);
     if ("command" in step) return this.#command(step.command);
     if ("unlessLocked" in step) return this.#isLocked ? DONE : client.query(step.unlessLocked);
@@ -115,6 +127,20 @@ class MysqlRun implements Run<Step> {
     else if (/^(?:$|\xfd)/.test(statement.types))
       client.send(0x18, Buffer.concat([idOf(statement), Buffer.from("\0\0long")]));
     return client.command(0x0e);
+  }
+
+  async #meet(limit: Extract<Step, { meets: string }>["meets"]): Promise<Answer> {
+    const { client, admin, account, rig, logIn } = this.#course;
+    if (limit === "connection limit")
+      return useLastConnection(rig, async () => {
+        const other = await logIn().catch(() => null);
+        await other?.end();
+        return other !== null;
+      });
+    await client.must("set wait_timeout = 1");
+    return outwaitIdleTimeout(rig, async () =>
+      (await admin.must("show processlist")).some((row) => row[1] === account),
+    );
   }
 
   #command(command: Extract<Step, { command: string }>["command"]): Promise<Answer> {
@@ -147,7 +173,10 @@ class MysqlRun implements Run<Step> {
         await admin.query("xa rollback 'x'");
         return (await admin.must("xa recover")).length === 0;
       });
+    // A shrunk history may have lost the step that releases the other session's lock.
+    for (const sql of ["unlock tables", isMariadb ? "backup stage end" : "unlock instance"]) await admin.query(sql);
     for (const sql of this.#undo) await admin.must(sql);
+    for (const step of history) if (typeof step === "object" && "before" in step) await admin.must(step.undo);
     if (/lib_\w+\.g/.test(text)) await admin.must(`delete from ${/lib_\w+\.g/.exec(text)?.[0]}`);
     if (isMariadb && /sequences|val\(|value for|numbered/.test(text)) await admin.must("alter sequence app.s restart");
     if (text.includes("other")) await admin.must("delete from other.t where n <> 100");

@@ -14,7 +14,11 @@ export interface Step {
   send?: Request[];
   /** Run by a superuser in another session. */
   other?: string;
-  /** The same, before the session logs in. Objects belong into the schema `own`, which is emptied afterwards. */
+  /** The same, and its answer counts. */
+  observe?: string;
+  /** The session stays idle until the server ends it, or other sessions of its account come and go. */
+  meets?: "idle timeout" | "connection limit";
+  /** Like `other`, before the session logs in. Objects belong into the schema `own`, which is emptied afterwards. */
   before?: string;
   /** The same, after the session has ended. */
   undo?: string;
@@ -43,12 +47,13 @@ export function quoted(text: string): string {
   return `'${text.replaceAll("'", "''")}'`;
 }
 
-export function show({ before, login, send, other }: Step): string {
+export function show({ before, login, send, other, observe, meets }: Step): string {
   const requests = send?.map((request) => (typeof request === "string" ? request : JSON.stringify(request)));
   const parts = [
     before && `[before the login: ${before}]`,
     login && `[login: ${JSON.stringify(login)}]`,
-    other && `[another session: ${other}]`,
+    (other ?? observe) && `[another session: ${other ?? observe}]`,
+    meets && `[${meets}]`,
     requests?.join(" | "),
   ];
   return parts.filter(Boolean).join(" ");

@@ -6,13 +6,15 @@ import { openSession } from "../../../support/harness/session.ts";
 import type { Stage } from "../../../support/harness/stage.ts";
 import type { Answer, Run, Subject } from "../history.ts";
 import { Rig, startServer } from "../rig.ts";
+import { outwaitIdleTimeout, useLastConnection } from "../server-limits.ts";
 import { WireClient } from "./client.ts";
 import { generate, probes } from "./generate.ts";
 import type { Variable } from "./settings.ts";
 import { show, type Step } from "./steps.ts";
+import { generateWorkload } from "./workloads.ts";
 
 /** An ANALYZE at a moment of its own would have statements parsed again. */
-const CONFIGURATION = "autovacuum = off\njit = off\nlog_min_messages = fatal\nsynchronous_commit = off\n";
+const CONFIGURATION = "autovacuum = off\njit = off\nlog_min_error_statement = panic\nsynchronous_commit = off\n";
 const VACUUM_EVERY = 100;
 
 const FIXTURES = `
@@ -34,6 +36,9 @@ const FIXTURES = `
 const VARIABLES = `select name, context, vartype, setting, min_val, max_val, enumvals from pg_settings
   where context in ('user', 'superuser') and name !~ '[.]' order by name`;
 
+/** The statistics are read once in a transaction, and the other session may have one open. */
+const SESSIONS = "select pg_stat_clear_snapshot(); select 'open' from pg_stat_activity where usename = 'app'";
+
 /** The other session's own settings, whatever a history makes the default. */
 const SUPERUSER = {
   user: "postgres",
@@ -50,6 +55,7 @@ export async function startPostgres(stage: Stage, keys: Record<string, unknown> 
   const { client } = openSession(server.port);
   await client.connect();
   await client.query(FIXTURES);
+  await client.query("create database limited");
   const { rows: variables } = await client.query<Variable>(VARIABLES);
   await client.end();
   const superuser = await WireClient.open(server.port, SUPERUSER);
@@ -70,11 +76,18 @@ export async function startPostgres(stage: Stage, keys: Record<string, unknown> 
     const history = numbered(given);
     for (const { before } of history) if (before) await administer(before);
     const login = Object.fromEntries(history.flatMap((step) => Object.entries(step.login ?? {})));
-    const session = await WireClient.open(port, { user: "app", database: "postgres", ...login });
+    const logIn = () => WireClient.open(port, { user: "app", database: "postgres", ...login });
+    const session = await logIn();
     const used = history.flatMap(({ uses }) => uses ?? []);
     return {
       take: async (step) => {
-        const { send, other } = numbered(step);
+        const { send, other, observe, meets } = numbered(step);
+        if (observe) return superuser.send([observe]);
+        if (meets === "connection limit") return useLastConnection(rig, async () => tryOut(await logIn()));
+        if (meets === "idle timeout") {
+          await session.send(["set idle_session_timeout = '1s'"]);
+          return outwaitIdleTimeout(rig, async () => JSON.stringify(await superuser.send([SESSIONS])).includes("open"));
+        }
         const own = send && (await session.send(send));
         const others = other === undefined ? undefined : await administer(other);
         if (given.includes(step)) for (const describe of used) await session.send([{ describe }]);
@@ -96,6 +109,7 @@ export async function startPostgres(stage: Stage, keys: Record<string, unknown> 
     server,
     rig,
     generate: (random) => generate(random, variables),
+    generateWorkload,
     probes,
     open,
     isListed,
@@ -105,6 +119,12 @@ export async function startPostgres(stage: Stage, keys: Record<string, unknown> 
       await rig.close();
     },
   };
+}
+
+async function tryOut(client: WireClient): Promise<boolean> {
+  const answer = await client.send(["select 1"]);
+  await client.end();
+  return "value" in answer;
 }
 
 function isListed({ send: [first] = [] }: Step, error: string): boolean {
