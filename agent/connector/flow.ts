@@ -51,6 +51,7 @@ export class Flow {
   readonly #isHolding: FlowOptions["isHolding"];
   readonly #onForwarded: FlowOptions["onForwarded"];
   readonly #stopReading: () => void;
+  readonly #isBetweenTlsSockets: boolean;
   #pending: Buffer | null;
   #isStopped = false;
   #isFlushing = false;
@@ -79,6 +80,7 @@ export class Flow {
   }: FlowOptions) {
     this.#source = source;
     this.#destination = destination;
+    this.#isBetweenTlsSockets = "encrypted" in source && "encrypted" in destination;
     this.#mayForward = mayForward;
     this.#edit =
       edit &&
@@ -96,6 +98,8 @@ export class Flow {
     this.#sourceEnded = source.readableEnded;
     this.#onForwarded = onForwarded;
     this.#stopReading = readChunks(source, (chunk) => {
+      // Only a source that was left reading during a TLS write gets here. It delivers this chunk again afterwards.
+      if (this.#isFlushing) return source.pause().unshift(Buffer.from(chunk));
       this.#pending = this.#edit ? this.#edit(chunk) : chunk;
       this.advance();
       this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
@@ -137,8 +141,10 @@ export class Flow {
   advance(): void {
     if (this.#loan) return this.#loan.renew();
     if (this.#isFlushing || this.#isStopped) return;
+    // A TLS write copies its chunk at once, and nearly always ends before the next one comes. Pausing costs more.
+    const mayReadOn = this.#isBetweenTlsSockets && this.#destination.writableLength === 0;
     if (this.#pending && !this.#forward(this.#pending)) {
-      this.#source.pause();
+      if (this.#pending !== null || !mayReadOn) this.#source.pause();
       return;
     }
     if (this.#isHolding?.()) return void this.#source.pause();

@@ -10,6 +10,7 @@ import { writeSync } from "node:fs";
  * collections the more memory is allocated.
  */
 const BUFFER_BYTES = { first: 4_096, large: 65_536 };
+const TLS_RECORD_BYTES = 16_384;
 
 /** Allows half-open connections. Emits `closing` before it closes its descriptor. */
 export class KeptBufferSocket extends Socket {
@@ -59,11 +60,43 @@ export function withKeptBuffer(accepted: Socket): Socket {
 export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): () => void {
   if (!(source instanceof KeptBufferSocket)) {
     source.on("data", onChunk);
-    return () => void source.off("data", onChunk);
+    const stopReusing = "encrypted" in source ? reuseTlsBuffer(source, onChunk) : null;
+    return () => {
+      stopReusing?.();
+      source.off("data", onChunk);
+    };
   }
   const before = source.onChunk;
   source.onChunk = onChunk;
   return () => void (source.onChunk = before);
+}
+
+/**
+ * Does what the option `onread` does, which Node ignores for a TLS socket that wraps another. If a future Node version
+ * has other fields, the socket is read as usual. Returns a function after which chunks go to the `data` listeners again.
+ */
+function reuseTlsBuffer(source: Socket, onChunk: (chunk: Buffer) => void): (() => void) | null {
+  const fields = source as unknown as Record<symbol, unknown> & {
+    _handle?: { useUserBuffer?: (buffer: Buffer) => void };
+  };
+  const [bufferKey, callbackKey, generatorKey] = ["kBuffer", "kBufferCb", "kBufferGen"].map((name) =>
+    Object.getOwnPropertySymbols(source).find(({ description }) => description === name),
+  );
+  if (!bufferKey || !callbackKey || !generatorKey || !fields._handle?.useUserBuffer) return null;
+  if (!fields[bufferKey])
+    fields._handle.useUserBuffer((fields[bufferKey] = Buffer.allocUnsafeSlow(BUFFER_BYTES.first)));
+  let [isActive, next] = [true, fields[bufferKey] as Buffer];
+  fields[generatorKey] = (): Buffer => next;
+  fields[callbackKey] = (length: number, buffer: Buffer): boolean => {
+    const chunk = buffer.subarray(0, length);
+    // Unlike a plain socket, this one still delivers what it has decrypted when it is paused. That must queue up.
+    if (!isActive || !source.readableFlowing || source.readableLength > 0) return source.push(Buffer.from(chunk));
+    onChunk(chunk);
+    const size = length === buffer.length ? TLS_RECORD_BYTES : buffer.length;
+    if (source.isPaused() || size > buffer.length) next = Buffer.allocUnsafeSlow(size);
+    return true;
+  };
+  return () => void (isActive = false);
 }
 
 /**

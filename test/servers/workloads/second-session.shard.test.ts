@@ -9,13 +9,13 @@ import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
 import { startWorkloadCluster } from "../../support/harness/workload/servers.ts";
+import { startSharedPool, WORKERS } from "../../support/harness/workload/shared-pool.ts";
 import { Writer } from "../../support/harness/writer.ts";
 
 const TIMEOUT = { timeout: 300_000 };
 const QUERY_TIMEOUT_MS = 35_000;
 const WORK_MS = 200;
 const CLIENTS = 3;
-const WORKERS = 8;
 const SWITCHES = 5;
 
 interface Habit {
@@ -74,41 +74,6 @@ function startClient({ database, connectorPort: port }: RealCluster, habit: Habi
   });
   writer.start();
   return { writer, stop: () => writer.stop().finally(() => pooled?.cut("the test is over")) };
-}
-
-/** Workers that take both of their sessions from one pool, which hands out the session that came back last. */
-function startSharedPool({ database, connectorPort: port }: RealCluster, second: string[]) {
-  const idle: ReturnType<typeof database.open>[] = [];
-  const seen = { commits: 0, errors: [] as string[], isOver: false };
-  const borrow = async (work: (client: SqlClient) => Promise<void>) => {
-    let session = idle.pop();
-    if (!session) await (session = database.open(port)).client.connect();
-    await work(session.client).catch((error: unknown) => {
-      session.cut("it has failed");
-      throw error;
-    });
-    idle.push(session);
-  };
-  const write = (client: SqlClient) => client.query(database.sql.direct, [(lastNumber += 1)]);
-  const transact = async (client: SqlClient) => {
-    await client.query("begin");
-    await write(client);
-    await pause(50);
-    await borrow(async (other) => {
-      for (const sql of second) await (sql === "write" ? write(other) : other.query(sql));
-    });
-    await client.query("commit");
-    seen.commits += 1;
-  };
-  const workers = Array.from({ length: WORKERS }, async () => {
-    while (!seen.isOver) await borrow(transact).catch((error: unknown) => seen.errors.push(String(error)));
-  });
-  const stop = async () => {
-    seen.isOver = true;
-    await Promise.all(workers);
-    for (const session of idle) session.cut("the test is over");
-  };
-  return { seen, stop };
 }
 
 describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {

@@ -227,9 +227,8 @@ async function compare({ runs, loads, tls, beside }: Options): Promise<void> {
   const end = (): void => void stage.end().then(() => process.exit(1));
   for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, end);
   try {
-    const ways = beside
-      ? await openWaysBeside(stage, resolve(beside, "cli/rex.mjs"))
-      : await (tls ? openEncryptedWays : openWays)(stage);
+    const rex = beside && resolve(beside, "cli/rex.mjs");
+    const ways = await (tls ? openEncryptedWays(stage, rex) : rex ? openWaysBeside(stage, rex) : openWays(stage));
     await runClient("pgbench", ["-i", "-q", serverAt(ways.ways[0]?.port ?? 0, ways.login)]);
     const rows: string[] = [];
     for (const load of loads) rows.push(...rowsOf(load, await measure(load, ways, { runs, directory: stage.tempdir })));

@@ -70,8 +70,11 @@ export async function openWaysBeside(stage: Stage, rex: string): Promise<Ways> {
   return { ways, login: "user=postgres" };
 }
 
-/** With SCRAM, and with TLS on both sides of each proxy. All show one certificate, and the proxies verify the server's. */
-export async function openEncryptedWays(stage: Stage): Promise<Ways> {
+/**
+ * With SCRAM, and with TLS on both sides of each proxy. All show one certificate, and the proxies verify the server's.
+ * `rex` is the entry of another checkout, whose connector is added.
+ */
+export async function openEncryptedWays(stage: Stage, rex?: string): Promise<Ways> {
   const { members, account } = await stage.pristine();
   const write = (name: string, text: string): string => {
     const path = join(stage.tempdir, name);
@@ -104,6 +107,11 @@ export async function openEncryptedWays(stage: Stage): Promise<Ways> {
     { name: "no file", ...(await startConnector(cluster, OTHER, keeping)) },
     { name: "pgbouncer", port, pid: await startPgbouncer(cluster.directory, { port, server, user: "", settings }) },
   );
+  if (rex)
+    ways.push({
+      name: "other keep_sessions",
+      ...(await startConnector(cluster, "app4", { ...keeping, ...file }, rex)),
+    });
   return { ways, login: `user=${APP.user} password=${APP.password} sslmode=require` };
 }
 

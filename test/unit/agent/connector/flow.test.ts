@@ -1,7 +1,9 @@
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect as connectPlain, createServer as createPlainServer, type Socket } from "node:net";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { connect, createServer, type TLSSocket } from "node:tls";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { Flow } from "../../../../agent/connector/flow.ts";
 import { GOOD } from "../certificates.ts";
 import { Stage } from "./peers.ts";
@@ -136,4 +138,44 @@ test("a proof alone does not count as traffic, which would keep idle sessions fr
   await receiver.heard(1);
   await stage.close();
   expect([afterProofs, passes]).toEqual([1, 2]);
+});
+
+async function openPair(isEncrypted: boolean): Promise<[Socket, Socket]> {
+  const listener = isEncrypted ? createServer(GOOD) : createPlainServer();
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  const at = { host: "127.0.0.1", port: (listener.address() as AddressInfo).port };
+  const near = isEncrypted ? connect({ ...at, rejectUnauthorized: false }) : connectPlain(at);
+  const [far] = (await once(listener, isEncrypted ? "secureConnection" : "connection")) as [Socket];
+  listener.close();
+  onTestFinished(() => [near, far].forEach((socket) => socket.on("error", () => {}).destroy()));
+  return [near, far];
+}
+
+test.each([
+  ["an encrypted", true],
+  ["a plain", false],
+])("bytes from a TLS socket reach %s one unchanged, although the flow often has to wait", async (_, isEncrypted) => {
+  const [[sender, source], [destination, receiver]] = [await openPair(true), await openPair(isEncrypted)];
+  const sent = randomBytes(24 * 1_048_576);
+  const received: Buffer[] = [];
+  let checks = 0;
+  const options = { source: source.pause(), destination, first: Buffer.alloc(0), mayForward: () => ++checks % 7 !== 0 };
+  let flow = new Flow(options);
+  receiver.on("data", (chunk: Buffer) => received.push(chunk));
+  const ended = { isSo: false };
+  receiver.once("end", () => (ended.isSo = true));
+  for (let at = 0, turn = 0; !ended.isSo; turn += 1, await nextTurn()) {
+    const size = [1, 700, 4_096, 20_000, 300_000][turn % 5]!;
+    if (at < sent.length) sender.write(sent.subarray(at, (at += size)));
+    else if (sender.writable) sender.end();
+    if (turn % 400 === 0) receiver.pause();
+    if (turn % 400 === 300) receiver.resume();
+    // A snapshot stops a flow, and starts another.
+    if (turn % 11 === 0 && flow.isEmpty && at < sent.length) {
+      flow.stop();
+      flow = new Flow(options);
+    }
+    flow.advance();
+  }
+  expect(Buffer.concat(received).equals(sent)).toBe(true);
 });
