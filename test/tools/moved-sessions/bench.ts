@@ -8,8 +8,8 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
-import type { Run, Subject } from "../moved-sessions/history.ts";
-import { SUBJECTS } from "../moved-sessions/subjects.ts";
+import type { Run, Subject } from "./history.ts";
+import { SUBJECTS } from "./subjects.ts";
 
 const RUNS = 11;
 const POOL = 500;
