@@ -16,8 +16,9 @@ export interface FileBlock {
 }
 
 const MARK = "# Interrex: ";
-const END = `${MARK}end\n`;
-const formatBeginMarker = (title: string): string => `${MARK}${title}\n`;
+/** An editor may have saved the file with CRLF. */
+const MARKERS = new RegExp(`${MARK}(.*)\\r?\\n`, "g");
+const getEnd = (marker: RegExpExecArray): number => marker.index + marker[0].length;
 
 /**
  * Splits `text` into the part before a block, the block's lines, and the part after it. Returns null if there is no
@@ -25,26 +26,25 @@ const formatBeginMarker = (title: string): string => `${MARK}${title}\n`;
  * next end marker.
  */
 function splitAtBlock(text: string, title: string): [before: string, inside: string, after: string] | null {
-  const begin = formatBeginMarker(title);
-  for (let from = text.indexOf(begin); from >= 0; from = text.indexOf(begin, from + 1)) {
-    const to = text.indexOf(END, from);
-    if (to < 0) return null;
-    const inside = text.slice(from + begin.length, to);
-    if (!`\n${inside}`.includes(`\n${MARK}`)) return [text.slice(0, from), inside, text.slice(to + END.length)];
-  }
-  return null;
+  const markers = [...text.matchAll(MARKERS)];
+  const at = markers.findIndex(([, name], index) => name === title && markers[index + 1]?.[1] === "end");
+  const [begin, end] = [markers[at], markers[at + 1]];
+  if (begin === undefined || end === undefined) return null;
+  return [text.slice(0, begin.index), text.slice(getEnd(begin), end.index), text.slice(getEnd(end))];
 }
 
 export function getBlockLines(text: string, title: string): string[] {
-  return splitAtBlock(text, title)?.[1].split("\n") ?? [];
+  return splitAtBlock(text, title)?.[1].split(/\r?\n/) ?? [];
 }
 
 export function withBlock(text: string, { title, lines, place }: FileBlock): string {
-  const block = `${formatBeginMarker(title)}${lines.join("\n")}\n${END}`;
+  const inside = `${lines.join("\n")}\n`;
+  const block = `${MARK}${title}\n${inside}${MARK}end\n`;
   const parts = splitAtBlock(text, title);
-  if (parts !== null) return parts[0] + block + parts[2];
+  if (parts !== null) return parts[1].replaceAll("\r\n", "\n") === inside ? text : parts[0] + block + parts[2];
   if (place === "last") return `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${block}`;
-  const at = place === "next" && text.includes(END) ? text.lastIndexOf(END) + END.length : 0;
+  const last = [...text.matchAll(MARKERS)].findLast(([, name]) => name === "end");
+  const at = place === "next" && last ? getEnd(last) : 0;
   return text.slice(0, at) + block + text.slice(at);
 }
 

@@ -20,6 +20,9 @@ export const beforeFile = (host: Host): string => join(host.configuration, "befo
 /** Holds the networks of `--allow`, so that setup can write the same rules again. */
 export const networksFile = (host: Host): string => join(host.configuration, "replica-networks");
 
+/** Exists if setup has restricted PostgreSQL's socket, so that it restores those rules only where they were wanted. */
+export const socketNoteFile = (host: Host): string => join(host.configuration, "socket-restricted");
+
 /** Null if nothing was stored, or it cannot be read. */
 export function readOriginalState(host: Host): OriginalState | null {
   return zOriginalState.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;

@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { firewallTable } from "../../member/firewall/ruleset.ts";
-import { beforeFile, networksFile, originalStarter, readOriginalState } from "./before.ts";
+import { beforeFile, networksFile, originalStarter, readOriginalState, socketNoteFile } from "./before.ts";
 import { systemctl, queryUnitState, type Plan } from "./changes.ts";
 import { getConfiguredEngine, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
@@ -65,6 +65,7 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
       proxyFile(host),
       beforeFile(host),
       networksFile(host),
+      socketNoteFile(host),
       formerManagerFile(host),
       agentFile(host),
     ].flatMap(deleteFile),

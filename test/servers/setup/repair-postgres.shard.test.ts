@@ -105,6 +105,27 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
+  test("single lines of pg_hba.conf are deleted, or it is saved with CRLF", async () => {
+    const [primary] = await pair.untilHealthy();
+    await pair.setup(primary, { hasFirewall: true, allow: [NETWORK, "127.0.1.0/24"] });
+    const read = () => readFileSync(join(primary.server.data, "pg_hba.conf"), "utf8");
+    const listRules = () => read().match(/^(?:local|host).*/gm)?.toSorted();
+    const [whole, rules] = [read(), listRules()];
+    const socketBlock = /^# Interrex: the lease firewall[^]*?# Interrex: end\n/m;
+    const losses = [/^host postgres.*\n/m, /^host replication.*\n/m, /^host .*127\.0\.1\.0.*\n/gm, /^local.*reject\n/m];
+    for (const loss of [...losses, socketBlock]) {
+      replace(primary.server, "pg_hba.conf", whole.replace(loss, ""));
+      expect(await pair.setup(primary), String(loss)).toContain("Done:");
+      expect(listRules()).toEqual(rules);
+    }
+    replace(primary.server, "pg_hba.conf", whole.replaceAll("\n", "\r\n"));
+    expect(await pair.setup(primary)).not.toContain("Done:");
+    replace(primary.server, "pg_hba.conf", read().replace(/^host postgres.*\r\n/m, ""));
+    await pair.setup(primary, { allow: [NETWORK, "127.0.1.0/24"] });
+    expect(listRules()).toEqual(rules);
+    await pair.untilHealthy();
+  });
+
   test("the password file and a setting are lost", async () => {
     const [, replica] = await pair.untilHealthy();
     const settings = join(replica.server.data, "postgresql.conf");

@@ -10,7 +10,7 @@ import { signal } from "../../../os/processes.ts";
 import { getBlockLines, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
 import { findSettingValue, readSettingsFiles } from "../files/setting-files.ts";
 import { findRunningPostmaster } from "../host/postmaster.ts";
-import { readIfExistsForSetup } from "../../../os/file-changes.ts";
+import { type Change, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isLoopbackAddress, findNetwork } from "../../../os/networks.ts";
 
 /** The titles of the block that setup writes, and of the block that this file writes. */
@@ -48,19 +48,21 @@ function addressFamily(address: string): "ipv4" | "ipv6" {
   return isIP(address) === 4 ? "ipv4" : "ipv6";
 }
 
-/** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
-export function admitMembers(
-  server: Pick<ServerConfig, "config_file" | "data_directory" | "host">,
-  members: MemberAddresses,
-): string[] | null {
+type Place = Pick<ServerConfig, "config_file" | "data_directory" | "host">;
+
+export function planMemberRules(server: Place, members: MemberAddresses): Change[] {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
   const path = findSettingValue(readSettingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
   const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, findNetwork(server.host));
-  const [change] =
-    lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
+  return lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
+}
+
+/** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
+export function admitMembers(server: Place, members: MemberAddresses): string[] | null {
+  const [change] = planMemberRules(server, members);
   if (!change) return null;
   void change.apply();
   const postmaster = findRunningPostmaster(server.data_directory);
   if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
-  return lines;
+  return change.details;
 }

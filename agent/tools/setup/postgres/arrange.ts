@@ -10,7 +10,7 @@ import type { AgentConfig } from "../../../config/config.ts";
 import { isTimeout } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
 import { deleteBlock, getBlockLines, putBlock } from "../../../os/file-blocks.ts";
-import { networksFile } from "../before.ts";
+import { networksFile, socketNoteFile } from "../before.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import type { Host } from "../host.ts";
 import type { Arranged, Arrangement, FoundServer, Software } from "../server.ts";
@@ -140,19 +140,23 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
   const files = findConfigFiles(host, found);
   const title = REPLICA_RULES_TITLE;
   if (files === null) return [];
-  const written = getBlockLines(readIfExistsForSetup(files.rules) ?? "", title).flatMap(
-    (line) => /^host\S*\s+replication\s+\S+\s+(\S+)/.exec(line)?.[1] ?? [],
-  );
+  const written = getBlockLines(readIfExistsForSetup(files.rules) ?? "", title).filter((line) => line !== "");
+  const rules = allow === undefined ? written.map((line) => line.split(/\s+/)).filter(([type]) => type?.startsWith("host")) : [];
+  const listNetworks = (database: string) => rules.filter((rule) => rule[1] === database).map((rule) => rule[3] ?? "");
   const noted = readIfExistsForSetup(networksFile(host))?.match(/\S+/g) ?? ["samenet"];
-  const networks = allow ?? (written.length > 0 ? written : noted);
+  // A network that was not noted is the operator's choice, or has come with the primary's file.
+  const edited = ["replication", "postgres"].map(listNetworks).find((each) => each.some((one) => !noted.includes(one)));
+  const networks = allow ?? edited ?? noted;
   const file = { path: networksFile(host), content: `${networks.join("\n")}\n`, mode: 0o644 };
   const note = networks.join() === noted.join() ? [] : writeFile(file, `note the replicas' networks in ${file.path}`);
-  if (allow === undefined && written.length > 0) return note;
-  const lines = networks.flatMap((network) =>
-    ["replication", "postgres"].map(
-      (database) => `${files.hasTls ? "hostssl" : "host"} ${database} interrex ${network} scram-sha-256`,
-    ),
+  const type = rules[0]?.[0] ?? (files.hasTls ? "hostssl" : "host");
+  const missing = networks.flatMap((network) =>
+    ["replication", "postgres"]
+      .filter((database) => !listNetworks(database).includes(network))
+      .map((database) => `${type} ${database} interrex ${network} scram-sha-256`),
   );
+  if (missing.length === 0) return note;
+  const lines = [...(allow === undefined ? written : []), ...missing];
   return [...withReload(found, putBlock(files.rules, { title, lines, place: "first" })), ...note];
 }
 
@@ -171,7 +175,19 @@ export async function restrictSocket(host: Host, found: FoundServer, isWanted: b
     new RegExp(`^local\\s+all\\s+(?:all|${name})\\s+(?!reject)([^#\\n]+)`, "m"),
   )?.[1];
   const lines = [`local all ${name} ${own?.trim() ?? "peer"}`, "local all all reject"];
-  return withReload(found, putBlock(files.rules, { title: SOCKET_RULES, lines, place: "first" }));
+  const block = putBlock(files.rules, { title: SOCKET_RULES, lines, place: "first" });
+  return [...withReload(found, block), ...noteSocketRules(host)];
+}
+
+function noteSocketRules(host: Host): Change[] {
+  const path = socketNoteFile(host);
+  return writeFile({ path, content: "", mode: 0o644 }, `note in ${path} that the socket is restricted`);
+}
+
+/** Restricts the socket again if setup has done so before. */
+export async function repairSocketRules(host: Host, found: FoundServer, rules: string): Promise<Change[]> {
+  if (existsSync(socketNoteFile(host))) return restrictSocket(host, found, true);
+  return getBlockLines(readIfExistsForSetup(rules) ?? "", SOCKET_RULES).length > 0 ? noteSocketRules(host) : [];
 }
 
 export function unrestrictSocket(host: Host, found: FoundServer): Change[] {

@@ -1,11 +1,11 @@
 /** Restores the lines that Interrex needs in PostgreSQL's configuration files. Spec: FOUND-15 */
-import { admitMembers } from "../../../engine/postgres/config/member-rules.ts";
+import { planMemberRules } from "../../../engine/postgres/config/member-rules.ts";
 import { findPassword } from "../../../engine/postgres/files/password-file.ts";
 import { getBlockLines, putBlock } from "../../../os/file-blocks.ts";
 import { readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isLoopbackAddress } from "../../../os/networks.ts";
 import type { Software } from "../server.ts";
-import { admit, findConfigFiles, LOCAL_ONLY_ADDRESSES, SETTINGS_TITLE, withReload } from "./arrange.ts";
+import { admit, findConfigFiles, LOCAL_ONLY_ADDRESSES, repairSocketRules, SETTINGS_TITLE, withReload } from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
 
 const QUERY_TIMEOUT_MS = 10_000;
@@ -33,16 +33,14 @@ export const repairFiles: Software["repairFiles"] = async (host, found, { table,
   const [files, address] = [findConfigFiles(host, found), String(table["host"])];
   if (files === null) return [];
   const others = (view?.members ?? []).filter(({ member }) => member !== view?.host);
-  const changes = admit(host, found, undefined).map(({ apply, ...change }) =>
-    Object.assign(change, {
-      apply: async (): Promise<void> => {
-        await apply();
-        // The agent writes these lines only when an address changes.
-        const place = { config_file: files.settings, data_directory: server.dataDirectory, host: address };
-        admitMembers(place, new Map(others.map(({ member, agent }) => [member, agent?.host ?? null])));
-      },
-    }),
-  );
+  const place = { config_file: files.settings, data_directory: server.dataDirectory, host: address };
+  const addresses = new Map(others.map(({ member, agent }) => [member, agent?.host ?? null]));
+  const changes = admit(host, found, undefined);
+  // The agent writes these lines only when an address changes. They depend on setup's, so they wait for its next round.
+  if (changes.length === 0 && view !== null) changes.push(...withReload(found, planMemberRules(place, addresses)));
+  // The socket's rules repeat the method with which the administrator logs in, so that must work first.
+  if (facts.queryError === null && table["kernel_door"] !== "off")
+    changes.push(...(await repairSocketRules(host, found, files.rules)));
   const hasSettings = getBlockLines(readIfExistsForSetup(files.settings) ?? "", SETTINGS_TITLE).length > 0;
   if (hasSettings || facts.role === "down" || facts.queryError !== null) return changes;
   const lines = (await connectionTo(facts).queryOnce(UNWRITTEN_SQL, QUERY_TIMEOUT_MS)).flatMap(({ name, setting }) => {
