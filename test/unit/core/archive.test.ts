@@ -183,3 +183,16 @@ test("a member that does not see the newest backup is a problem, but only once i
   observe(cluster, "db3", { newestBackupWallMs });
   expect(problems(cluster, "backup-missing")).toEqual([]);
 });
+
+// Spec: WINDOW-5
+test("a backup that has vanished from every storage is no longer the last good one", () => {
+  const cluster = equipped(true);
+  send(cluster, { kind: "job", request: { kind: "begin", job: "backup", member: null }, by: "admin" });
+  live(cluster, 100);
+  endBackup(cluster);
+  expect(evaluateReadiness(cluster.state).backups?.ageMs).toBeTypeOf("number");
+  for (const host of MEMBERS) observe(cluster, host, { newestBackupWallMs: 0 });
+  live(cluster, 100_000);
+  expect(problems(cluster, "backup-")).toEqual(["backup-missing"]);
+  expect(evaluateReadiness(cluster.state).backups?.ageMs).toBeNull();
+});

@@ -15,7 +15,7 @@ import { verificationSummary, verificationWarnings } from "./verifications.ts";
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
   const { records } = getBackups(state);
   if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
-  const good = lastGoodJob(state, "backup");
+  const good = areBackupsLost(state) ? undefined : lastGoodJob(state, "backup");
   return {
     backups: {
       ageMs: good ? Math.max(0, state.live.wallMs - good.startedWallMs) : null,
@@ -26,6 +26,12 @@ export function backupSummary(state: ClusterState): { backups: BackupSummary } |
       ...archiveSummary(state),
     },
   };
+}
+
+/** A backup that no storage has any more does not count as good, whatever its record says. */
+function areBackupsLost(state: ClusterState): boolean {
+  const { lacking, having } = findMissingBackup(state);
+  return lacking.length > 0 && having.length === 0;
 }
 
 function lastFailure(state: ClusterState): JobRecord | null {
@@ -71,7 +77,7 @@ export function backupWarnings(state: ClusterState): Problem[] {
     ...(isUnscheduled(state) ? [buildProblem(BACKUP_WARNINGS, "backup-unscheduled", {})] : []),
     ...(members.length > 0 ? [buildProblem(BACKUP_WARNINGS, "backup-tool-missing", { members })] : []),
     ...(failed ? [buildProblem(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
-    ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs
+    ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs && !areBackupsLost(state)
       ? [buildProblem(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
       : []),
     ...verificationWarnings(state),
