@@ -4,6 +4,7 @@ import type { begin } from "#shared/core/member/step.ts";
 import type { AgentKeys } from "#shared/domain/host-replacement.ts";
 import type { AgentShell, PromiseResponse } from "#shared/core/shell/shell.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
+import type { HostFacts } from "#shared/core/member/status.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import { BackupHost } from "./backup/host.ts";
 import type { AgentConfig, ServerConfig } from "../config/config.ts";
@@ -145,6 +146,7 @@ export async function serve(deps: {
   // Waits for the connector, so that the first poll does not report it as offline.
   if (!isUrgent) await connector?.untilStarted(CONNECTOR_TIMEOUT_MS);
   const logOutcome = createOutcomeLogger(log);
+  let refusal: HostFacts["refusal"];
   const connectorReport = () => connector?.report() ?? null;
   const monitoring = config.monitoring
     ? new Monitoring({
@@ -215,6 +217,7 @@ export async function serve(deps: {
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
         logOutcome(outcome);
+        refusal = outcome.kind === "problem" ? { code: outcome.code, detail: outcome.detail } : undefined;
         if (outcome.kind === "reply") secrets.handleReply(outcome.reply);
         membership?.handlePollOutcome(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
@@ -231,7 +234,7 @@ export async function serve(deps: {
     first,
   );
   void monitoring?.open(shell);
-  const describeHost = () => ({ hasServer: engine !== null, routedPrimary: peers.channel?.writers ?? null });
+  const describeHost = () => ({ hasServer: engine !== null, routedPrimary: peers.channel?.writers ?? null, refusal });
   listenToOperator(config.state_directory, { shell, describeHost }, log);
   const terminate = async (running: AgentShell): Promise<void> => {
     const job = connector || running.state.phase.kind === "open" ? await unitJob() : null;

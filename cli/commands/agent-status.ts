@@ -3,6 +3,7 @@ import type { AgentStatus, Objection } from "#shared/domain/agent-status.ts";
 import { formatContinueCommand } from "#shared/domain/continuing.ts";
 import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
 import { usageFailure } from "../failure.ts";
+import { sanitize } from "../render/text.ts";
 import type { Session } from "../session.ts";
 import { CONFIG_OPTION, rethrowAsUnreachable } from "./agent-continue.ts";
 import type { CommandCall, CommandSpec } from "./command.ts";
@@ -30,6 +31,7 @@ const ROLES: Record<AgentStatus["role"], string> = {
 };
 
 const BRING_BACK = "Bring the coordinator back";
+const UPGRADE = "This agent is newer than the coordinator. Upgrade and restart the coordinator: that brings it back.";
 const SUCCESSOR = [
   "knows that the coordinator has begun to replace this primary",
   `${BRING_BACK}, or look for the new primary.`,
@@ -57,7 +59,8 @@ export function parseStatus(call: CommandCall): void {
 
 export async function runStatus(session: Session, ask: () => Promise<AgentStatus>): Promise<number> {
   const status = await ask().catch(rethrowAsUnreachable);
-  const advice = listAdvice(status);
+  const isTooNew = status.coordinator.refusal?.code === "unsupported-protocol";
+  const advice = [...(isTooNew ? [UPGRADE] : []), ...listAdvice(status)];
   const lines = session.json ? [JSON.stringify({ ...status, advice })] : [...formatFacts(status), "", ...advice];
   session.screen.write(`${lines.join("\n")}\n`);
   return 0;
@@ -76,7 +79,7 @@ function formatFacts(status: AgentStatus): string[] {
       `${status.primary ?? "unknown"}, epoch ${status.epoch}${coordinator.isAnswering ? "" : " (last known)"}`,
     ],
     ["policy", status.policy.toUpperCase()],
-    ["coordinator", coordinator.isAnswering ? "answers" : `NO ANSWER for ${formatTime(coordinator.silentMs)}`],
+    ["coordinator", describeCoordinator(coordinator)],
     ["server", server && `${server.state}${stream}`],
     ["lease", lease && `${end}, from ${lease.source === "promises" ? "the members' promises" : "the coordinator"}`],
     ["commits", commits && describeCommits(commits)],
@@ -87,6 +90,11 @@ function formatFacts(status: AgentStatus): string[] {
     ]),
   ];
   return rows.flatMap(([name, text]) => (text ? `${name.padEnd(13)}${text}` : []));
+}
+
+function describeCoordinator({ isAnswering, silentMs, refusal }: AgentStatus["coordinator"]): string {
+  if (refusal) return sanitize(`REFUSES this agent: ${refusal.detail} (${refusal.code})`);
+  return isAnswering ? "answers" : `NO ANSWER for ${formatTime(silentMs)}`;
 }
 
 function describeCommits({ waitingMs, replicas, unawaited }: NonNullable<AgentStatus["commits"]>): string {

@@ -23,8 +23,8 @@ export interface AgentStatus {
   primary: MemberName | null;
   epoch: Epoch;
   policy: Policy;
-  /** `silentMs` counts from the last reply, or from the agent's start if there was none. */
-  coordinator: { isAnswering: boolean; silentMs: number };
+  /** `silentMs` counts from the last reply, or from the agent's start if there was none. `refusal` is its error at the last poll. */
+  coordinator: { isAnswering: boolean; silentMs: number; refusal?: { code: string; detail: string } };
   /** `startsInMs` is set if the agent will start a stopped server by itself. */
   server: { state: ServerReport["state"]; isStreaming: boolean; startsInMs: number | null } | null;
   /** `leftMs` counts the long promises of silent members. It is null in MAINTENANCE, where a lease does not expire. */

@@ -16,10 +16,12 @@ export interface HostFacts {
   hasServer: boolean;
   /** The primary according to the newest route for writers. */
   routedPrimary: MemberName | null;
+  refusal?: AgentStatus["coordinator"]["refusal"];
 }
 
 export function buildAgentStatus(state: MemberState, clocks: Clocks, host: HostFacts): AgentStatus {
   const { durable, live } = state;
+  const { refusal } = host;
   const role = host.hasServer ? findRole(state) : "router";
   const isOwn = role === "primary" || role === "last-primary";
   const lease = role === "primary" ? describeLease(state, clocks) : null;
@@ -39,7 +41,7 @@ export function buildAgentStatus(state: MemberState, clocks: Clocks, host: HostF
     primary: isOwn ? durable.host : (durable.promise?.holder ?? durable.upstream?.member ?? host.routedPrimary),
     epoch: Math.max(durable.epochSeen, durable.promise?.epoch ?? 0, parseStoredVoucher(durable.mac)?.epoch ?? 0),
     policy: durable.policy,
-    coordinator: { isAnswering, silentMs: Math.round(computeSilenceMs(state, clocks)) },
+    coordinator: { isAnswering, silentMs: Math.round(computeSilenceMs(state, clocks)), ...(refusal && { refusal }) },
     server: host.hasServer ? server : null,
     lease,
     missingPromises: role === "primary" ? silent : (live.resuming?.objections ?? []),

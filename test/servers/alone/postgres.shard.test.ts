@@ -1,5 +1,6 @@
+import { createServer } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { until } from "../../support/harness/until.ts";
 import { Alone, testAlone, TIMEOUT } from "./cases.ts";
@@ -26,4 +27,18 @@ test("a replica that has more WAL than a forced primary acknowledges none of its
   // The replica connects again every five seconds.
   await pause(15_000);
   expect(alone.writer.lastWriteMs).toBe(lastWriteMs);
+});
+
+test("`rex agent status` says that the coordinator refuses the agent's protocol version", TIMEOUT, async () => {
+  const alone = await Alone.start(POSTGRES, 2);
+  const refusal = { code: "unsupported-protocol", detail: "this coordinator speaks 1 to 6" };
+  const older = createServer((_, response) => void response.writeHead(400).end(JSON.stringify(refusal)));
+  const close = () => older.close().closeAllConnections();
+  onTestFinished(close);
+  older.listen(Number(new URL(alone.cluster.coordinator.url).port), "127.0.0.1");
+  const screen = await alone.untilStatus("db1", /REFUSES this agent: this coordinator speaks 1 to 6/);
+  expect(screen).toContain("Upgrade and restart the coordinator");
+  expect(screen).not.toContain("NO ANSWER");
+  close();
+  await alone.untilStatus("db1", /NO ANSWER/);
 });
