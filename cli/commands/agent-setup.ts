@@ -49,6 +49,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
     summary: "setup: settings that a clone does not take from the primary, comma-separated; or `all`",
   },
   { flags: "--firewall", summary: "setup: leave the server's Unix socket to administrators, for the lease firewall" },
+  { flags: "--reset-account", summary: "setup: undo a password or REQUIRE that the account interrex was given" },
   { flags: "--cluster <name>", summary: "setup: which server, where there are several: 15/main" },
   { flags: "--data-directory <dir>", summary: "setup: which server, by its data directory" },
   { flags: "--address <address>", summary: "setup: the address that other hosts connect to; also to change it" },
@@ -139,6 +140,7 @@ export function parseSetup(call: CommandCall): Record<string, string | number | 
   }
   if (call.options["withoutServer"] === true) parsed["isWithoutServer"] = true;
   if (call.options["firewall"] === true) parsed["hasFirewall"] = true;
+  if (call.options["resetAccount"] === true) parsed["isAccountReset"] = true;
   const { join, caFile, allow } = call.options;
   if (join !== undefined) parsed["join"] = join === true ? "-" : join;
   const backups = optionText(call, "backups");

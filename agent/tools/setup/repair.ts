@@ -7,7 +7,7 @@ import { readToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
-import type { FoundServer, SetupOptions } from "./server.ts";
+import type { AccountLogin, FoundServer, SetupOptions } from "./server.ts";
 import { getSoftware } from "./software.ts";
 import type { Task } from "./tasks.ts";
 import { fetchHostView } from "./trial.ts";
@@ -23,10 +23,13 @@ export async function planRepairs(
   const { role, queryError } = found.facts;
   const isOpen = role !== "down" && queryError === null;
   const isBootstrapped = readState(configured)?.founded === true;
-  const changes = await software.repair(host, found, { table, isBootstrapped });
+  const changes = (await software.repair?.(host, found, { table })) ?? [];
+  const tasks: Task[] = [];
+  const serviceTable = (isOpen && isBootstrapped && (await software.repairTable?.(host, found))) || [];
+  if (role === "primary") changes.push(...serviceTable);
+  else if (serviceTable.length > 0) tasks.push(buildPrimaryTask("The table interrex.service", "the primary"));
   const passwordFile = String(options.passwordFile ?? table["password_file"] ?? "");
-  if ((options.replicationUser ?? table["replication_user"]) !== user || passwordFile === "")
-    return { changes, tasks: [] };
+  if ((options.replicationUser ?? table["replication_user"]) !== user || passwordFile === "") return { changes, tasks };
   // The checks that follow report a coordinator that cannot be asked.
   const view = await fetchHostView(host, configured, readToken(host, options)).catch((error: unknown) => {
     if (error instanceof SetupError) return null;
@@ -38,19 +41,35 @@ export async function planRepairs(
   const stored = software.passwordFor(withFile, { user, given: null, server });
   const given = view?.replicationPassword;
   const original = given === undefined ? stored : software.passwordFor(found, { user, given, server });
-  const planAccount = (password: string) => (isOpen ? software.makeAccount(found, { name: user, password }) : null);
+  const planAccount = (password: string, existing?: AccountLogin["existing"]) =>
+    isOpen ? software.makeAccount(found, { name: user, password, existing }) : null;
   const isFit = async (password: string) => password !== "" && (await planAccount(password))?.length === 0;
   // The operator's own account may have the same name, but it has neither setup's block nor the coordinator's password.
   const hasBlock = getBlockLines(text ?? "", LOGIN_BLOCK).length > 0;
   if (!hasBlock && !(given !== undefined && (stored === "" ? await isFit(original) : stored === original)))
-    return { changes, tasks: [] };
+    return { changes, tasks };
   changes.push(...(await software.repairFiles(host, found, { table, view })));
+  const isReset = options.isAccountReset === true;
   // A password that works stays, because it may be the operator's choice, or the other one of a rotation.
-  if (given === undefined || (stored !== "" && (!isOpen || (await isFit(stored))))) return { changes, tasks: [] };
-  changes.push(...software.storePassword(host, found, { file: passwordFile, name: user, password: original }));
-  const account = (await planAccount(original)) ?? [];
+  if (given === undefined || (!isReset && stored !== "" && (!isOpen || (await isFit(stored)))))
+    return { changes, tasks };
+  const password = isReset || stored === "" || (await isFit(original)) ? original : stored;
+  if (password === original)
+    changes.push(...software.storePassword(host, found, { file: passwordFile, name: user, password }));
+  const isPrimary = role === "primary" && view?.primary === view?.host;
+  const account = (await planAccount(password, isReset && isPrimary ? "reset" : "keep")) ?? [];
   // The account comes first, because other statements may wait for a replica that needs it.
-  if (role === "primary" && view?.primary === view?.host) return { changes: [...account, ...changes], tasks: [] };
-  const why = `The account ${user} is missing or changed on this server. It replicates, so on ${view?.primary ?? "the primary"} run`;
-  return { changes, tasks: account.length > 0 ? [{ why, lines: ["rex agent setup --apply"] }] : [] };
+  if (isPrimary && account.length > 0) return { changes: [...account, ...changes], tasks };
+  const primary = view?.primary ?? "the primary";
+  if (account.length > 0) tasks.push(buildPrimaryTask(`The account ${user}`, primary));
+  else if (isOpen && !(await isFit(password))) {
+    const why = `The account ${user} has another password than ${passwordFile}. To keep it, write it into that file on every member. To replace it by Interrex's own, run on ${primary}, and then on the other members`;
+    tasks.push({ why, lines: ["rex agent setup --reset-account --apply"] });
+  }
+  return { changes, tasks };
+}
+
+function buildPrimaryTask(what: string, primary: string): Task {
+  const why = `${what} is missing or changed on this server. It replicates, so on ${primary} run`;
+  return { why, lines: ["rex agent setup --apply"] };
 }

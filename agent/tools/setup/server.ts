@@ -147,7 +147,9 @@ export interface Software {
   /** Plans the settings, access rules and replication account with which any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
   /** Plans to restore what the agent needs, whoever has made the replication account. */
-  repair: (host: Host, found: FoundServer, agent: { table: ConfigTable; isBootstrapped: boolean }) => Promise<Change[]>;
+  repair?: (host: Host, found: FoundServer, agent: { table: ConfigTable }) => Promise<Change[]>;
+  /** Plans to restore `interrex.service`. Only the primary may apply that. */
+  repairTable?: (host: Host, found: FoundServer) => Promise<Change[]>;
   /** Plans to restore the rules and settings that `arrange` has written. `view` is null without the coordinator. */
   repairFiles: (
     host: Host,
@@ -155,7 +157,7 @@ export interface Software {
     agent: { table: ConfigTable; view: HostView | null },
   ) => Promise<Change[]>;
   /** Plans to create or correct the replication account. Returns no change if the account is already correct. */
-  makeAccount: (found: FoundServer, login: { name: string; password: string }) => Promise<Change[]>;
+  makeAccount: (found: FoundServer, login: AccountLogin) => Promise<Change[]>;
   storePassword: (host: Host, found: FoundServer, login: { file: string; name: string; password: string }) => Change[];
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;
@@ -238,6 +240,8 @@ export interface SetupOptions {
   /** The networks from which replicas may log in. */
   allow?: string[] | undefined;
   hasFirewall?: boolean;
+  /** Give the replication account the coordinator's password, even if the operator has chosen another. */
+  isAccountReset?: boolean;
   /** The settings that a joining host does not adopt from the primary, or `all`. */
   ownSettings?: string[] | undefined;
   /** The settings of the host that this one replaces. */
@@ -276,4 +280,11 @@ export interface SetupOptions {
   backups?: string | undefined;
   /** Further keys of `[server]`, which override those of the file. */
   serverKeys?: ConfigTable | undefined;
+}
+
+export interface AccountLogin {
+  name: string;
+  password: string;
+  /** An account that exists gets `password`, unless this is `keep`. With `reset` it also loses its `REQUIRE`. */
+  existing?: "keep" | "reset" | undefined;
 }

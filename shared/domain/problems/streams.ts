@@ -39,9 +39,10 @@ export const STREAM_PROBLEMS = {
       if (names.includes("rule"))
         return `Run ${setup} on ${member}, which restores its lines in pg_hba.conf. No rule above them may reject the role.`;
       if (names.includes("no-password")) return `Run ${setup} on ${others}, which restores the password file.`;
+      const changed = `Setup keeps a password or a REQUIRE that you or a dump have given the account. In that case, write the password or the certificate into the password file of every member, or undo the change: run \`rex agent setup --reset-account --apply\` on ${primary ?? "the primary"}, and then on the other members.`;
       return member === primary
-        ? `Run ${setup} on ${member}, which restores the account. If the problem remains, run it on ${others} too.`
-        : `Run ${setup} on ${others}, which corrects the password file. If the problem remains although ${member} has caught up, provision ${member}.`;
+        ? `Run ${setup} on ${member}, which restores the account. If the problem remains, run it on ${others} too. ${changed}`
+        : `Run ${setup} on ${others}, which corrects the password file. ${changed} If the problem remains although ${member} has caught up, provision ${member}.`;
     },
     severity: "warning",
     note: "Open streams continue, but after a restart, a switch or a failover commits would wait or be unprotected. A switch to that member needs `--force`. PostgreSQL refuses an expired password (`VALID UNTIL`) in the same words as a wrong one.",

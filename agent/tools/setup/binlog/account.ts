@@ -1,10 +1,10 @@
 /** Creates or corrects the replication account of a MariaDB or MySQL primary. Spec: FOUND-15 */
-import { columnText, quoteString } from "../../../engine/binlog/connection/connection.ts";
+import { columnText, quoteString, type Row } from "../../../engine/binlog/connection/connection.ts";
 import { readSemiSyncStatus } from "../../../engine/binlog/replication/semi-sync.ts";
 import { Deadline, isTimeout } from "../../../os/deadline.ts";
 import { type Change, SetupError } from "../../../os/file-changes.ts";
 import { until } from "../../../os/wait.ts";
-import type { ServerFacts } from "../server.ts";
+import type { AccountLogin, ServerFacts } from "../server.ts";
 import { queryAsAdmin } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
 
@@ -14,17 +14,19 @@ const POLL_INTERVAL_MS = 200;
 export async function makeAccount(
   { accounts, checks }: SetupDialect,
   facts: ServerFacts,
-  { name, password }: { name: string; password: string },
+  { name, password, existing }: AccountLogin,
 ): Promise<Change[]> {
-  if (await accounts.isFit(facts, { name, password })) return [];
-  const hosts = await findOwnHosts(facts, name);
-  const names = (hosts.length > 0 ? hosts : ["%"]).map((host) => `${name}@${quoteString(host)}`);
-  const identified = names.map((account) => `${account} ${accounts.identify(password)}`).join(", ");
+  const isKept = existing === "keep";
+  if (existing !== "reset" && (await accounts.isFit(facts, { name, password: isKept ? null : password }))) return [];
+  const own = await findOwnAccounts(facts, name);
+  const names = (own.length > 0 ? own : [{ host: "%" }]).map(({ host }) => `${name}@${quoteString(columnText(host))}`);
+  const identify = (row?: Row) => (isKept && row ? identifyAsBefore(row) : accounts.identify(password));
+  const identified = names.map((account, index) => `${account} ${identify(own[index])}`).join(", ");
   // These statements succeed on a replica too, whatever it has of the account.
   const build = (expiry: string): string[] => [
     `CREATE USER IF NOT EXISTS ${identified} PASSWORD EXPIRE`,
     `GRANT ${["REPLICATION SLAVE", ...checks.copyRights].join(", ")} ON *.* TO ${names.join(", ")}`,
-    `ALTER USER ${identified} ACCOUNT UNLOCK PASSWORD EXPIRE ${expiry}`,
+    `ALTER USER ${identified}${existing === "reset" ? " REQUIRE NONE" : ""} ACCOUNT UNLOCK PASSWORD EXPIRE ${expiry}`,
   ];
   const canCommit = async (): Promise<boolean> => {
     const { status, clients } = await readSemiSyncStatus((sql) => queryAsAdmin(facts, sql));
@@ -39,19 +41,26 @@ export async function makeAccount(
     await runLogged(facts, build("NEVER"));
   };
   const may = checks.copyRights.length > 0 ? "replicate and copy" : "replicate";
-  const what = `${hosts.length > 0 ? "change" : "create"} the account ${names.join(", ")}, which may ${may}`;
+  const what = `${own.length > 0 ? "change" : "create"} the account ${names.join(", ")}, which may ${may}`;
   return [{ what, details: [], apply }];
 }
 
 /**
- * Returns the host part of setup's account, if that exists. The operator may have restricted it to the members' network.
+ * Returns the rows of setup's account, if that exists. The operator may have restricted it to the members' network.
  * Any other account with this name is the operator's.
  */
-async function findOwnHosts(facts: ServerFacts, name: string): Promise<string[]> {
-  const sql = `SELECT host AS host FROM mysql.user
+async function findOwnAccounts(facts: ServerFacts, name: string): Promise<Row[]> {
+  const sql = `SELECT host AS host, plugin AS plugin, HEX(authentication_string) AS hash FROM mysql.user
     WHERE user = '${name}' AND host <> 'localhost' AND (host = '%' OR Repl_slave_priv = 'Y')`;
-  const hosts = (await queryAsAdmin(facts, sql)).map(({ host }) => columnText(host));
-  return hosts.includes("%") ? ["%"] : hosts;
+  const rows = await queryAsAdmin(facts, sql);
+  const everywhere = rows.filter(({ host }) => columnText(host) === "%");
+  return everywhere.length > 0 ? everywhere : rows;
+}
+
+/** Only setting a password ends its expiry. MySQL's hashes with `$` are binary, and MariaDB accepts no hexadecimal one. */
+function identifyAsBefore({ plugin, hash }: Row): string {
+  const text = Buffer.from(columnText(hash), "hex").toString();
+  return `IDENTIFIED WITH ${columnText(plugin)} AS ${text.startsWith("$") ? `0x${columnText(hash)}` : quoteString(text)}`;
 }
 
 export async function runLogged(facts: ServerFacts, statements: readonly string[]): Promise<void> {

@@ -44,9 +44,12 @@ export const MARIADB: Software = softwareFor({
   restore: () => ({ changes: [], tasks: [] }),
 });
 
-async function isFit(facts: ServerFacts, { name, password }: { name: string; password: string }): Promise<boolean> {
+async function isFit(
+  facts: ServerFacts,
+  { name, password }: { name: string; password: string | null },
+): Promise<boolean> {
   const sql = `SELECT 1 FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '${name}'
-    AND authentication_string = '${nativeHash(password)}' AND repl_slave_priv = 'Y' AND password_expired = 'N'
+    ${password === null ? "" : `AND authentication_string = '${nativeHash(password)}'`} AND repl_slave_priv = 'Y' AND password_expired = 'N'
     AND priv NOT RLIKE '"account_locked": ?true|"password_lifetime": ?[1-9]'`;
   return (await queryAsAdmin(facts, sql)).length > 0;
 }

@@ -80,12 +80,15 @@ function autoPositionTasks(replica: Row | undefined, formatCommand: FormatComman
   ];
 }
 
-async function isFit(facts: ServerFacts, { name, password }: { name: string; password: string }): Promise<boolean> {
+async function isFit(
+  facts: ServerFacts,
+  { name, password }: { name: string; password: string | null },
+): Promise<boolean> {
   const sql = `SELECT host = '%' AND ssl_type = '' AS can_try FROM mysql.user JOIN mysql.global_grants USING (user, host) WHERE user = ${quoteString(name)}
     AND priv = 'BACKUP_ADMIN' AND repl_slave_priv = 'Y' AND account_locked = 'N' AND password_expired = 'N' AND NOT IFNULL(password_lifetime, 0)`;
   const rows = await queryAsAdmin(facts, sql);
   // Only a login can test the password, and an account that is restricted to a network or to TLS cannot use the socket.
-  if (!rows.some(({ can_try }) => Number(can_try) === 1)) return rows.length > 0;
+  if (password === null || !rows.some(({ can_try }) => Number(can_try) === 1)) return rows.length > 0;
   const login = { at: { socketPath: getSocketPath(facts) }, user: name, password: () => password };
   return (await tryLogins([login], LOGIN_TIMEOUT_MS)).trial === "accepted";
 }

@@ -61,7 +61,7 @@ export function softwareFor(dialect: SetupDialect): Software {
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
-    repair: async (host, found, { isBootstrapped }) => (isBootstrapped ? repairServiceTable(dialect, host, found) : []),
+    repairTable: (host, found) => repairServiceTable(dialect, host, found),
     repairFiles: (...args) => repairOptions(dialect, ...args),
     makeAccount: ({ facts }, login) => makeAccount(dialect, facts, login),
     storePassword: (_host, _found, login) => storePassword(login),
@@ -100,7 +100,7 @@ async function repairServiceTable(
   { server, facts }: FoundServer,
 ): Promise<Change[]> {
   const { systemId } = readMetadata(hostPath(host, server.dataDirectory));
-  if (facts.role !== "primary" || facts.queryError !== null || systemId === null) return [];
+  if (systemId === null) return [];
   const query = (sql: string) => queryAsAdmin(facts, sql);
   if ((await findServiceFault(query, systemId, queryTimeline)) === null) return [];
   const apply = async (): Promise<void> =>

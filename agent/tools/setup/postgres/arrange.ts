@@ -13,7 +13,7 @@ import { deleteBlock, getBlockLines, putBlock } from "../../../os/file-blocks.ts
 import { networksFile, socketNoteFile } from "../before.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import type { Host } from "../host.ts";
-import type { Arranged, Arrangement, FoundServer, Software } from "../server.ts";
+import type { AccountLogin, Arranged, Arrangement, FoundServer, Software } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
 import { REWIND_FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
@@ -141,7 +141,12 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
   const title = REPLICA_RULES_TITLE;
   if (files === null) return [];
   const written = getBlockLines(readIfExistsForSetup(files.rules) ?? "", title).filter((line) => line !== "");
-  const rules = allow === undefined ? written.map((line) => line.split(/\s+/)).filter(([type]) => type?.startsWith("host")) : [];
+  const rules =
+    allow === undefined
+      ? written
+          .map((line) => line.split(/\s+/))
+          .filter(([type, , user]) => type?.startsWith("host") && user === "interrex")
+      : [];
   const listNetworks = (database: string) => rules.filter((rule) => rule[1] === database).map((rule) => rule[3] ?? "");
   const noted = readIfExistsForSetup(networksFile(host))?.match(/\S+/g) ?? ["samenet"];
   // A network that was not noted is the operator's choice, or has come with the primary's file.
@@ -206,18 +211,16 @@ export function withReload({ server }: FoundServer, changes: Change[]): Change[]
   }));
 }
 
-export async function makeRole(
-  { facts }: FoundServer,
-  { name, password }: { name: string; password: string },
-): Promise<Change[]> {
+export async function makeRole({ facts }: FoundServer, { name, password, existing }: AccountLogin): Promise<Change[]> {
   const verifier = computeScramVerifier(password);
   const checkSql = `SELECT rolpassword, rolreplication AND rolcanlogin AND coalesce(rolvaliduntil > now(), true) AND rolconnlimit <> 0
     AND has_database_privilege(oid, 'postgres', 'connect') AND ${CAN_READ_FILES_SQL} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
   const [role] = await connectionTo(facts).queryOnce(checkSql, QUERY_TIMEOUT_MS);
-  if (role?.["is_fit"] === true && isVerifierOf(String(role["rolpassword"]), password)) return [];
+  const isKept = role !== undefined && existing === "keep";
+  if (role?.["is_fit"] === true && (isKept || isVerifierOf(String(role["rolpassword"]), password))) return [];
   // Setup's sessions commit locally, so these statements do not wait for a replica that cannot log in.
   const statements = [
-    `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION CONNECTION LIMIT -1 PASSWORD '${verifier}' VALID UNTIL 'infinity'`,
+    `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION CONNECTION LIMIT -1 ${isKept ? "" : `PASSWORD '${verifier}'`} VALID UNTIL 'infinity'`,
     `DO $$ BEGIN IF NOT has_database_privilege('${name}', 'postgres', 'connect') THEN GRANT CONNECT ON DATABASE postgres TO ${name}; END IF; END $$`,
     `GRANT EXECUTE ON FUNCTION ${REWIND_FUNCTIONS.join(", ")} TO ${name}`,
   ];

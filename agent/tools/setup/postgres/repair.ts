@@ -5,13 +5,20 @@ import { getBlockLines, putBlock } from "../../../os/file-blocks.ts";
 import { readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isLoopbackAddress } from "../../../os/networks.ts";
 import type { Software } from "../server.ts";
-import { admit, findConfigFiles, LOCAL_ONLY_ADDRESSES, repairSocketRules, SETTINGS_TITLE, withReload } from "./arrange.ts";
+import {
+  admit,
+  findConfigFiles,
+  LOCAL_ONLY_ADDRESSES,
+  repairSocketRules,
+  SETTINGS_TITLE,
+  withReload,
+} from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
 
 const QUERY_TIMEOUT_MS = 10_000;
 
 /** The rule grants nothing new, because that system account owns the server's files. */
-export const admitAgent: Software["repair"] = async (host, found, { table }) => {
+export const admitAgent: NonNullable<Software["repair"]> = async (host, found, { table }) => {
   const { queryError, account, socketDirectory, port } = found.facts;
   const [files, user, passwordFile] = [findConfigFiles(host, found), account.name, table["password_file"]];
   if (files === null || table["user"] !== user || !/pg_hba\.conf|authentication|password/i.test(queryError ?? ""))
