@@ -185,7 +185,7 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "no-active-primary": REMEDIES["no-active-primary"],
   "manager-stopped": "start the member's agent, then recover it again",
   "identity-forked": "end one of the two agents, then `set force true` and `datasource MEMBER recover`",
-  "server-does-not-start": "the member's error log says why",
+  "server-does-not-start": "the member's error log says why, and `rex ls` what to do",
   "rebuild-refused": "`rex ls` says why, and whether the configuration of the member's agent can allow it",
   "rebuild-failed": "its data directory is unusable now: `datasource MEMBER provision` copies another member",
   "does-not-stream":

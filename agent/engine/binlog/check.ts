@@ -240,7 +240,7 @@ export async function checkServer(
     const found = `${options.user} cannot ask the server: ${getErrorMessage(error)}`;
     const remedy = isTimeout(error)
       ? SERVER_TIMED_OUT.remedy
-      : "start the server, or correct server.user and server.password_file";
+      : `start the server, or correct server.user, or write the lines [${options.user}] and password = PASSWORD to ${options.passwordFile ?? "server.password_file"}`;
     return [
       ...limits,
       first.find(({ ok }) => !ok) ?? toEngineCheck(SERVER_RESPONDS, causedBy(error, failing(found, remedy))),

@@ -30,7 +30,7 @@ import { behindProblem, mergeStreamProblems, refusedStreamProblems } from "./pro
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
 import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
-import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
+import { isRoleUnusable, MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 import { syncSiteProblem } from "./problems/sites.ts";
 import { configProblems } from "./config/view.ts";
 import { watchedProblems } from "./problems/watched.ts";
@@ -139,7 +139,8 @@ function memberProblems(
   const failed = recoveryProblem(state, record, failures);
   // If the member's last rebuild has failed, `datasource M recover` would fail again. So remove the remedy of
   // every other problem that recommends it.
-  const isRefused = failed !== null && failed.facts["cause"] !== "server-does-not-start" && failed.commands.length > 0;
+  const mayStart = failed?.facts["cause"] === "server-does-not-start" && !isRoleUnusable(String(failed.facts["said"]));
+  const isRefused = failed !== null && !mayStart && failed.commands.length > 0;
   const withoutRefused = (problem: Problem | null): Problem | null =>
     isRefused && problem?.commands.includes(`datasource ${record.name} recover`)
       ? { ...problem, remedy: "", commands: [] }

@@ -451,7 +451,7 @@ export const MEMBER_PROBLEMS = {
   })({
     detail: ({ member, cause, said }) =>
       `The last recovery of ${member} failed: ${describeRecoveryFailure(cause)}${said === "" ? "" : ` (${said})`}.`,
-    remedy: ({ member, cause, agentCode, rebuildSetting, mayRewind }) => {
+    remedy: ({ member, cause, said, agentCode, rebuildSetting, mayRewind }) => {
       const enlarge = "Enlarge its disk or free space there, and try again.";
       if (agentCode === NEEDS_REWIND)
         return advise`${enlarge} Otherwise ${rex(`datasource ${member} recover --in-place`)} rewinds it. That overwrites its data: of the writes that only it has, the WAL is saved, but not the rows.`;
@@ -466,6 +466,10 @@ export const MEMBER_PROBLEMS = {
         return advise`Remove that cause, then run ${recoverCommand(member)}. If that is impossible, ${clone} clones another member, as \`recover\` does with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
       if (CLONE_ONLY_CODES.has(agentCode ?? ""))
         return advise`Run ${clone}, which clones another member and keeps the old data. \`recover\` does that only with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
+      if (isRoleUnusable(said))
+        return advise`A correction of that role cannot replicate to ${member}, because its agent cannot log in. Correct it on the primary, then run ${clone}, which keeps the old data.`;
+      if (/Donor Error: Connect failed: (?:1045|1524)\b/.test(said))
+        return advise`The source refuses the replication account. If setup has made it, run \`rex agent setup --apply\` on the primary. Then run ${recoverCommand(member)}, even if setup says that commits wait.`;
       if (cause === "server-does-not-start")
         return advise`Its server's error log says why. If its data is damaged, ${clone} replaces it with a clone.`;
       if (cause === "rebuild-failed") return "The log of its agent says why.";
@@ -607,3 +611,8 @@ export const REFUSAL_PROBLEMS = {
     "A member's `agent.toml` has no `[server]`, or that of a router has one. Correct the file, and restart the agent.",
   ),
 };
+
+/** Whether PostgreSQL has refused the agent for a reason that lies in its data, where no file can change it. */
+export function isRoleUnusable(said: string): boolean {
+  return /role ".*" (?:is not permitted to log in|does not exist)/.test(said) && said.startsWith("refused-by-server");
+}

@@ -39,7 +39,7 @@ type SyncReplicaFacts = { syncK?: number; syncOnLoss?: string };
  * off before the repair and on again after it. The replica cannot take over in its present state, so commits lose no
  * protection by that.
  */
-function buildRepairCommands(
+export function buildRepairCommands(
   member: string,
   how: "recover" | "provision",
   { syncK, syncOnLoss }: SyncReplicaFacts,
@@ -572,9 +572,12 @@ function adviseOnLogin(facts: Parameters<typeof hasWal>[0] & { member: string; s
   const { member, said } = facts;
   if (said.includes("not permitted to log in")) return "Run `ALTER ROLE ... LOGIN` for that role on the primary.";
   if (/account is locked/i.test(said)) return "Run `ALTER USER ... ACCOUNT UNLOCK` for that account on the primary.";
+  if (/role ".*" does not exist/.test(said))
+    return "If that role was renamed, run `ALTER ROLE ... RENAME TO` with its old name on the primary, as another superuser.";
   if (hasWal(facts))
-    return `Add a line that admits this role to the file that is named, then run \`SELECT pg_reload_conf()\` there. If setup has installed the agent, \`rex agent setup --apply\` on ${member} does both.`;
+    return `${said.includes("password authentication") ? "If that role was renamed or has a new password, undo that on the primary. If not: " : ""}Add a line that admits this role to the file that is named, then run \`SELECT pg_reload_conf()\` there. If setup has installed the agent, \`rex agent setup --apply\` on ${member} does both.`;
   if (said.startsWith("ENOENT"))
     return `Restore that password file. If setup has written it, run \`rex agent setup --apply\` on ${member}.`;
-  return "If that account has a password, write it to the account's group in the agent's password_file. A dump of all databases brings the old server's password.";
+  const user = /for user '([^']+)'/.exec(said)?.[1] ?? "root";
+  return `If that account has a password, write the lines \`[${user}]\` and \`password = PASSWORD\` to the agent's password_file, usually /etc/interrex/passwords, on every member. A dump of all databases brings the old server's password.`;
 }

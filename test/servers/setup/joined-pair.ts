@@ -96,10 +96,11 @@ export class JoinedPair<Server> {
     return this.#said;
   }
 
-  async rex(...words: string[]): Promise<void> {
+  async rex(...words: string[]): Promise<string> {
     const env = { REX_URL: this.#coordinator?.url, REX_TOKEN: this.#coordinator?.adminToken, REX_SERVICE: "shop" };
     const how = { env: { ...env, HOME: this.directory }, timeout: 120_000 };
-    await promisify(execFile)(process.execPath, [REX, ...words, "--yes"], how);
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, [REX, ...words, "--yes"], how);
+    return stdout + stderr;
   }
 
   #until<T>(what: string, patience: typeof PATIENCE, find: (status: Status) => T | undefined): Promise<T> {
@@ -116,6 +117,21 @@ export class JoinedPair<Server> {
       code === wanted && /`rex agent setup --apply` on (\w+)/.exec(remedy)?.[1] === on.name;
     await this.#until(`${wanted} names setup on ${on.name}`, NOTICED, ({ problems }) => problems?.find(isNamed));
     return this.setup(on);
+  }
+
+  /** Waits until `ls` reports this problem, and returns its remedy. */
+  untilRemedy(wanted: string): Promise<string> {
+    return this.#until(wanted, NOTICED, ({ problems }) => problems?.find(({ code }) => code === wanted)?.remedy);
+  }
+
+  /** Waits until `ls` offers to reset the replication account, and types that. */
+  async resetAccount(primary: Site<Server>): Promise<void> {
+    const remedy = await this.untilRemedy("replication-refused");
+    if (!remedy.includes(`--reset-account --apply\` on ${primary.name}, and`)) throw new Error(remedy);
+    for (const site of [primary, ...this.sites.filter((each) => each !== primary)]) {
+      const said = await this.setup(site, { isAccountReset: true });
+      if (site === primary && said.includes("has another password")) throw new Error(said);
+    }
   }
 
   /** Returns the primary and the replica. */

@@ -1,6 +1,15 @@
 /** Interrex's own accounts, table and files are changed or lost on MariaDB or MySQL. Spec: FOUND-15 */
 import { execFileSync } from "node:child_process";
-import { appendFileSync, chmodSync, chownSync, existsSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import {
+  appendFileSync,
+  chmodSync,
+  chownSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, test } from "vitest";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -58,6 +67,15 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
         .toEqual([{ n: written }]);
   }
 
+  async function recoverLastAcknowledger(): Promise<void> {
+    const lines = ["set durability async", "datasource db2 recover", "set durability sync 1"];
+    const commands = new RegExp(lines.join("`.*`"));
+    await expect.poll(() => pair.untilRemedy("replay-failed"), { timeout: 30_000 }).toMatch(commands);
+    const refused = { stdout: expect.stringMatching(commands) as string };
+    await expect(pair.rex("datasource", "db2", "recover")).rejects.toMatchObject(refused);
+    for (const line of lines) await pair.rex(...line.split(" "));
+  }
+
   test("the application's databases are moved in, and need no repair", async () => {
     const [primary] = await pair.untilHealthy();
     await old().sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)");
@@ -78,15 +96,31 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     expect(said).toContain(`create the account ${ACCOUNT}`);
     expect(said).not.toMatch(/[0-9a-f]{28}/i);
     await waiting;
-    // MySQL's dump also drops a table that the replica's applier is using, so the manual says to provision it.
-    if (primary.server instanceof PackagedMysql)
-      for (const line of ["set durability async", "datasource db2 provision", "set durability sync 1"])
-        await pair.rex(...line.split(" "));
+    // MySQL's dump also drops a table that the replica's applier is using, so it needs a clone.
+    if (primary.server instanceof PackagedMysql) await recoverLastAcknowledger();
     await pair.switchOver();
     await expectData();
   });
 
-  test("the account is locked, expired, given another password or deprived of its privilege", async () => {
+  test("MySQL's replica is recovered before the account that such a dump has removed", async ({ skip }) => {
+    const [primary, { name }] = await pair.untilHealthy();
+    skip(!(primary.server instanceof PackagedMysql));
+    await pair.rex("set", "durability", "async");
+    load(primary, old(), "--all-databases");
+    written = 0;
+    await primary.server.sql("FLUSH PRIVILEGES");
+    await pair.untilRemedy("replay-failed");
+    await expect(pair.rex("datasource", name, "recover")).rejects.toThrow("provision-failed");
+    expect(await pair.untilRemedy("recovery-failed")).toMatch(
+      /setup --apply` on the primary.*`datasource \w+ recover`/,
+    );
+    await pair.setup(primary);
+    await pair.rex("datasource", name, "recover");
+    await pair.rex("set", "durability", "sync", "1");
+    await expectData();
+  });
+
+  test("the account is locked, expired or deprived of its privilege", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const namesake = "interrex@'10.9.%'";
     await primary.server.sql(`CREATE USER ${namesake} IDENTIFIED BY 'Mine-12345' ACCOUNT LOCK`);
@@ -98,12 +132,33 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await primary.server.sql(`REVOKE REPLICATION SLAVE ON *.* FROM ${ACCOUNT}`);
     await expect.poll(() => pair.setup(replica), { timeout: 30_000 }).toContain(`so on ${primary.name} run`);
     await pair.repair("replication-refused", primary);
-    for (const change of ["ACCOUNT LOCK", "PASSWORD EXPIRE", "IDENTIFIED BY 'Other-123'"]) {
+    for (const change of ["ACCOUNT LOCK", "PASSWORD EXPIRE"]) {
       await primary.server.sql(`ALTER USER ${ACCOUNT} ${change}`);
       expect(await pair.setup(primary)).toContain(`change the account ${ACCOUNT}`);
     }
     expect(await pair.setup(primary)).not.toContain("Done:");
     expect(await describeNamesake()).toEqual(untouched);
+    await pair.switchOver();
+    await expectData();
+  });
+
+  test("a password or a REQUIRE that the operator has given the account stays until it is reset", async () => {
+    const [primary, replica] = await pair.untilHealthy();
+    await primary.server.sql(`ALTER USER ${ACCOUNT} IDENTIFIED BY 'Chosen-123' PASSWORD EXPIRE`);
+    expect(await pair.setup(primary)).toMatch(/change the account[^]*has another password/);
+    expect(await pair.untilRemedy("replication-refused")).toContain("into the password file of every member");
+    for (const site of [replica, primary]) {
+      const file = join(site.host.configuration, "passwords");
+      writeFileSync(file, readFileSync(file, "utf8").replace(/password = .*/, "password = Chosen-123"));
+      expect(await pair.setup(site)).not.toMatch(/Done:|has another password/);
+    }
+    await pair.untilHealthy();
+    await endStreams(primary);
+    await pair.switchOver();
+    await expectData();
+    await replica.server.sql(`ALTER USER ${ACCOUNT} REQUIRE X509`);
+    expect(await pair.setup(replica)).not.toContain("Done:");
+    await pair.resetAccount(replica);
     await pair.switchOver();
     await expectData();
   });
@@ -156,7 +211,8 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
   test("the table is emptied, and later dropped just before the primary dies", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const id = await primary.server.sql(ID_SQL);
-    await primary.server.sql("DELETE FROM interrex.service");
+    await primary.server.sql("TRUNCATE interrex.service");
+    await expect.poll(() => pair.setup(replica), { timeout: 30_000 }).toMatch(/service .* so on the primary run/);
     await pair.repair("no-service-table", primary);
     await primary.server.sql("DROP DATABASE interrex");
     process.kill(Number(primary.server.pid), "SIGKILL");
@@ -177,7 +233,11 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     const before = readFileSync(file, "utf8");
     expect(await pair.setup(primary, { replicationUser: "own" })).not.toMatch(/(?:create|change) the account/);
     await primary.server.sql("ALTER USER root@localhost IDENTIFIED BY 'Root-12345'");
-    expect(await pair.setup(primary, { replicationUser: "interrex" })).toMatch(/password/);
+    expect(await pair.setup(primary, { replicationUser: "interrex" })).toContain("[root] and password = PASSWORD");
+    expect(await pair.untilRemedy("login-refused")).toContain("`[root]` and `password = PASSWORD`");
     expect(readFileSync(file, "utf8")).toBe(before);
+    for (const { host } of pair.sites)
+      appendFileSync(join(host.configuration, "passwords"), "[root]\npassword = Root-12345\n");
+    await pair.untilHealthy();
   });
 }

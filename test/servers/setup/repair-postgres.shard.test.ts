@@ -68,7 +68,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await old.sql("CREATE ROLE interrex LOGIN REPLICATION PASSWORD 'other'");
     await load("pg_dumpall", "--clean");
     written = 0;
-    expect(await pair.repair("replication-refused", primary)).toContain("the role interrex");
+    await pair.resetAccount(primary);
     await pair.switchOver();
     await expectData();
   });
@@ -109,13 +109,16 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     const [primary] = await pair.untilHealthy();
     await pair.setup(primary, { hasFirewall: true, allow: [NETWORK, "127.0.1.0/24"] });
     const read = () => readFileSync(join(primary.server.data, "pg_hba.conf"), "utf8");
-    const listRules = () => read().match(/^(?:local|host).*/gm)?.toSorted();
+    const listRules = () =>
+      read()
+        .match(/^(?:local|host).*/gm)
+        ?.toSorted();
     const [whole, rules] = [read(), listRules()];
     const socketBlock = /^# Interrex: the lease firewall[^]*?# Interrex: end\n/m;
     const losses = [/^host postgres.*\n/m, /^host replication.*\n/m, /^host .*127\.0\.1\.0.*\n/gm, /^local.*reject\n/m];
     for (const loss of [...losses, socketBlock]) {
       replace(primary.server, "pg_hba.conf", whole.replace(loss, ""));
-      expect(await pair.setup(primary), String(loss)).toContain("Done:");
+      expect(await pair.setup(primary)).toContain("Done:");
       expect(listRules()).toEqual(rules);
     }
     replace(primary.server, "pg_hba.conf", whole.replaceAll("\n", "\r\n"));
@@ -136,12 +139,56 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
+  test("the agent's role is renamed, and later may not log in when the primary dies", async () => {
+    const [primary, replica] = await pair.untilHealthy();
+    const role = await primary.server.sql("CREATE ROLE dba SUPERUSER LOGIN", "SELECT current_user");
+    for (const { server } of pair.sites)
+      replace(
+        server,
+        "pg_hba.conf",
+        `host all dba ${NETWORK} trust\n${readFileSync(join(server.data, "pg_hba.conf"), "utf8")}`,
+      );
+    const alter = ({ server }: typeof primary, how: string) =>
+      server.run(
+        "psql",
+        "-X",
+        `host=127.0.0.1 port=${server.port} user=dba dbname=postgres`,
+        "-c",
+        `SET synchronous_commit = ${server === primary.server ? "on" : "local"}`,
+        "-c",
+        `ALTER ROLE ${how}`,
+      );
+    await pair.untilHealthy();
+    await alter(primary, `${role} RENAME TO other`);
+    expect(await pair.untilRemedy("login-refused")).toContain("RENAME TO");
+    await alter(primary, `other RENAME TO ${role}`);
+    await pair.untilHealthy();
+    await alter(primary, `${role} NOLOGIN`);
+    process.kill(Number.parseInt(readFileSync(join(primary.server.data, "postmaster.pid"), "utf8")), "SIGKILL");
+    await pair.untilRemedy("failed-over-to");
+    await alter(replica, `${role} LOGIN`);
+    await expect(pair.rex("datasource", primary.name, "recover")).rejects.toThrow("`rex ls` what to do");
+    expect(await pair.untilRemedy("recovery-failed")).toContain(`run \`datasource ${primary.name} provision\``);
+    expect(await pair.untilRemedy("failed-over-to")).toBe("");
+    await pair.rex("datasource", primary.name, "provision");
+    await expectData();
+  });
+
   test("a password that the operator has chosen stays, and so does a role of the operator's", async () => {
-    const [primary] = await pair.untilHealthy();
+    const [primary, replica] = await pair.untilHealthy();
     const file = join(primary.server.home, "pgpass");
-    await primary.server.sql("ALTER ROLE interrex PASSWORD 'chosen'");
-    writeFileSync(file, readFileSync(file, "utf8").replace(/interrex:\w+/, "interrex:chosen"));
-    expect(await pair.setup(primary)).not.toContain("Done:");
+    const readVerifier = () => primary.server.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'interrex'");
+    await primary.server.sql("ALTER ROLE interrex PASSWORD 'chosen' NOLOGIN");
+    const chosen = await readVerifier();
+    expect(await pair.setup(primary)).toMatch(/change the role[^]*has another password/);
+    expect(await readVerifier()).toBe(chosen);
+    expect(await pair.untilRemedy("replication-refused")).toContain("into the password file of every member");
+    for (const site of [replica, primary]) {
+      const own = join(site.server.home, "pgpass");
+      writeFileSync(own, readFileSync(own, "utf8").replace(/interrex:\w+/, "interrex:chosen"));
+      expect(await pair.setup(site)).not.toMatch(/Done:|has another password/);
+    }
+    await pair.untilHealthy();
     writeFileSync(file, "");
     appendFileSync(file, "*:*:*:interrex:own\n");
     expect(await pair.setup(primary)).not.toContain("Done:");

@@ -58,7 +58,8 @@ export async function explainConnectionError(error: unknown, options: PostgresOp
   // A missing password is reported by the client library, so the error has no SQLSTATE.
   const isLogin = code.startsWith("28") || (code === "" && /password/i.test(message));
   if (!isLogin) return fail(REMEDIES[code] ?? "see the server's error log, and check again");
-  if (message.includes("does not exist")) return fail(USE_SUPERUSER);
+  if (message.includes("does not exist"))
+    return fail(`if that role was renamed, give it its old name; or ${USE_SUPERUSER}`);
   const hbaFile = join(cluster ? dirname(cluster.configFile) : dataDirectory, "pg_hba.conf");
   return fail(`${await suggestAgentRule(options, hbaFile)}; then kill -HUP ${postmaster.pid}`);
 }

@@ -19,6 +19,7 @@
  *
  * A member that makes progress is waited for, up to `recoverMs`. One that makes none is given up, with the reason.
  */
+import { buildRepairCommands } from "../../../domain/problems/servers.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
 import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
 import { toLogAmount, commonPoint, logBeyond, parseLsn, formatLsn, type Position } from "../../../domain/position.ts";
@@ -30,7 +31,7 @@ import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
 import { NEEDS_CLONE, NEEDS_REWIND, NEEDS_ROOM, describeRebuildBlocker } from "../../../domain/problems/members.ts";
 import { hasDiverged, isReporting, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
-import { isLastAcknowledger } from "../durability/too-few.ts";
+import { isLastAcknowledger, repairFacts } from "../durability/too-few.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { findErrantTransactions, isErrantReportPending, isOwnWriteUnknown } from "../errant.ts";
@@ -435,7 +436,12 @@ function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned, 
 function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
   if (tryClone(ctx, plan)) return;
   const isForbidden = plan.cloned !== plan.member && ctx.live.hosts[plan.member]?.poll.rebuild?.method !== "clone";
-  if (!isForbidden) return failMember(ctx, plan, { code: "does-not-stream", detail: why });
+  const facts = repairFacts(ctx, plan.member, "recover");
+  const isAwaited = facts.syncK !== undefined && plan.cloned !== plan.member;
+  const advice = isAwaited
+    ? `; to allow its clone, run ${buildRepairCommands(plan.member, "recover", facts).text}`
+    : "";
+  if (!isForbidden) return failMember(ctx, plan, { code: "does-not-stream", detail: why + advice });
   failMember(ctx, plan, { code: "rebuild-refused", detail: `${why}: ${CLONE_ADVICE}`, agentCode: NEEDS_CLONE });
 }
 
