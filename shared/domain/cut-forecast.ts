@@ -135,5 +135,7 @@ export function describeFailoverForecast(status: {
   if (cuts.length > 0) sentences.push(`It would cut ${cuts.map(formatCutCount).join(", ")}.`);
   if (kept > 0 && status.durability.mode === "async")
     sentences.push("With asynchronous durability, losing the primary's host cuts them all.");
-  return [{ detail: sentences.join(" "), remedy: "" }];
+  // The other reasons stop a switch too, or need no remedy.
+  const remedy = cuts.some(({ reason }) => reason === "no-login") ? findCutRemedy("no-login") : "";
+  return [{ detail: sentences.join(" "), remedy }];
 }

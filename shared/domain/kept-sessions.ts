@@ -16,7 +16,8 @@ export const CUT_REASONS = {
   "stale-statements": "a prepared statement might mean something else if it were prepared again",
   "too-large": "their state is beyond the connector's limits",
   "not-saved": "their state had not been saved since it last changed",
-  "no-login": "the connector cannot log in with their account to read the stored code; the log of its agent says why",
+  "no-login":
+    "the connector's own login is refused, as when their account has no connection left or has an hourly quota",
   "unsynced-commits": "they may have turned synchronous_commit off, or used an unlogged table",
   "no-handover": "the next primary is not known to have all commits",
   failed: "they could not be saved or restored; the log of the connector's agent says why",
@@ -41,7 +42,8 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "hidden-state": "docs/operate/keeping-sessions.md lists these cases under 'What is cut'.",
   "stale-statements":
     "Choose the database and the settings before statements are prepared, pass dates and times as parameters, and have the pool renew its connections after a migration. On MySQL, close statements that name a user variable.",
-  "no-login": "Allow the account one connection more than its pools use, and give it no hourly quota.",
+  "no-login":
+    "Allow the account one connection more than its pools use, and give it no hourly quota. The connector tries again within five minutes.",
   "too-large": "Prepare fewer or shorter statements, or have the pool renew its connections sooner.",
 };
 

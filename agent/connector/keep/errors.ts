@@ -39,3 +39,6 @@ export class CannotMove extends Error {
     this.reason = reason;
   }
 }
+
+/** The account has reached a limit, or has one that the connector would use up. */
+export class AccountLimited extends Error {}

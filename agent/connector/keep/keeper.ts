@@ -50,8 +50,8 @@ export type GiveWay = () => void;
 /** A failover needs more of a catalog than a switch does, because it cannot ask the sessions. */
 export type CatalogPurpose = "switch" | "failover";
 
-/** `refused` means that the server has rejected the login or a query, and would do so again. */
-export type CatalogOutcome = "read" | "interrupted" | "refused";
+/** `refused` means that the server has rejected the login or a query. With `limited`, a limit of the account is why. */
+export type CatalogOutcome = "read" | "interrupted" | "refused" | "limited";
 
 export interface SessionAccount {
   user: string;
@@ -107,6 +107,7 @@ export interface Keeper {
   readonly blocker: CutReason | null;
   /** The account whose line in `password_file` is needed to log in at the next server, or null if none is needed. */
   readonly passwordFileAccount?: SessionAccount | null;
+  readonly user: string;
   /**
    * Identifies the catalog (what is known about the database's stored code) that `save` needs. Sessions with the same
    * key share one. It is null before the login.

@@ -4,7 +4,7 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { SessionEnds } from "../protocol/wire-protocol.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
 import { Channel, ChannelClosed, type Link } from "./channel.ts";
-import { CannotMove, ServerUnavailable } from "./errors.ts";
+import { AccountLimited, CannotMove, ServerUnavailable } from "./errors.ts";
 import type { CatalogOutcome, CatalogPurpose, Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./login-limits.ts";
@@ -145,10 +145,10 @@ export class KeptSession {
     const reading = signal.aborted ? null : this.keeper.readCatalog(exchange.server, purpose);
     const onFailure = (error: unknown): CatalogOutcome => {
       if (error instanceof ChannelClosed || error instanceof ServerUnavailable) return "interrupted";
-      const why = `the connector's own login or query was refused: ${error instanceof Error ? error.message : String(error)}`;
+      const why = `the connector's own login or query as '${this.keeper.user}' was refused: ${error instanceof Error ? error.message : String(error)}`;
       moves.logFailure({ step: "catalog", member: connection.destination.target.member, why });
       moves.ownLogins.found.set(key, "refusal");
-      return "refused";
+      return error instanceof AccountLimited ? "limited" : "refused";
     };
     const onRead = ({ hasLimit }: { hasLimit: boolean }): CatalogOutcome => {
       moves.ownLogins.found.set(key, hasLimit ? "limit" : "no-limit");

@@ -140,6 +140,10 @@ export class SessionMover implements Mover {
     return (this.#controls.session() ?? this.#controls.talk())?.destination ?? null;
   }
 
+  get user(): string {
+    return this.#kept.keeper.user;
+  }
+
   get catalogKey(): string | null {
     const key = this.hasLoggedIn ? this.#kept.keeper.catalogKey : null;
     return key && `${this.#destination?.target.member} ${key}`;

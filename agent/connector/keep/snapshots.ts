@@ -18,7 +18,8 @@ const SLICE_MS = 2;
 /** How long a busy session is watched for a gap between its transactions. */
 const GAP = { everyMs: 2, withinMs: 100 };
 /** A catalog is read again after this many times as long as it took, and at most once a minute. */
-const CATALOG_PAUSE = { factor: 1_000, minMs: 60_000, maxMs: 3_600_000 };
+const CATALOG_PAUSE = { factor: 1_000, minMs: 60_000, maxMs: 3_600_000, limitedMs: 300_000 };
+const MAX_REFUSALS = 64;
 /** The pause before a session's next snapshot doubles each time, because some sessions change their state all the time. */
 const SESSION_PAUSE = { firstMs: 1_000, maxMs: 120_000 };
 /** A session that has been idle for this long need not wait for the end of that pause. */
@@ -61,6 +62,7 @@ export class SnapshotSchedule {
 /** A client's connection. Its methods never reject. */
 export interface WatchedSession {
   readonly catalogKey: string | null;
+  readonly user: string;
   readonly acceptedMs: number;
   readonly isSnapshotDue: boolean;
   readonly isFirstSnapshot: boolean;
@@ -71,13 +73,34 @@ export interface WatchedSession {
   takeSnapshot: () => Promise<void>;
 }
 
+interface CatalogRead {
+  outcome: CatalogOutcome;
+  endedMs: number;
+  tookMs: number;
+  /** The accounts whose logins were refused since the last success, in that order. */
+  refused: string[];
+}
+
+const NEVER_READ: CatalogRead = { outcome: "read", endedMs: -Infinity, tookMs: 0, refused: [] };
+
+/** Returns how long after the last attempt a catalog is read again, with the login of this session. */
+function computeCatalogPauseMs({ outcome, endedMs, tookMs, refused }: CatalogRead, session: WatchedSession): number {
+  const { factor, minMs, maxMs, limitedMs } = CATALOG_PAUSE;
+  const refusals = refused.filter((user) => user === session.user).length;
+  if (refusals === 0)
+    return refused.length > 0 && outcome !== "interrupted" ? 0 : Math.min(maxMs, Math.max(minMs, factor * tookMs));
+  // A server may lock an account after a few wrong passwords, so a refused one is not tried again soon.
+  if (outcome === "refused" && session.acceptedMs < endedMs) return maxMs;
+  return Math.min(outcome === "limited" ? limitedMs : maxMs, minMs * 2 ** (refusals - 1));
+}
+
 export class Snapshots {
   readonly #listSessions: () => WatchedSession[];
   readonly #now: () => number;
   readonly #timer: NodeJS.Timeout;
   readonly #closed = new AbortController();
   /** By key, the latest attempt to read each catalog. */
-  #catalogReads = new Map<string | null, { endedMs: number; tookMs: number; refusals: number }>();
+  #catalogReads = new Map<string | null, CatalogRead>();
   /** When the work done so far will have been paid for by pauses. */
   #paidUntilMs = -Infinity;
   #sweep: Promise<void> | null = null;
@@ -124,23 +147,26 @@ export class Snapshots {
     }
   }
 
-  /** Each catalog is read with the login of its newest session, whose password is the most likely to be valid still. */
+  /**
+   * Each catalog is read with the login of its newest session, whose password is the most likely to be valid still. An
+   * account that was refused gives way to the others.
+   */
   async #refreshCatalogs(sessions: WatchedSession[]): Promise<void> {
-    const oldestFirst = sessions.toSorted((a, b) => a.acceptedMs - b.acceptedMs);
-    const newest = new Map(oldestFirst.map((session) => [session.catalogKey, session]));
-    this.#catalogReads = new Map([...this.#catalogReads].filter(([key]) => newest.has(key)));
-    const { factor, minMs, maxMs } = CATALOG_PAUSE;
-    for (const [key, session] of newest) {
-      const { endedMs = -Infinity, tookMs = 0, refusals = 0 } = this.#catalogReads.get(key) ?? {};
-      // A server may lock an account after a few wrong passwords, so a refused login is not repeated soon.
-      const pauseMs =
-        refusals > 0 && session.acceptedMs < endedMs ? maxMs : Math.max(minMs * 2 ** refusals, factor * tookMs);
-      if (!this.#hasBudget || this.#now() < endedMs + Math.min(maxMs, pauseMs)) continue;
+    const rank = ({ catalogKey, user }: WatchedSession): number =>
+      this.#catalogReads.get(catalogKey)?.refused.lastIndexOf(user) ?? -1;
+    const bestLast = sessions.toSorted((a, b) => rank(b) - rank(a) || a.acceptedMs - b.acceptedMs);
+    const chosen = new Map(bestLast.map((session) => [session.catalogKey, session]));
+    this.#catalogReads = new Map([...this.#catalogReads].filter(([key]) => chosen.has(key)));
+    for (const [key, session] of chosen) {
+      const last = this.#catalogReads.get(key) ?? NEVER_READ;
+      if (!this.#hasBudget || this.#now() < last.endedMs + computeCatalogPauseMs(last, session)) continue;
       const sinceMs = this.#now();
       const outcome = await session.readCatalog(this.#closed.signal, "failover");
-      const read = { tookMs: this.#charge(sinceMs), refusals: 0, endedMs: this.#now() };
-      const failed = { ...read, tookMs: 0, refusals: refusals + Number(outcome === "refused") };
-      this.#catalogReads.set(key, outcome === "read" ? read : failed);
+      const [tookMs, isRead] = [this.#charge(sinceMs), outcome === "read"];
+      const refused = isRead
+        ? []
+        : [...last.refused, ...(outcome === "interrupted" ? [] : [session.user])].slice(-MAX_REFUSALS);
+      this.#catalogReads.set(key, { outcome, endedMs: this.#now(), tookMs: isRead ? tookMs : 0, refused });
     }
   }
 

@@ -108,6 +108,24 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
   });
 
+  const RESET = { command: "reset" } as const;
+  test.each<[string, Step[], boolean]>([
+    ["does nothing else", [UPDATE, RESET], true],
+    ["sets it up as before", [UPDATE, RESET, "set names latin1"], true],
+    ["has not set it up yet", [RESET], false],
+    ["sets it up otherwise", [RESET, "set names utf8mb4"], false],
+    ["has used another database", ["use other", RESET, "set names latin1"], false],
+  ])("whether a session needs no new snapshot if its pool resets it and %s", async (title, later, survives) => {
+    const { rig } = subject;
+    const session = await subject.open(rig.port, []);
+    onTestFinished(() => session.end().then(() => rig.untilEmpty()));
+    await session.take(RESET);
+    if (title !== "does nothing else") await session.take("set names latin1");
+    await rig.takeSnapshots();
+    for (const step of later) await session.take(step);
+    expect((await rig.losePrimary()).kind).toBe(survives ? "moved" : "ended");
+  });
+
   test("a session that was killed is closed as soon as its server is known to be running", async () => {
     const { rig } = subject;
     const open = (port: number) => Client.open({ host: "127.0.0.1", port }, "plain");

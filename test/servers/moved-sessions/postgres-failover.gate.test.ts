@@ -52,6 +52,14 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       START,
       send("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;"),
     ],
+    "DISCARD ALL in a session without settings": [START, send("DISCARD ALL"), START, send(...bound("discard all"))],
+    "the reset of a pool that keeps its statements": [
+      send({ parse: "select 1", as: "p" }),
+      {
+        ...send("SET SESSION AUTHORIZATION DEFAULT;RESET ALL;CLOSE ALL;UNLISTEN *;DISCARD SEQUENCES;DISCARD TEMP"),
+        probes: [[run("p")]],
+      },
+    ],
     "a statement is prepared, used and closed": [
       START,
       send({ parse: "select 1", as: "p" }, run("p")),
@@ -109,6 +117,8 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
       send("set search_path = pg_temp, own"),
       send("select 1 as a into secrets"),
     ],
+    "DISCARD ALL drops a statement": [send({ parse: "select 1", as: "p" }), send("discard all")],
+    "a reset ends a role": [send("set role clerk"), send("set session authorization default")],
     "a function in C": [START, send("select set_limit(0.45)")],
     "a new policy reads a setting that the snapshot did not ask for": [
       { ...START, before: TABLE },

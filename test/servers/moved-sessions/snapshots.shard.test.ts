@@ -49,7 +49,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
           ["an hourly quota", [WORKLOAD, limitTo("max_queries_per_hour", 1_000)]],
         ];
 
-  test.each(limited)("the forecast gives the reason if the account has %s", async (_, history) => {
+  test.each(limited)("the forecast gives the reason if the account has %s, until that ends", async (_, history) => {
     // A new connector has read no catalog yet.
     const rig = await subject.rig.startAnother();
     const session = await subject.open(rig.port, history);
@@ -59,5 +59,9 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
       .poll(() => JSON.stringify(rig.connector.report()), { timeout: 30_000 })
       .toContain('"reason":"no-login"');
     expect(rig.snapshots).toBe(0);
+    const { undo } = history.at(-1) as { undo: string };
+    await session.take(database === POSTGRES ? { other: undo } : { observe: undo });
+    await rig.takeSnapshots();
+    expect(rig.expectsSurvival).toBe(true);
   });
 });

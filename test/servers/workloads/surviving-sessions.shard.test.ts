@@ -1,4 +1,5 @@
 /** A pool of idle sessions with `keep_sessions`, while its primary's server or host is killed. Spec: KEEP-4, KEEP-8 */
+import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { POSTGRES, type SqlSession } from "../../support/harness/database.ts";
@@ -96,6 +97,31 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     await failOver("crash");
     expect(await Promise.all(pool.map(readTenant))).toEqual(pool.map((_, index) => `tenant ${index}`));
   });
+
+  if (isPostgres)
+    test("a session whose computed SQL has let a lost commit not wait is cut", TIMEOUT, async () => {
+      const [hasty, careful] = await openPool(2);
+      const runComputed = ({ client }: SqlSession, value: string) =>
+        client.query(`do $$ begin execute 'se' || 't local synchronous' || '_commit = ${value}';
+        insert into direct (n) values (${(lastNumber += 1)}); end $$`);
+      const untilKept = async (count: number) =>
+        until(
+          `${count} sessions have a snapshot`,
+          async () => (await cluster.status()).routers[0]?.failover?.kept === count,
+        );
+      await runComputed(careful!, "on");
+      await pause(3_000);
+      await untilKept(2);
+      const senders = await hasty!.client.query("select pid from pg_stat_replication");
+      expect(senders.rows).toHaveLength(2);
+      for (const { pid } of senders.rows) process.kill(Number(pid), "SIGSTOP");
+      await runComputed(hasty!, "off");
+      // The next snapshot follows at once, and the host is lost before the replicas give their streams up.
+      await pause(1_500);
+      await failOver("crash");
+      expect(await readValue(careful!, `select count(*)::int from direct where n = ${lastNumber}`)).toBe(0);
+      await expect(readTenant(hasty!)).rejects.toThrow(/synchronous_commit|not queryable|terminated/);
+    });
 
   test("with asynchronous durability a lost host cuts them, because commits may be missing", TIMEOUT, async () => {
     expect(await cluster.rex(["set", "durability", "async", "--yes"])).toMatchObject({ status: 0 });

@@ -25,7 +25,8 @@ export interface SnapshotObserver {
   /** The session has sent any request. */
   hasRun: boolean;
   /** See `SqlEffects.plainCommand`. */
-  recordStatement: (plainCommand: string | null) => void;
+  recordStatement: (plainCommand: string | null, text: string) => void;
+  recordReset: () => void;
 }
 
 export interface MysqlActivityOptions {
@@ -307,7 +308,7 @@ export class MysqlActivity {
       return false;
     }
     this.history.begin(request);
-    this.snapshot?.recordStatement(request.isComplete ? request.effects.plainCommand : null);
+    this.snapshot?.recordStatement(request.isComplete ? request.effects.plainCommand : null, request.text);
     this.#awaitsFoundRows = request.effects.countsRows;
     return true;
   }
@@ -315,17 +316,19 @@ export class MysqlActivity {
   #end(request: SqlRequest, response: ResponseTracker): void {
     const { endsTransaction, setsNextTransaction } = request.effects;
     this.history.end(request, response);
+    if (response.error !== null && request.effects.plainCommand === null) this.#outdateSnapshot();
     if (response.results === 0) return;
     if (endsTransaction) this.#awaitsTransaction = false;
     if (setsNextTransaction && !this.#isInTransaction) this.#awaitsTransaction = true;
   }
 
   #outdateSnapshot(): void {
+    this.history.setsAfterReset = null;
     if (this.snapshot) this.snapshot.isStale = true;
   }
 
   #reset(): void {
-    this.#outdateSnapshot();
+    this.snapshot?.recordReset();
     this.statements.clear();
     this.history.reset();
     [this.#awaitsTransaction, this.#awaitsFoundRows] = [false, false];

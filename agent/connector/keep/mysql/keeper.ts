@@ -28,7 +28,7 @@ import { COM, type ProtocolDialect, PacketStream } from "./packets.ts";
 import { type MysqlSessionState, MysqlSnapshot } from "./snapshot.ts";
 import { findSnapshotObstacle, MysqlStateTransfer } from "./state.ts";
 import type { StoredCode } from "./stored-code.ts";
-import { CannotMove } from "../errors.ts";
+import { AccountLimited, CannotMove } from "../errors.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that connecting again can help. */
 const SERVER_SHUTDOWN = { code: 1_053, sqlState: "08S01" };
@@ -177,6 +177,10 @@ class MysqlKeeper implements Keeper {
     return this.#session?.activity.blocker ?? null;
   }
 
+  get user(): string {
+    return this.#session?.hello.user.toString() ?? "";
+  }
+
   get catalogKey(): string | null {
     return this.#session && JSON.stringify(toAccount(this.#session.hello));
   }
@@ -202,7 +206,7 @@ class MysqlKeeper implements Keeper {
     await channel.write(buildPacket(0, Buffer.of(COM.quit)));
     if (code === null) {
       latestCode.delete(this.catalogKey);
-      throw new Error("the account has an hourly quota, which snapshots would use up");
+      throw new AccountLimited("the account has an hourly quota, which snapshots would use up");
     }
     if (purpose === "failover") latestCode.set(this.catalogKey, code);
     return { hasLimit };
@@ -227,7 +231,8 @@ class MysqlKeeper implements Keeper {
 
   #setSnapshot({ activity }: TrackedMysqlSession, state: MysqlSessionState | CutReason): void {
     this.#snapshotFailure = typeof state === "string" ? state : null;
-    activity.snapshot = this.#snapshot = typeof state === "string" ? null : new MysqlSnapshot(state);
+    activity.snapshot = this.#snapshot =
+      typeof state === "string" ? null : new MysqlSnapshot(state, activity.history.setsAfterReset);
   }
 
   leaveLostServer(): void {

@@ -4,7 +4,7 @@
  */
 import { HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
-import { CannotMove, ServerUnavailable } from "../errors.ts";
+import { AccountLimited, CannotMove, ServerUnavailable } from "../errors.ts";
 
 export const OK = 0x00;
 export const EOF = 0xfe;
@@ -66,6 +66,8 @@ export function errPacketToError(payload: Buffer, operation: string): Error {
   const code = readInt(payload, 1, 2);
   // ER_SERVER_SHUTDOWN, ER_CONNECTION_KILLED and ER_SERVER_OFFLINE_MODE.
   if ([1_053, 1_927, 3_032].includes(code)) return new ServerUnavailable(`not now (${code})`, code === 1_053);
+  if ([1_040, 1_203, 1_226].includes(code))
+    return new AccountLimited(`a limit of connections or queries is reached (${code})`);
   // The server's message is left out, because it can quote a statement or a value.
   return new Error(`the server answered error ${code} to ${operation}`);
 }

@@ -5,10 +5,14 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { Losses, type SqlRequest, USES_TABLE } from "./losses.ts";
 import type { ResponseTracker } from "./response-tracker.ts";
-import { MAX_USER_VARIABLES } from "./sql-text.ts";
+import { copyString, MAX_USER_VARIABLES } from "./sql-text.ts";
 import { Tally } from "./tally.ts";
 
 const MAX_REMEMBERED_TEXT = 1_024;
+/** A SET of session variables to constants, which has the same effect after every reset. */
+const CONSTANT_SET =
+  /^set (?!.*\b(?:role|password|transaction|statement|resource|global|persist\w*|default)\b)[\w\s=,.:+'-]{1,1000}$/i;
+const MAX_SETS_AFTER_RESET = 8;
 /** Putting back a larger FOUND_ROWS() would make the client wait. */
 const MAX_FOUND_ROWS_FOR_SNAPSHOT = 1_000;
 
@@ -24,6 +28,8 @@ export class SessionHistory {
   hasRunDynamic = false;
   hasTraced = false;
   wasReset = false;
+  /** Everything that has changed the state since the last reset, or null unless that is a few constant SETs. */
+  setsAfterReset: string[] | null = null;
   /** A named lock shows only when it is released, which a snapshot must not do. Spec: KEEP-8 */
   mayHoldLock = false;
   hasSeeded = false;
@@ -65,6 +71,13 @@ export class SessionHistory {
   begin({ effects, text, isComplete, isPrepared }: SqlRequest): void {
     for (const setting of [...effects.settings, ...(effects.changesDatabase ? ["database"] : [])])
       this.change(setting, isPrepared || !isComplete ? null : text);
+    if (effects.plainCommand === null || !isComplete) {
+      const isRepeatable =
+        isComplete && !isPrepared && CONSTANT_SET.test(text) && !effects.seeds && !effects.usesInsertId;
+      const sets = this.setsAfterReset;
+      this.setsAfterReset =
+        sets && isRepeatable && sets.length < MAX_SETS_AFTER_RESET ? [...sets, copyString(text)] : null;
+    }
     if (effects.flushes) this.blocker ??= "locks";
     if (effects.seeds && !this.#isMariadb) this.blocker ??= "hidden-state";
     this.hasRunDynamic ||= effects.isDynamic;
@@ -127,6 +140,7 @@ export class SessionHistory {
     this.losses.reset();
     this.#changes.clear();
     this.hasTraced = false;
+    this.setsAfterReset = [];
     [this.variables, this.blocker, this.wasReset] = [new Set(), null, true];
   }
 }

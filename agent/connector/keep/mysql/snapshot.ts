@@ -32,11 +32,26 @@ export class MysqlSnapshot implements SnapshotObserver {
   hasRun = false;
   #hasInserted = false;
 
-  constructor(state: MysqlSessionState) {
+  /** A pool resets a session and then sets it up as before. These SETs lead from a reset to this snapshot's state. */
+  readonly #setsAfterReset: readonly string[] | null;
+  /** Those of them that the session has not repeated since its last reset. */
+  #missingSets: readonly string[] = [];
+  #wasReset = false;
+
+  constructor(state: MysqlSessionState, setsAfterReset: readonly string[] | null) {
     this.state = state;
+    this.#setsAfterReset = setsAfterReset;
   }
 
-  recordStatement(plainCommand: string | null): void {
+  recordReset(): void {
+    this.isStale ||= this.#setsAfterReset === null;
+    this.#missingSets = this.#setsAfterReset ?? [];
+    // The reset also clears LAST_INSERT_ID().
+    this.#wasReset = this.#hasInserted = true;
+  }
+
+  recordStatement(plainCommand: string | null, text: string): void {
+    if (text === this.#missingSets[0]) return void (this.#missingSets = this.#missingSets.slice(1));
     this.isStale ||= plainCommand === null;
     this.#hasInserted ||= plainCommand === "insert" || plainCommand === "replace";
   }
@@ -47,6 +62,7 @@ export class MysqlSnapshot implements SnapshotObserver {
    */
   findBlocker({ history, isAutocommit, hasFailed }: MysqlActivity, code: StoredCode): CutReason | null {
     if (!this.hasRun) return null;
+    if (this.#missingSets.length > 0) return "not-saved";
     // An error does not show whether its statement has begun a transaction.
     if (hasFailed && !isAutocommit) return "busy";
     const variables = this.state.system.session;
@@ -65,7 +81,7 @@ export class MysqlSnapshot implements SnapshotObserver {
    * request that reads it ends the session.
    */
   buildState({ history }: MysqlActivity, code: StoredCode): MysqlSessionState {
-    const state = { ...this.state, code, system: { ...this.state.system, isStrict: true } };
+    const state = { ...this.state, code, system: { ...this.state.system, isStrict: true, wasReset: this.#wasReset } };
     if (!this.hasRun) return state;
     const losses = new Set<Loss>([...this.state.losses, "FOUND_ROWS()", "ROW_COUNT()", "@@last_gtid"]);
     if (history.mayHaveWarnings) losses.add("the warnings");

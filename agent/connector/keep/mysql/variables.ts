@@ -41,6 +41,8 @@ export interface SystemVariables {
   needed: Map<string, string[]>;
   /** Set for a snapshot, whose `own` may be outdated because global values can change. No default is then accepted. */
   isStrict?: boolean;
+  /** The session has been reset since, and has then taken the global values of that moment. */
+  wasReset?: boolean;
 }
 
 interface SessionScope {
@@ -130,6 +132,8 @@ export async function restoreSystemVariables(
     // In alphabetical order, each collation is set after its character set, as it must be.
     const differing = others.filter(([name]) => matters(name)).toSorted(([one], [other]) => (one < other ? -1 : 1));
     if (!differing[0] && others[0] && saved.isStrict) throw new Error(`the next server has another ${others[0][0]}`);
+    const changed = saved.wasReset ? differing.find(([name]) => !saved.own.has(name)) : undefined;
+    if (changed) throw new Error(`the default of ${changed[0]} has changed since the snapshot`);
     if (!differing[0]) return;
     if (round === MAX_ROUNDS) throw new Error(`the next server does not take the session's ${differing[0][0]}`);
     const statements = differing.map(([name, value]) => `SET @@session.${quoteIdentifier(name)} = ${literal(value)}`);

@@ -152,6 +152,10 @@ class PostgresKeeper implements Keeper {
     return this.#admitted?.needsPasswordFile ? this.#admitted.startup : null;
   }
 
+  get user(): string {
+    return this.#context.user;
+  }
+
   get catalogKey(): string | null {
     return this.#admitted?.startup.database ?? null;
   }

@@ -5,7 +5,7 @@ import { parseErrorResponse, message, type Message, readMessage } from "./messag
 import { AUTH_CODE, readAuthCode, MAX_LOGIN_BYTES, parseSaslMechanisms, ServerRefused } from "./auth-messages.ts";
 import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
-import { CannotMove, ServerUnavailable } from "../errors.ts";
+import { AccountLimited, CannotMove, ServerUnavailable } from "../errors.ts";
 
 /** A password, or the MD5 hash or SCRAM keys that a pooler has instead, which work for one method only. */
 export type Credential = Buffer | { md5: string } | { scram: ScramKeys };
@@ -80,6 +80,7 @@ function md5(...parts: (Buffer | string)[]): string {
 export function errorResponseToError(body: Buffer): Error {
   const { sqlState, text } = parseErrorResponse(body);
   if (/^57P0[123]$/.test(sqlState)) return new ServerUnavailable(`not now (${sqlState})`, sqlState !== "57P01");
+  if (sqlState === "53300") return new AccountLimited(`${text} (${sqlState})`);
   // The messages of other error classes are left out, because they can quote a statement or the value of a setting.
   return new Error(/^(?:28|3D|53)/.test(sqlState) ? `${text} (${sqlState})` : `the server answered ${sqlState}`);
 }

@@ -14,6 +14,8 @@ import type { SessionTraces, SnapshotObserver } from "./traces.ts";
 
 /** A session that prepares more statements than this needs a new snapshot, even if it closes them again. */
 const MAX_ADDED_STATEMENTS = 100;
+/** Pools send these when they get a connection back. */
+const RESETS = /\b(?:reset all|set session authorization default|discard (?:temp|temporary|sequences))\b/gi;
 const DEALLOCATE = /^deallocate ([a-z_][a-z0-9_]{0,62})$/;
 
 export interface PostgresSessionState {
@@ -21,6 +23,8 @@ export interface PostgresSessionState {
   statements: SavedStatements;
   /** Whether the session has set transaction-local settings with computed names. See `SessionTraces`. */
   mayLackLocals: boolean;
+  /** Where the server's WAL ended when a snapshot was taken. All commits that the session had made are before that. */
+  walEnd?: string;
 }
 
 export class PostgresSnapshot implements SnapshotObserver {
@@ -73,9 +77,15 @@ export class PostgresSnapshot implements SnapshotObserver {
     if (this.isStale || !mayRequestChangeState(code)) return;
     const closed = isQuery ? DEALLOCATE.exec(code.trim().toLowerCase())?.[1] : undefined;
     if (closed !== undefined && closed !== "all") return this.closeStatement(closed);
-    // Pools send this when they get a connection back. It does nothing to a session without settings of its own.
-    const isIdleReset = this.state.settings.present.own.size === 0;
-    this.isStale = !isIdleReset || mayRequestChangeState(code.replaceAll(/\breset all\b/gi, "select"));
+    const { settings, statements } = this.state;
+    const { own, values } = settings.present;
+    // A reset does nothing to a session that has only what it got at its login.
+    const isAsAtLogin =
+      own.size === 0 && [...values].every(([name, value]) => settings.initial.values.get(name) === value);
+    const hasStatements =
+      statements.named.length + (statements.outdated?.statements.length ?? 0) + this.#added.size > 0;
+    const rest = code.replaceAll(RESETS, "select").replaceAll(/\bdiscard all\b/gi, hasStatements ? "$&" : "select");
+    this.isStale = !isAsAtLogin || mayRequestChangeState(rest);
   }
 
   inspectMention(mention: SettingMention): void {

@@ -59,6 +59,16 @@ const IS_IMPATIENT_QUERY = statement(`
   SELECT FROM pg_catalog.unnest(ARRAY['transaction_timeout', 'idle_in_transaction_session_timeout']) name
   WHERE pg_catalog.current_setting(name, true) ~ '^[0-9]{1,3}ms$'`);
 
+const WAL_END_QUERY = statement("SELECT pg_catalog.pg_current_wal_insert_lsn()::pg_catalog.text");
+/**
+ * Returns a row if this server was promoted before it had the WAL up to `$1`. At the start of a page, that position lies
+ * behind the page's header of up to 40 bytes.
+ */
+const LACKS_WAL_SQL = `
+  SELECT FROM pg_catalog.pg_wal_lsn_diff($1::pg_catalog.text::pg_catalog.pg_lsn, pg_catalog.pg_last_wal_replay_lsn()) missing,
+    pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_replay_lsn(), '0/0') replayed
+  WHERE missing > CASE WHEN replayed % 8192 = 0 THEN 40 ELSE 0 END`;
+
 /** Each connector has one instance. */
 export class PostgresStateTransfer {
   /** The custom settings that any session has named recently. See `SessionTraces`. */
@@ -143,13 +153,14 @@ export class PostgresStateTransfer {
     const asyncMessages: Message[] = [];
     const catalog = this.#catalogs.failover.peek(database) ?? new Catalog();
     const read = async (): Promise<ReadResult["state"]> => {
-      const [timeouts = []] = await queries.queryRows(IS_IMPATIENT_QUERY);
+      const [timeouts = [], [[walEnd = ""] = []] = []] = await queries.queryRows(IS_IMPATIENT_QUERY, WAL_END_QUERY);
       if (timeouts.length > 0) return "not-supported";
-      return this.#read(queries.forSnapshot(giveWay), activity, {
+      const found = await this.#read(queries.forSnapshot(giveWay), activity, {
         collectAsyncMessages: () => collectAsyncMessages(queries, activity, asyncMessages),
         getCatalog: () => Promise.resolve(catalog),
         getSettings: (names) => peekSettings(queries, names, user),
       });
+      return typeof found === "string" ? found : { ...found, walEnd };
     };
     const state = await read().catch(async (error: unknown) => {
       await queries.recover();
@@ -222,6 +233,12 @@ export class PostgresStateTransfer {
     const blocker = this.findSnapshotBlocker(session, catalog);
     if (blocker) throw new CannotMove(blocker);
     const { state, hasRun } = snapshot;
+    // No text shows whether SQL that is computed has turned `synchronous_commit` off. But such SQL outdates a snapshot, so
+    // the session's commits are safe if this server has the WAL that the old one had at the snapshot.
+    if (state.walEnd !== undefined && mayHaveComputedSql(activity.traces, catalog)) {
+      const [lacking = []] = await queries.queryRows(statement(LACKS_WAL_SQL, state.walEnd));
+      if (lacking.length > 0) throw new CannotMove("unsynced-commits");
+    }
     const statements = hasRun ? { ...state.statements, unnamed: null } : state.statements;
     const reported = await this.restore(server, { ...state, statements }, activity);
     if (await hasBecomeAmbiguous(queries, statements, activity.traces)) throw new CannotMove("stale-statements");
@@ -235,6 +252,20 @@ function collectAsyncMessages(queries: PostgresQueries, activity: PostgresActivi
     collected.push(received);
     if (received.type === "S") activity.recordParameterStatus(received.body);
   }
+}
+
+function mayHaveComputedSql({ words }: SessionTraces, catalog: Catalog): boolean {
+  const runners = [
+    "do",
+    "execute",
+    "pg_settings",
+    "query_to_xml",
+    "query_to_xmlschema",
+    "query_to_xml_and_xmlschema",
+    "ts_stat",
+    "ts_rewrite",
+  ];
+  return runners.some((word) => words.mayHave(word)) || catalog.reaches(words, "changes-state");
 }
 
 function mayHaveEffect(
