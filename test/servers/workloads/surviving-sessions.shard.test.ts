@@ -112,9 +112,14 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
       await runComputed(careful!, "on");
       await pause(3_000);
       await untilKept(2);
-      const senders = await hasty!.client.query("select pid from pg_stat_replication");
-      expect(senders.rows).toHaveLength(2);
-      for (const { pid } of senders.rows) process.kill(Number(pid), "SIGSTOP");
+      const primary = cluster.member((await cluster.untilSettled()).primary);
+      const senders = await queryAsAdmin(
+        database,
+        primary,
+        "select pid from pg_stat_replication where state = 'streaming'",
+      );
+      expect(senders).toHaveLength(2);
+      for (const { pid } of senders) process.kill(Number(pid), "SIGSTOP");
       await runComputed(hasty!, "off");
       // The next snapshot follows at once, and the host is lost before the replicas give their streams up.
       await pause(1_500);
