@@ -98,6 +98,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     expect(await Promise.all(pool.map(readTenant))).toEqual(pool.map((_, index) => `tenant ${index}`));
   });
 
+  // oxlint-disable-next-line vitest/no-conditional-tests -- Only PostgreSQL lets a session choose not to wait, and no test may be skipped.
   if (isPostgres)
     test("a session whose computed SQL has let a lost commit not wait is cut", TIMEOUT, async () => {
       const [hasty, careful] = await openPool(2);
