@@ -26,6 +26,7 @@ export const POSTCONDITIONS = {
   "data-replaced": "The member has a new data directory.",
   restarted: "The servers concerned have been started again.",
   "config-in-force": "Every member's server runs with the new configuration.",
+  upgraded: "Every member has the new version, unless only a check was asked for.",
   "receives-nothing": "The member's server has stopped receiving.",
   "work-ended": "No host works for the cancelled operation any more, and no session is blocked.",
   "coordinator-obeyed": "The primary's agent has chosen this coordinator, unless you continued without it by force.",
@@ -62,6 +63,8 @@ export interface CommandRow {
     | "settings"
     | "hba"
     | "restart"
+    | "version"
+    | "check"
   )[];
   /** The postconditions that hold when the command has succeeded. */
   ensures: readonly [Postcondition, ...Postcondition[]];
@@ -216,6 +219,26 @@ export const OPERATOR_COMMANDS = {
     takes: ["restart"],
     ensures: ["config-in-force"],
     summary: "brings back the configuration from before the last change, in the same way",
+    listedAs: "recover",
+  },
+  upgrade: {
+    takes: ["version", "check"],
+    ensures: ["upgraded"],
+    summary: "upgrades PostgreSQL on all members to a major version that their hosts have installed",
+    listedAs: "recover",
+  },
+  "upgrade-finish": {
+    takes: [],
+    ensures: ["recorded"],
+    summary: "deletes the directories that an upgrade has left on the hosts",
+    listedAs: "recover",
+  },
+  "upgrade-undo": {
+    takes: [],
+    ensures: ["recorded"],
+    summary:
+      "returns to the old version if the upgraded primary is lost before a replica has followed it. Its writes are lost",
+    isExpert: true,
     listedAs: "recover",
   },
   cancel: {

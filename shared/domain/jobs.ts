@@ -1,5 +1,5 @@
 /**
- * Jobs: host checks, backups and verifications. An agent runs them in parallel with the current operation, which they
+ * Jobs: host checks, backups, verifications and the steps of an upgrade. An agent runs them in parallel with the current operation, which they
  * never delay. A reply names at most one job of each kind, by its id alone. The agent runs each job once, and only for
  * as long as replies keep naming it. Its polls report the progress and the result.
  */
@@ -8,15 +8,20 @@ import type { HostName, MemberName } from "./names.ts";
 
 /** The kinds of job that run one at a time in the whole dataservice, and of which the coordinator keeps a history. */
 export const LISTED_JOB_KINDS = ["backup", "verify"] as const;
-export const JOB_KINDS = ["check", ...LISTED_JOB_KINDS] as const;
+export const JOB_KINDS = ["check", "upgrade", ...LISTED_JOB_KINDS] as const;
 export type ListedJobKind = (typeof LISTED_JOB_KINDS)[number];
 export type JobKind = (typeof JOB_KINDS)[number];
 
 /** What people call a job of each kind. */
-export const JOB_NOUNS: Record<JobKind, string> = { check: "check", backup: "backup", verify: "verification" };
+export const JOB_NOUNS: Record<JobKind, string> = {
+  check: "check",
+  upgrade: "step of the upgrade",
+  backup: "backup",
+  verify: "verification",
+};
 
 /** The maximum length of each text in a `JobRun`, in characters. */
-export const MAX_JOB_TEXT = { id: 64, label: 300, code: 64, detail: 1_000 } as const;
+export const MAX_JOB_TEXT = { id: 128, label: 300, code: 64, detail: 1_000 } as const;
 
 export interface JobRun {
   /** The id from `JobOrders`. */

@@ -686,6 +686,8 @@ export type Route =
       heardMsAgo?: number | undefined;
       /** The target of the switch for which new connections wait; protocol version 3. */
       switchTo?: MemberName | undefined;
+      /** For how much longer clients are to wait for a primary, even beyond `hold_timeout_ms`. Protocol version 7. */
+      holdMs?: number | undefined;
       /** The switch for which the connector is to save idle sessions, while clients continue. Protocol version 5. */
       prepareFor?: SessionPreparation | undefined;
       /** Set while the primary does not block sessions yet, so that clients may be let in. Protocol version 6. */

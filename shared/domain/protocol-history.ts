@@ -152,6 +152,7 @@ export const KNOWS_OWN_WRITES = 6;
 // - A `ReachOrder` can name the agent's own server, and its result says why a login was refused (`refusal`).
 // - Polls say which backup is the newest in the host's storage (`newestBackupWallMs`).
 // - `rebuild` and `provision` can overwrite the old data (`InPlace`).
+// - A job can be a step of a major upgrade, and a route can say how long clients are to wait (`holdMs`).
 
 /** The last primary resumes by itself, and an operator can release its commits without the coordinator. */
 export const KNOWS_RESUMING = 7;
@@ -161,3 +162,5 @@ export const KNOWS_ACK_WAITS = 7;
 export const KNOWS_OWN_REACH = 7;
 /** A rebuild can overwrite the old data (`InPlace`). */
 export const KNOWS_IN_PLACE = 7;
+/** Agents run the jobs of a major upgrade, and connectors let clients wait for as long as a route says (`holdMs`). */
+export const KNOWS_UPGRADES = 7;

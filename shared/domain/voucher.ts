@@ -45,6 +45,8 @@ export interface Voucher {
   stopped?: MemberName[] | undefined;
   /** When an operator last changed the dataservice; absent without a standby, and if two vouchers disagree. */
   operatedWallMs?: number | undefined;
+  /** The servers' system identifier, if a major upgrade has changed it. */
+  systemId?: string | undefined;
 }
 
 type VoucherTuple = [
@@ -63,7 +65,8 @@ type VoucherTuple = [
   sync?: [k: number, onLoss: "block" | "degrade"] | null | "unknown",
   installation?: number,
   stopped?: MemberName[],
-  operatedWallMs?: number,
+  operatedWallMs?: number | null,
+  systemId?: string,
 ];
 
 /** Serializes a voucher to the text that is signed. */
@@ -76,8 +79,9 @@ export function serializeVoucher(voucher: Voucher): string {
   const excluded = [listExcluded("manually-failed"), listExcluded("manually-shunned")] as const;
   const fields: VoucherTuple = [version, epoch, mintedWallMs, op, timeline, policy, ...versions, ...excluded];
   const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies VoucherTuple[11]);
-  const { installation, stopped, operatedWallMs } = voucher;
-  if (operatedWallMs !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs);
+  const { installation, stopped, operatedWallMs, systemId } = voucher;
+  if (systemId !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs ?? null, systemId);
+  else if (operatedWallMs !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs);
   else if (stopped) fields.push(promised, installation, stopped);
   else if (installation > 0) fields.push(promised, installation);
   else if (promised !== "unknown") fields.push(promised);
@@ -96,7 +100,8 @@ export function parseVoucher(text: string): Voucher {
     promised = "unknown",
     installation = 0,
     stopped = [],
-    operatedWallMs,
+    operatedWallMs = null,
+    systemId,
   ] = rest;
   const sync = promised === "unknown" ? promised : promised && { k: promised[0], onLoss: promised[1] };
   const aside: Exclusion[] = [
@@ -104,7 +109,11 @@ export function parseVoucher(text: string): Voucher {
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),
   ];
   const numbers = { version, epoch, mintedWallMs, op, timeline, policyVersion, electorateVersion, syncVersion };
-  const optional = { ...(stopped.length > 0 && { stopped }), ...(operatedWallMs !== undefined && { operatedWallMs }) };
+  const optional = {
+    ...(stopped.length > 0 && { stopped }),
+    ...(operatedWallMs !== null && { operatedWallMs }),
+    ...(systemId !== undefined && { systemId }),
+  };
   return { installation, ...numbers, policy, sync, aside, ...optional };
 }
 

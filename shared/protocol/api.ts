@@ -472,6 +472,8 @@ const zFields = zDurabilityChange.extend({
     .nullable()
     .optional()
     .describe("how long open sessions may continue; null: without a limit"),
+  version: z.int().min(10).max(999).describe("the major version of PostgreSQL"),
+  check: z.boolean().default(false).describe("only check the hosts, and rehearse"),
   onlyPending: z.boolean().default(false).describe("only servers with settings that wait for a restart"),
   ...CONFIG_FIELDS,
   inPlace: z

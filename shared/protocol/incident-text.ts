@@ -19,7 +19,9 @@ export function formatStepTime({ fromWallMs }: IncidentLine, atMs: number): stri
   return new Date(fromWallMs + atMs).toISOString().slice(11, 21);
 }
 
-export function formatIncidentTitle({ kind, oldPrimary, newPrimary }: IncidentLine): string {
+export function formatIncidentTitle({ kind, cause, oldPrimary, newPrimary }: IncidentLine): string {
+  if (cause.code === "switch-of-upgrade")
+    return `upgrade of ${oldPrimary}${[null, oldPrimary].includes(newPrimary) ? "" : ", undone"}`;
   if (kind === "interruption") return `interruption on ${oldPrimary}`;
   // In MAINTENANCE, or without a candidate, no failover is under way.
   if (kind === "failover" && newPrimary === null) return `no primary since ${oldPrimary}`;

@@ -24,6 +24,7 @@ import { type Difference, formatDifference, type TargetDiffers } from "../domain
 import { NOT_LOWER_ON_STANDBYS } from "../domain/engines.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
 import { pluralize } from "../domain/plural.ts";
+import { describeUpgradeEvent, type UpgradeEvent } from "../domain/upgrade.ts";
 
 /** The events that a transcript shows. An operation's other events appear only in the event log. */
 export type TranscriptEvent =
@@ -108,6 +109,7 @@ export type TranscriptEvent =
   | { kind: "server-restarting" | "delay-awaited"; member: MemberName }
   | { kind: "restart-left-out"; member: MemberName; state: State }
   | { kind: "operation-cancelled"; by: string }
+  | Omit<UpgradeEvent, "op">
   | { kind: "system-accepted"; member: MemberName; systemId: string }
   | { kind: "role-changed"; member: MemberName; from: Role; to: Role }
   | { kind: "recovery-completed"; member: MemberName }
@@ -391,6 +393,7 @@ const LINES: Renderers = {
     `'${member}@${s}' IS ${state.toUpperCase()}, AND IS NOT RESTARTED`,
   ],
   "operation-cancelled": ({ by }) => [`CANCELLED BY ${by}`],
+  "upgrade-progress": (event) => [describeUpgradeEvent(event)],
   "system-accepted": ({ member, systemId }, { dataservice: s }) => [
     `'${s}' CONTINUES WITH THE UPGRADED CLUSTER OF '${member}@${s}', ${systemId}. THE OTHERS ARE PROVISIONED NEXT`,
   ],

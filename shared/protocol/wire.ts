@@ -632,6 +632,7 @@ export const zRoute = z.discriminatedUnion("service", [
     validMs: zCount,
     heardMsAgo: zCount.optional(),
     switchTo: zName.optional(),
+    holdMs: zCount.optional(),
     prepareFor: z.strictObject({ op: zCount, target: zName, readersMs: zCount.optional() }).optional(),
     round: z.strictObject({ op: zCount, number: zCount, openMs: zCount, forMs: zCount }).optional(),
     inherits: zCount.optional(),

@@ -9,6 +9,7 @@ const SEEDS = {
   commands: 80,
   "provisions-and-restarts": 8,
   "major-upgrades": 3,
+  "upgrade-command": 20,
   "replaced-hosts": 3,
   config: 8,
   watched: 3,

@@ -135,6 +135,7 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
       !["retry", "switch-undone", "operator-asserted"].includes(event.cause)
     )
       record.cause = event.cause;
+    if (event.kind === "upgrade-progress" && event.news === "converting") record.cause = "switch-of-upgrade";
     if (event.kind === "primary-fencing" && event.epoch === record.epoch) record.isFencedByOrder = true;
     if (event.kind === "epoch-minted") recordSuccessor(record, event, { state, events });
     if (event.kind === "promise-missing" && event.epoch === record.epoch) record.missingPromise = event.detail;

@@ -6,6 +6,7 @@ import type { ServerExit } from "#shared/domain/server-exit.ts";
 
 export type IncidentCause =
   | FailoverCause
+  | "switch-of-upgrade"
   | "commits-wait"
   | "unresponsive"
   | "no-primary"

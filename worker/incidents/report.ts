@@ -37,6 +37,7 @@ const CAUSES: Record<IncidentCause, string> = {
   "operator-asserted": "An operator declared % dead",
   switch: "A switch from %",
   "switch-undone": "A switch from %",
+  "switch-of-upgrade": "A major upgrade of %",
   "promotion-failed": "The promotion of a successor of % failed",
   "promotion-timed-out": "The promotion of a successor of % timed out",
   "release-unexplained": "% stopped being the primary",
@@ -46,6 +47,7 @@ const CAUSES: Record<IncidentCause, string> = {
 const PLANNED: ReadonlySet<IncidentCause> = new Set([
   "switch",
   "switch-undone",
+  "switch-of-upgrade",
   "operator-restart",
   "operator-offline",
   "operator-shunned",

@@ -88,8 +88,9 @@ export function computeWakeTime(state: ClusterState, othersMs: readonly (number 
 }
 
 /** Whether the state machine has nothing to do before the next poll. */
-export function isAtRest({ durable: { phase, plan, confirmations, config } }: ClusterState): boolean {
-  return phase.kind === "reigning" && phase.opened && plan === null && !confirmations && !config?.change;
+export function isAtRest({ durable: { phase, plan, confirmations, config, upgrade } }: ClusterState): boolean {
+  const isChanging = plan !== null || confirmations || config?.change || upgrade?.operation;
+  return phase.kind === "reigning" && phase.opened && !isChanging;
 }
 
 /** Whether an alarm that is set for `setMs` (null: none) must be set again in order to fire by `dueMs`. */

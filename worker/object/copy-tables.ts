@@ -63,7 +63,11 @@ export function computeCursor(sql: SqlStorage, { durable, lease }: ClusterState)
     lease: Math.floor((lease?.serial ?? 0) / LEASE_EXTENSIONS_PER_COPY),
     // The oldest operation whose rows may still change. A configuration change can still be running after later
     // operations have begun.
-    op: Math.min(durable.operation?.op ?? durable.op, durable.config?.change?.op ?? Infinity),
+    op: Math.min(
+      durable.operation?.op ?? durable.op,
+      durable.config?.change?.op ?? Infinity,
+      durable.upgrade?.operation?.op ?? Infinity,
+    ),
   };
   return CURSOR_FIELDS.map((name) => fields[name]).join("_");
 }

@@ -27,6 +27,7 @@ import { describeWatchedLoss } from "#shared/domain/watch.ts";
 import type { LocalEvent } from "#shared/domain/local-events.ts";
 import { formatUtcDateTime } from "#shared/domain/utc.ts";
 import { pluralize } from "#shared/domain/plural.ts";
+import { describeUpgradeEvent } from "#shared/domain/upgrade.ts";
 
 type CommandFields = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
 type RefusedEvent = CommandFields & { kind: "operator-refused"; code: string };
@@ -359,6 +360,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
     (e) => `The delayed replica ${e.member} runs again, and first applies what it had received.`,
   ],
   "restart-left-out": ["members", (e) => `${e.member} is not restarted, because it is ${e.state.toUpperCase()}.`],
+  "upgrade-progress": ["members", (e) => `${describeUpgradeEvent(e)}.`],
   "system-accepted": ["members", (e) => `The upgraded cluster of ${e.member} was accepted.`],
 
   "sync-set-told": [

@@ -27,6 +27,8 @@ export function computeWriteVerdict(status: Status): WriteVerdict {
   if (problems.some(({ code }) => code === "no-member-heard"))
     return { tone: "bad", headline: "No member is reporting to the coordinator" };
   if (operation?.kind === "switch") return { tone: "busy", headline: "The primary is being moved" };
+  if (primary === null && operation?.kind === "upgrade")
+    return { tone: "busy", headline: "Clients wait while PostgreSQL is upgraded" };
   if (primary === null) {
     if (operation !== null || problems.some(({ code }) => meaningOf(code).writes === "wait"))
       return { tone: "busy", headline: "Clients wait for a new primary" };

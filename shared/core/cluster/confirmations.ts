@@ -153,7 +153,7 @@ export function unconfirmedHosts(state: ClusterState, wait: ConfirmationWait): H
 
 /** Whether an operation is still running, or is waiting for the hosts' confirmation. */
 export function isOperationRunning({ durable }: ClusterState, op: number): boolean {
-  if (durable.config?.change?.op === op) return true;
+  if (durable.config?.change?.op === op || durable.upgrade?.operation?.op === op) return true;
   return durable.operation?.op === op || durable.confirmations?.some(({ operation }) => operation?.op === op) === true;
 }
 

@@ -22,6 +22,7 @@ import { lastPollAt, silentSince } from "./silence.ts";
 import { findOwnEpoch } from "./voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "./context.ts";
+import { isHeldByUpgrade } from "./upgrade/state.ts";
 
 /** Updates every member's state from the current reports. */
 export function observeDatasources(ctx: StepContext): void {
@@ -244,6 +245,8 @@ function becomeReplica(ctx: StepContext, name: MemberName): void {
  * its data is shown. Spec: STATE-3
  */
 function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): void {
+  if (isHeldByUpgrade(ctx, name))
+    return member(ctx, name).state === "online" ? setState(ctx, name, "offline", { kind: "none" }) : undefined;
   const record = member(ctx, name);
   if (host.poll.server?.report.state === "stopped") {
     // A server that a switch has stopped is about to be started again.

@@ -3,6 +3,7 @@
  * event log, the transcripts of operations and the tests. Events hold only data; their text is made where they are
  * displayed.
  */
+import type { UpgradeEvent } from "../../domain/upgrade.ts";
 import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
 import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
@@ -456,6 +457,7 @@ export type LogEvent =
    * After `pg_upgrade`, an operator has confirmed that the cluster with this new system identifier belongs to the
    * dataservice.
    */
+  | UpgradeEvent
   | { kind: "system-accepted"; op: number; member: MemberName; systemId: string }
   | { kind: "recovery-using"; op: number; member: MemberName; primary: MemberName }
   | { kind: "role-changed"; op: number; member: MemberName; from: Role; to: Role }

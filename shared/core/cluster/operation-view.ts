@@ -9,6 +9,7 @@ import { totalWaitMs } from "./lease/lease.ts";
 import { findRunningCopy } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
 import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";
+import { upgradeOperation } from "./upgrade/state.ts";
 
 export interface OperationView {
   op: number;
@@ -30,6 +31,8 @@ export interface CopyView {
 
 export function operationView(state: ClusterState): OperationView | null {
   const { operation, plan, durabilityChange, phase } = state.durable;
+  const upgrading = upgradeOperation(state);
+  if (upgrading) return { ...upgrading, ...copyView(state) };
   if (operation === null) return configOperation(state);
   const waitsFor = describeOldPrimaryWait(state) ?? describeWait(state.durable);
   return {

@@ -16,6 +16,7 @@ import {
   processProblems,
 } from "./problems/dataservice.ts";
 import {
+  otherVersionProblem,
   stateProblem,
   type FailedRecovery,
   lostWritesProblem,
@@ -36,6 +37,7 @@ import { configProblems } from "./config/view.ts";
 import { watchedProblems } from "./problems/watched.ts";
 import { isWatched } from "./watch/observed.ts";
 import { hostBlockers } from "./watch/blockers.ts";
+import { isHeldByUpgrade } from "./upgrade/state.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
@@ -125,6 +127,8 @@ function memberProblems(
 ): Problem[] {
   if (isStoppedByHost(state, record.name) && isReporting(state, record.name))
     return [buildProblem(MEMBER_PROBLEMS, "stopped-by-host", { member: record.name })];
+  if (isHeldByUpgrade(state, record.name) && isReporting(state, record.name))
+    return [otherVersionProblem(state, record.name)];
   const reported = serverProblems(state, record.name);
   const stateIssue = stateProblem(state, record) ?? (reported.length === 0 ? unmarkedProblem(state, record) : null);
   const isExplained =

@@ -43,6 +43,7 @@ import type { JobEvent } from "../../domain/jobs.ts";
 import type { ConfigState } from "../../domain/config-change.ts";
 import type { ConfigEdit } from "../../domain/config-rules.ts";
 import { initialProfiles, type Profiles } from "../../domain/server-profile.ts";
+import type { UpgradeFailure } from "../../domain/upgrade.ts";
 import { NEW_WATCH, type WatchState } from "../../domain/watch.ts";
 
 /** The proofs that can end a reign. */
@@ -181,6 +182,8 @@ export interface SwitchPlan {
   savesIdleSessions?: true;
   /** The switch was not requested in order to restart the primary's server, so that server may keep running. */
   needsNoRestart?: true;
+  /** The switch pauses the dataservice for a major upgrade. Its target takes over only if that fails. */
+  isUpgrade?: true;
   /** The primary's logical replication slots that the target lacks. */
   missingSlots?: string[];
   /**
@@ -259,6 +262,64 @@ export type RecoverStep =
   /** An operator has cancelled the copy that the member is making. */
   | { kind: "cancelling" };
 
+/** A major upgrade of PostgreSQL, from its first check until the other version's directories are deleted (upgrade/). */
+export interface Upgrade {
+  /** The operation that has begun it. */
+  op: number;
+  /** The operator's request that is running, if any. Switches and recoveries are operations of their own within it. */
+  operation: OperationRecord | null;
+  to: number;
+  /** The primary at the beginning. */
+  primary: MemberName;
+  step: UpgradeStep;
+  oldSystemId: string;
+  /** Empty until `pg_upgrade` has succeeded. */
+  newSystemId: string;
+  forecastMs: number;
+  pausedWallMs: number;
+  /** The old primary's shutdown checkpoint, once a replica has it. */
+  end: Position | null;
+  /** The last epoch of the old cluster. */
+  oldEpoch: Epoch;
+  /** The point of no return has been passed. */
+  isCommitted: boolean;
+  /** The dataservice stays on the old version, or returns to it. */
+  isBack: boolean;
+  failure: UpgradeFailure | "";
+  /** The id of the job that each host is to run. */
+  jobs: Record<MemberName, string>;
+  /** The members whose hosts may have another version than the dataservice. */
+  waiting: MemberName[];
+  turn: UpgradeTurn | null;
+  /** How often a member's jobs have failed. */
+  failures: Record<MemberName, number>;
+  /** No turn begins before this time. */
+  retryWallMs: number;
+  /** The members that have no usable data, so that their turn needs a primary. */
+  needSource: MemberName[];
+}
+
+/** upgrade/steps.ts explains the steps. */
+export type UpgradeStep =
+  | { kind: "checking"; isAll: boolean }
+  | { kind: "pausing" | "entering" | "converting" | "returning" | "opening" }
+  | { kind: "undoing"; sinceWallMs: number }
+  /** `isSeen` is set once the primary's agent has reported the new cluster. */
+  | { kind: "starting"; isSeen: boolean }
+  | { kind: "moving" | "backing-up" | "kept" | "removing" };
+
+/** The member that is being brought to the dataservice's version. `op` is its latest recovery. */
+export type UpgradeTurn =
+  | { member: MemberName; stage: "switching" | "linking" }
+  | {
+      member: MemberName;
+      stage: "joining";
+      sinceWallMs: number;
+      attempts: number;
+      op?: number;
+      whyClone?: string | undefined;
+    };
+
 export type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
 
 /** What is stored about a host's agent. It binds the host's token to one agent and one server. */
@@ -285,6 +346,8 @@ export interface Identity {
    * cloned again.
    */
   isStray: boolean;
+  /** The cluster that its host still has after `datasource upgraded`. */
+  oldSystemId?: string;
   /** The highest timeline that its server has reported; 0 before the first report. */
   timeline: number;
   /**
@@ -551,6 +614,9 @@ export interface DurableState {
   backups?: Backups;
   /** The servers' common configuration (config/); absent until it is first changed. */
   config?: ConfigState;
+  upgrade?: Upgrade;
+  /** The system identifier since the last major upgrade. Vouchers carry it, for a coordinator that is restored. */
+  upgradedSystemId?: string;
   /** Set from a failover to another site until replicas outside that site stream again. Spec: SITE-4 */
   isSiteLost?: true;
   /** The hosts whose tokens were revoked, oldest first (identity/barred-hosts.ts). Absent if there are none. */
@@ -959,6 +1025,9 @@ export type OperatorRequest =
   /** Changes the servers' configuration. With `restart`, servers may be restarted to apply it. */
   | ({ kind: "config"; restart: boolean } & ConfigEdit)
   | { kind: "config-undo"; restart: boolean }
+  /** Upgrades PostgreSQL to this major version. With `check` it is only rehearsed. */
+  | { kind: "upgrade"; version: number; check: boolean }
+  | { kind: "upgrade-finish" | "upgrade-undo" }
   /** Ends the operation under way, if it can still be undone. With `op`, only that one. */
   | { kind: "cancel"; op?: number | undefined };
 

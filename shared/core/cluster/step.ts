@@ -40,7 +40,7 @@ import { replyTo } from "./reply/reply.ts";
 import { mustPostponeLocalEpoch } from "./failover/local-reigns.ts";
 import { restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { recordRefusedPoll } from "./identity/refused-polls.ts";
-import { isRestoring, buildVoucher } from "./voucher.ts";
+import { isRestoring, isVoucherAhead, buildVoucher } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
 import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
@@ -55,6 +55,9 @@ import { refuseWhileWatched } from "./watch/gate.ts";
 import { recordPoll } from "./record-poll.ts";
 import type { ClusterResponse } from "./responses.ts";
 import type { RequestRefusal } from "./state.ts";
+import { hideOtherVersion } from "./upgrade/state.ts";
+import { abandonUpgrade, advanceUpgrade, commitUpgrade, openUpgraded } from "./upgrade/steps.ts";
+import { adoptSystem, findVouchedSystem, forgetOldSystem } from "./identity/system.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
 type OtherEvent = Exclude<ClusterEvent, PollEvent>;
@@ -69,7 +72,8 @@ export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
   return event.kind === "poll" ? handlePoll(before, event) : handleOtherEvent(before, event);
 }
 
-function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
+function handlePoll(before: ClusterState, sent: PollEvent): ClusterStep {
+  const event = { ...sent, poll: hideOtherVersion(before.durable, sent.poll) };
   const early = deferToOtherCoordinator(before, event) ?? repeatLostReply(before, event.poll);
   if (early) return early;
   const state = recordTimeline(before, event.poll);
@@ -79,18 +83,25 @@ function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
-  const response = processPoll(ctx, event);
+  const response = processPoll(ctx, event, sent.poll);
   advanceConfirmations(ctx);
   return rememberReply(finish(state, ctx, response), event.poll);
 }
 
 /** Records the agent's report, decides what follows from it, and builds the reply with its lease and commands. */
-function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): ClusterResponse {
+function processPoll(ctx: StepContext, { poll: known, voucher = null }: PollEvent, sent: Poll): ClusterResponse {
   // Refuse the poll if two agents report as this host. If one of them released an epoch, the server of the other could
   // still be writing.
-  const evidence = duplicateEvidence(ctx, poll);
-  if (evidence !== null) return rejectDuplicates(ctx, poll, evidence);
+  const evidence = duplicateEvidence(ctx, known);
+  if (evidence !== null) return rejectDuplicates(ctx, known, evidence);
+  // In a major upgrade, the first report of the new server makes its cluster the dataservice's.
+  const isUpgraded = isDeciding(ctx) && !(voucher && isVoucherAhead(ctx.durable, voucher)) && commitUpgrade(ctx, sent);
+  const vouched = findVouchedSystem(ctx.durable, voucher);
+  if (vouched !== undefined) adoptSystem(ctx, vouched);
+  const poll = isUpgraded || vouched !== undefined ? hideOtherVersion(ctx.durable, sent) : known;
   recordPoll(ctx, poll, voucher);
+  if (isUpgraded) openUpgraded(ctx);
+  forgetOldSystem(ctx, sent);
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
   if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
   // While this coordinator is taking over, it grants no lease, so the primary needs its replicas' promises. Agents of
@@ -110,6 +121,7 @@ function reconcile(ctx: StepContext): void {
   // After a restore of the coordinator's storage, drop a change of the servers' configuration that is shown as running.
   // It may have ended long ago.
   if (isRestoring(ctx)) abandonConfig(ctx);
+  if (isRestoring(ctx)) abandonUpgrade(ctx);
   // A coordinator whose storage was restored may not know the newest epoch. It decides nothing until all members have
   // reported.
   if (isRestoring(ctx) && !restoreFromMembers(ctx)) return;
@@ -119,6 +131,7 @@ function reconcile(ctx: StepContext): void {
   observeDatasources(ctx);
   const before = ctx.durable;
   advanceSuccession(ctx);
+  if (advanceUpgrade(ctx)) advanceSuccession(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
   advanceFailoverMoves(ctx);
   advanceConfig(ctx);

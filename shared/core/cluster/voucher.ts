@@ -48,6 +48,7 @@ export function buildVoucher(durable: DurableState): Voucher {
     aside: listExclusions(durable),
     ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
     ...(isPairActive(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
+    ...(durable.upgradedSystemId !== undefined && { systemId: durable.upgradedSystemId }),
   };
   // During a restoration, use `known`, which merges the members' vouchers with this state's own. Only these three
   // numbers keep advancing meanwhile.
@@ -194,6 +195,7 @@ export function mergeVouchers(a: Voucher, b: Voucher): Voucher {
     syncVersion: Math.max(a.syncVersion, b.syncVersion),
     sync: later.sync,
     aside: later.aside,
+    ...(later.systemId !== undefined && { systemId: later.systemId }),
     ...(later.stopped && { stopped: later.stopped }),
     ...(operatedWallMs !== undefined && { operatedWallMs }),
   };

@@ -97,6 +97,7 @@ export const MEANINGS = defineMeanings({
   "token-revoked": { writes: "may-fail", validate: "fails", defect: null, traits: ["unfit"] },
   unreachable: { writes: "continue", validate: "fails", defect: null, traits: ["unfit"] },
   "stopped-by-host": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service"] },
+  "other-version": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service", "no-data"] },
   "replicator-offline": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service"], explains: ["replica-behind"] },
   "no-answer": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service"], explains: ["replica-behind"] },
   provisioning: { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service", "no-data"] },

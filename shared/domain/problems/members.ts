@@ -414,6 +414,24 @@ export const MEMBER_PROBLEMS = {
     severity: "warning",
     note: "The replica may not be able to take over.",
   }),
+  "other-version": defineRows<{ member: string; to: number | null; next: "wait" | "repeat" | "undo" }>({
+    member: "db2",
+    /** Null after `datasource upgraded`. */
+    to: 18,
+    next: "repeat",
+  })({
+    detail: ({ member }) => `${member} is between two major versions, so it is no replica, and serves no readers.`,
+    remedy: ({ to, next }) => {
+      if (to === null)
+        return "Give its agent the new version and an empty directory, as in step 6 of docs/operate/upgrade-postgresql.md.";
+      if (next === "wait") return "The upgrade attends to it as soon as it can.";
+      return next === "repeat"
+        ? advise`Run ${rex(`upgrade to ${to}`)}, which says what fails.`
+        : advise`Wait for the upgraded primary. If it is lost for good, ${rex("upgrade undo")} returns to the old version, and loses all writes since the upgrade.`;
+    },
+    severity: "warning",
+    note: "Each member has this for a moment during [a major upgrade](../operate/upgrade-postgresql.md).",
+  }),
   provisioning: defineRows<{
     member: string;
     source: string;

@@ -27,6 +27,7 @@ export interface Violation {
     | "alone"
     | "command"
     | "config"
+    | "upgrade"
     | "tail"
     | "archive"
     | "defects"

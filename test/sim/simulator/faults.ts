@@ -39,6 +39,7 @@ import { typeConfig } from "./changing-config.ts";
 import { isolate, strandConnector } from "./reads.ts";
 import { catchUpSlowly, crashInTurn, withholdAcks } from "./pair.ts";
 import { typeAnyCommand } from "./operator.ts";
+import { typeUpgrade } from "./upgrading.ts";
 
 export interface FaultPorts {
   world: World;
@@ -261,6 +262,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return coordinator.command({ kind: "datasource-restart", member: host.name });
     case "operator-upgrade":
       return upgrade(ports);
+    case "operator-upgrade-to":
+      return typeUpgrade(ports);
     case "operator-cancel":
       return coordinator.command({ kind: "cancel" });
     case "site-left-behind":

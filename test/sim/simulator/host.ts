@@ -10,6 +10,7 @@ import { Disk } from "./disk.ts";
 import { SimulatedFirewall } from "./lease-firewall.ts";
 import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
+import { UpgradingHost } from "./upgrading-host.ts";
 
 /** How long a guardian waits for a living agent to fence. With its own kill it stays within the fence bound. */
 const GUARDIAN_TIMEOUT_MS = 900;
@@ -24,6 +25,7 @@ export class Host {
   readonly leaseFirewall: SimulatedFirewall;
   readonly server: Server;
   readonly jobs: Jobs;
+  readonly upgrading: UpgradingHost;
   agent: Agent | null = null;
   /** What has arrived while no process could run. */
   backlog: (() => void)[] = [];
@@ -67,7 +69,8 @@ export class Host {
       ports.scenario.clockError,
     );
     this.leaseFirewall = new SimulatedFirewall(ports.world, this.clock, () => server.lookAgain());
-    this.jobs = new Jobs(ports.world, ports.random.fork(`backups of ${server.name}`));
+    this.upgrading = new UpgradingHost(ports, this);
+    this.jobs = new Jobs(ports.world, ports.random.fork(`backups of ${server.name}`), this.upgrading);
     this.#losses = ports.random.fork(`lost extensions of ${server.name}`);
     this.disk = new Disk(freshDurable({ dataservice: "alpha", host: server.name }, `incarnation-of-${server.name}`));
   }

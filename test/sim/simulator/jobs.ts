@@ -5,6 +5,7 @@ import type { BackupReport } from "#shared/domain/backup.ts";
 import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newJobRun } from "#shared/domain/jobs.ts";
 import type { Random } from "./random.ts";
 import type { World } from "./world.ts";
+import type { UpgradingHost } from "./upgrading-host.ts";
 
 export const BACKUP_TOOL: BackupReport = { tool: "command", needsPrimary: false, canRestore: true };
 
@@ -20,8 +21,10 @@ export class Jobs {
   runs: JobRuns = {};
   readonly #world: World;
   readonly #random: Random;
+  readonly #upgrading: UpgradingHost;
 
-  constructor(world: World, random: Random) {
+  constructor(world: World, random: Random, upgrading: UpgradingHost) {
+    this.#upgrading = upgrading;
     this.#world = world;
     this.#random = random;
   }
@@ -35,10 +38,11 @@ export class Jobs {
     for (const kind of JOB_KINDS) {
       const [id, running] = [orders[kind], this.running(kind)];
       if (id === this.runs[kind]?.id) continue;
-      if (running) this.#end(kind, this.#random.between(10, 1_500), { state: "failed", code: "cancelled" });
+      if (running) this.#end(kind, this.#random.between(10, 1_500), () => ({ state: "failed", code: "cancelled" }));
       else if (id !== undefined) {
         this.#set(kind, newJobRun(id));
-        this.#end(kind, this.#random.between(300, 8_000), this.#outcomeOf(kind, id));
+        const { takesMs, end } = kind === "upgrade" ? this.#upgrading.begin(id) : this.#begin(kind, id);
+        this.#end(kind, takesMs, end);
       }
     }
   }
@@ -49,6 +53,11 @@ export class Jobs {
       const run = this.running(kind);
       if (run) this.#set(kind, { ...run, state: "failed", code: "interrupted" });
     }
+  }
+
+  #begin(kind: JobKind, id: string): { takesMs: number; end: () => Partial<JobRun> } {
+    const [takesMs, outcome] = [this.#random.between(300, 8_000), this.#outcomeOf(kind, id)];
+    return { takesMs, end: () => outcome };
   }
 
   #outcomeOf(kind: JobKind, id: string): Partial<JobRun> {
@@ -62,10 +71,11 @@ export class Jobs {
     return label.endsWith(DAMAGED) ? { state: "failed", code: "damaged", label } : { state: "done", label };
   }
 
-  #end(kind: JobKind, afterMs: number, outcome: Partial<JobRun>): void {
+  #end(kind: JobKind, afterMs: number, end: () => Partial<JobRun>): void {
     const [run, fromMs] = [this.runs[kind], this.#world.nowMs];
     this.#world.after(afterMs, () => {
       if (!run || this.runs[kind] !== run) return;
+      const outcome = end();
       this.#set(kind, { ...run, ...outcome });
       if (outcome.state !== "done") return;
       this.doneFromMs.set(kind, fromMs);
@@ -83,7 +93,9 @@ export function wrongAboutJobs({ jobs, version, installation }: ReplyBody, durab
   const { plan, phase, backups: { records = [], verifications = [] } = {} } = durable;
   const isChanging = plan?.kind === "switch" || phase.kind === "deposing" || phase.kind === "collecting";
   const isInForce = version === durable.version && installation?.decides !== false && !isRestoring({ durable });
-  if (jobs && isChanging && isInForce) return `${JSON.stringify(jobs)} is ordered during a switch or a failover`;
+  const { upgrade: _, ...others } = jobs ?? {};
+  if (Object.keys(others).length > 0 && isChanging && isInForce)
+    return `${JSON.stringify(jobs)} is ordered during a switch or a failover`;
   for (const { label, verified } of records) {
     const isDamaged = label.endsWith(DAMAGED);
     if (verified === (isDamaged ? "passed" : "failed")) return `the verification of ${label} counts as ${verified}`;

@@ -9,6 +9,7 @@ import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state.ts";
 import { whyConfigUnsettled } from "./changing-config.ts";
 import type { Host } from "./host.ts";
+import { whyUpgradeUnsettled } from "./upgrading.ts";
 
 /** A failover that ends with one of these codes waits for a person, by design. */
 const NEEDS_A_PERSON: ReadonlySet<AbortCode> = new Set([
@@ -40,7 +41,7 @@ export function restOf(durable: DurableState, hosts: Host[]): Rest {
   if (durable.durabilityChange !== null) return { kind: "unsettled", why: "the durability is being changed" };
   if (durable.durability === "async" && primary.server.syncNames.k > 0)
     return { kind: "unsettled", why: `${phase.primary} waits for others, and nobody has asked for that` };
-  const unsettled = whyConfigUnsettled(durable, hosts);
+  const unsettled = whyConfigUnsettled(durable, hosts) ?? whyUpgradeUnsettled(durable, hosts);
   if (unsettled !== null) return { kind: "unsettled", why: unsettled };
   const aside: string[] = [];
   for (const host of hosts) {

@@ -84,6 +84,8 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
   hba: () => ({}),
   restart: ({ random }) => ({ restart: random.chance(0.7) }),
   force: () => ({}),
+  version: () => ({ version: 99 }),
+  check: ({ random }) => ({ check: random.chance(0.2) }),
 };
 
 export function typeAnyCommand(ports: FaultPorts, host: Host): void {

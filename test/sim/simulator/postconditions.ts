@@ -153,6 +153,12 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
       of: [host],
     }));
   },
+  upgraded: ({ request, hosts }) =>
+    hosts.flatMap((host) => {
+      if (request.kind !== "upgrade" || request.check) return [];
+      const holds = (): boolean => host.server.major === request.version && !host.server.isEmpty;
+      return [{ what: `${host.name} has version ${request.version}`, holds, of: [] }];
+    }),
   "receives-nothing": (typed) =>
     membersOf(typed).map((host) => ({
       what: `${host.name} receives nothing`,

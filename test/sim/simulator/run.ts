@@ -26,6 +26,7 @@ import { attackTakeover, withTakeover } from "./takeover.ts";
 import { runCourse, toleranceScenario } from "./tolerance.ts";
 import { startReaders } from "./reads.ts";
 import { runOtherManager } from "./other-manager.ts";
+import { goOnWithUpgrade } from "./upgrading.ts";
 
 /** How long the world may take to come to rest after the last fault. */
 const GAP_BACKUP_MS = 100_000;
@@ -311,6 +312,7 @@ function operate(stage: Stage, isLate: boolean): void {
   readmitForgetful(stage);
   settleDuplicates(stage);
   startReplicators(stage);
+  goOnWithUpgrade(stage);
   takeOver(stage, isLate);
   if (isLate) endReignOfCopy(stage);
   if (isLate) leaveLostSite(stage);

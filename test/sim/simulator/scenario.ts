@@ -85,8 +85,8 @@ export const DATA_FAULTS = ["data-restored"] as const;
  */
 export const RENEWAL_FAULTS = ["operator-provision", "operator-restart", "operator-cancel"] as const;
 
-/** An operator takes the dataservice to a new major version. This has a world of its own (`major-upgrades`). */
-export const UPGRADE_FAULTS = ["operator-upgrade"] as const;
+/** An operator takes the dataservice to a new major version. This has worlds of its own (`upgrade.ts`, `upgrading.ts`). */
+export const UPGRADE_FAULTS = ["operator-upgrade", "operator-upgrade-to"] as const;
 
 /** An operator changes the durability. This has worlds of its own (`changing-durability.ts`). */
 export const DURABILITY_FAULTS = ["operator-durability"] as const;

@@ -60,6 +60,9 @@ interface HeldReplay {
   isPaused: boolean;
 }
 
+/** A data directory, and the major version of the programs that run on it. */
+export type Directory = Pick<Server, "major" | "log" | "isEmpty" | "shutdownLsn" | "syncNames" | "conninfo">;
+
 export interface ServerPorts {
   world: World;
   network: Network;
@@ -87,6 +90,7 @@ export class Server {
   readonly endpoint: Endpoint;
   process: Process;
   log: Log = logs.FIRST_LOG;
+  major = 18;
   conninfo: Endpoint | null = null;
   /** Whether the next start ends in recovery. Only a server that was never managed lacks the signal file. */
   standbySignal: boolean;
@@ -132,6 +136,8 @@ export class Server {
   /** The log of which a loss of power has last taken the end. */
   #beforePowerLoss: Log | null = null;
   #lives = 1;
+  /** The number of starts when it was given its data directory. */
+  #livesBefore = 0;
   #position: { log: Log; position: Position } | null = null;
   /** Since when the server has completed nothing, because its disk or the whole server hangs. */
   #stuckSinceMs: number | null = null;
@@ -260,6 +266,23 @@ export class Server {
     return true;
   }
 
+  get directory(): Directory {
+    const { major, log, isEmpty, shutdownLsn, syncNames, conninfo } = this;
+    return { major, log, isEmpty, shutdownLsn, syncNames, conninfo };
+  }
+
+  /** Whether it has been started since `use`. */
+  get hasStarted(): boolean {
+    return this.#lives > this.#livesBefore;
+  }
+
+  /** Its agent is pointed to another data directory. */
+  use(directory: Directory): void {
+    this.kill();
+    Object.assign(this, directory);
+    [this.standbySignal, this.#lastView, this.#livesBefore] = [true, null, this.#lives];
+  }
+
   /** The operator continues with the cluster from before a `pg_upgrade`. */
   goBackTo(before: Log): void {
     if (before.systemId === this.log.systemId) return;
@@ -283,7 +306,7 @@ export class Server {
       this.#lastView = {
         engine: this.#ports.engine,
         report: { state: "running", inRecovery: this.process.inRecovery, writable: !this.process.inRecovery },
-        engineVersion: "18.0",
+        engineVersion: `${this.major}.0`,
         systemId: this.log.systemId ?? logs.SYSTEM_ID,
         position: this.position,
         isWhole: true,
@@ -304,7 +327,7 @@ export class Server {
     return {
       engine: this.#ports.engine,
       report: { state },
-      engineVersion: "18.0",
+      engineVersion: `${this.major}.0`,
       systemId: this.isEmpty ? null : (this.log.systemId ?? logs.SYSTEM_ID),
       position: hasTail ? this.position : this.#lastPosition(endOfStopped),
       isWhole: hasTail,

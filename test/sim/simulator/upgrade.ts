@@ -1,4 +1,4 @@
-/** An operator takes the dataservice through `pg_upgrade`, as docs/operate/upgrades.md says, while other faults happen. */
+/** An operator takes the dataservice through `pg_upgrade`, as docs/operate/upgrade-postgresql.md says, while other faults happen. */
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import { SYSTEM_ID } from "./log.ts";

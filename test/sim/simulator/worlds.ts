@@ -23,6 +23,7 @@ import { CONTINUED } from "./continuing.ts";
 import { TOLERANCE_WORLDS } from "./tolerance.ts";
 import { READ_WORLDS } from "./reads.ts";
 import { WATCHED } from "./other-manager.ts";
+import { UPGRADING, UPGRADING_AMONG_FAULTS } from "./upgrading.ts";
 
 /** The world that the seed itself determines. */
 export const OWN_WORLD = "as-the-seed-says";
@@ -135,6 +136,8 @@ export const WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
     faults: ["operator-upgrade", "agent-crash", "agent-partition", "server-partition", "coordinator-crash"],
     faultEveryMs: 5_000,
   },
+  "upgrade-command": { ...QUIET, ...UPGRADING },
+  "upgrade-command-among-faults": { ...QUIET, ...UPGRADING_AMONG_FAULTS },
   "synchronous-two": {
     ...QUIET,
     durability: "sync",

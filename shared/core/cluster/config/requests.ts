@@ -36,6 +36,7 @@ const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "config",
   "config-undo",
   "switch",
+  "upgrade",
   "restart",
   "datasource-restart",
 ]);

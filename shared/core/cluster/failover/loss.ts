@@ -1,5 +1,5 @@
 /** Measures how much of the old primary's log a successor lacks. */
-import { type Padding, pickPadding } from "../../../domain/messages.ts";
+import { type MemberServerReport, type Padding, pickPadding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } from "../../../domain/position.ts";
 import { getLossLimit } from "../../../domain/settings.ts";
@@ -17,6 +17,14 @@ export function mayBeOutdated({ durable }: ClusterState): boolean {
   return durable.installation.standing === "forced";
 }
 
+/** A stopped server's log can become unreadable, as `pg_upgrade --link` makes it. Where it had ended is then still known. */
+export function lastReadReport({ live }: ClusterState, name: MemberName): MemberServerReport | null | undefined {
+  const { poll, downtime } = live.hosts[name] ?? {};
+  const isUnreadable =
+    poll?.server?.engine === "postgres" && poll.server.report.state === "stopped" && !poll.server.position;
+  return isUnreadable && downtime?.isRead ? { ...downtime.server, isWhole: true } : poll?.server;
+}
+
 /**
  * Returns null if the best candidate is known to have every acknowledged commit. Otherwise returns how much log it is
  * known to lack. That is a lower bound, because the primary may have written more after its last report. Spec: SITE-3
@@ -31,7 +39,7 @@ export function possibleLoss(
   if (hasReadQuorums && isProtected(state)) return null;
   const lost = measureLostLog(state, best, { candidates, deposed });
   const wasOpen = state.durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);
-  const isEndKnown = wasOpen && proof === "released" && state.live.hosts[deposed]?.poll.server?.isWhole === true;
+  const isEndKnown = wasOpen && proof === "released" && lastReadReport(state, deposed)?.isWhole === true;
   if (whyLogIsIncomplete(state, { deposed, epoch }) !== undefined) return lost;
   return hasReadQuorums && isEndKnown && lost === 0 ? null : lost;
 }
@@ -48,7 +56,7 @@ export function measureLostLog(
   winner: Candidate,
   { candidates, deposed }: { candidates: Candidate[]; deposed: MemberName },
 ): number {
-  const reported = deposed === winner.member ? undefined : ctx.live.hosts[deposed]?.poll.server;
+  const reported = deposed === winner.member ? undefined : lastReadReport(ctx, deposed);
   const known: LogEnd[] = [
     { position: reported?.position ?? null, ...pickPadding(reported?.health) },
     { position: ctx.lease?.position ?? null, ...pickPadding(ctx.lease) },

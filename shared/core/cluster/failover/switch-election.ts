@@ -9,6 +9,8 @@ import type { PhaseOf } from "../state.ts";
 import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
 import { type StepContext, emit, setPhase, setStep } from "../context.ts";
 import { beginReign } from "./winner.ts";
+import { beginConversion } from "../upgrade/conversion.ts";
+import { isConverting } from "../upgrade/state.ts";
 
 /**
  * Elects the switch's target, waits for the rest of its log, or turns the election into one for the old primary.
@@ -20,6 +22,7 @@ import { beginReign } from "./winner.ts";
 export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
+  if (isConverting(ctx)) return;
   recordSwitchEnd(ctx, plan, phase.epoch);
   const verdict = evaluateHandover(ctx, plan);
   const isFinal = whyIneligible(ctx, phase, plan.target) === null && whyNotFinal(ctx, phase, plan.target) === null;
@@ -27,7 +30,7 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   if (mustWaitForTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
-    return beginReign(ctx, phase, plan.target, true);
+    return beginConversion(ctx, plan) ? undefined : beginReign(ctx, phase, plan.target, true);
   }
   // If the target's stream has ended before the end of the log, it fetches the rest from the old primary's disk.
   const mayFetch = verdict === "waiting" && isFinal;

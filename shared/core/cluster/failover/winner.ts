@@ -30,7 +30,7 @@ import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { listDefects } from "../defects.ts";
 import { isIntactSince, isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isInActiveSite } from "../sites.ts";
-import { isBeyondLimit, measureLostLog, possibleLoss } from "./loss.ts";
+import { isBeyondLimit, lastReadReport, measureLostLog, possibleLoss } from "./loss.ts";
 import { exceedsAcceptedLoss } from "./consent.ts";
 
 type Collecting = PhaseOf<"collecting">;
@@ -152,7 +152,7 @@ function isKnownToLoseNothing(ctx: StepContext, phase: Collecting, best: Candida
   if (best.member !== deposed && listDefects(ctx, best.member).some(({ harm }) => harm === "may-lack-rows"))
     return false;
   // `possibleLoss` counts nothing as missing from a log that it cannot compare with the winner's.
-  const end = ctx.live.hosts[deposed]?.poll.server?.position;
+  const end = lastReadReport(ctx, deposed)?.position;
   if (end ? comparePositions(end, best.position) === "diverged" : !isProtected(ctx)) return false;
   return possibleLoss(ctx, phase, { best, candidates }) === null;
 }

@@ -18,6 +18,7 @@ import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
 import { lastPollAt } from "../silence.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
+import { findVouchedSystem } from "./system.ts";
 
 /**
  * Finds a name that agents of protocol version 1 cannot parse, which makes them reject the whole reply; null if there
@@ -86,7 +87,8 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   if (engineRefusal !== null) return engineRefusal;
   // Positions of different database clusters must never be compared.
   const systemId = poll.server?.systemId ?? null;
-  if (identity.systemId !== null && systemId !== null && systemId !== identity.systemId) {
+  const known = [identity.systemId, findVouchedSystem(state.durable, voucher)];
+  if (identity.systemId !== null && systemId !== null && !known.includes(systemId)) {
     return {
       code: "wrong-system",
       detail: `the server of '${poll.host}' has system identifier ${systemId}, and had ${identity.systemId} before: it is not a copy of this dataservice's servers`,

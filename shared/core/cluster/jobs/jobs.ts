@@ -14,10 +14,12 @@ import type { JobHandler } from "./kind.ts";
 import { createListedHandler, requestListedJob } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
 import { requestProfiles } from "../profiles.ts";
+import { UPGRADE_JOBS } from "../upgrade/record.ts";
 
 const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };
 const KINDS: Record<JobKind, JobHandler> = {
   check: CHECKS,
+  upgrade: UPGRADE_JOBS,
   backup: createListedHandler(BACKUPS),
   verify: createListedHandler(VERIFICATIONS),
 };
@@ -41,7 +43,7 @@ export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | u
   return jobs && { jobs };
 }
 
-export function requestJob(ctx: StepContext, { request, by }: JobEvent): ClusterResponse {
+export function requestJob(ctx: StepContext, { request, by }: Pick<JobEvent, "request" | "by">): ClusterResponse {
   if (request.kind === "check") requestProfiles(ctx, "requested");
   if (request.kind === "check") requestChecks(ctx, request.gapMs);
   else if (request.kind === "checked") recordCheck(ctx, request.host, request.run);

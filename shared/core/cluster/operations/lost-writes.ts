@@ -23,6 +23,7 @@ import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
 import type { MemberRecord } from "../state.ts";
 import { findOwnEpoch } from "../voucher.ts";
+import { lastReadReport } from "../failover/loss.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The
@@ -262,7 +263,8 @@ function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   }
   // The only case left is an old primary whose log cannot be read to its end. A damaged member (its rebuild is
   // unfinished) was already checked before its first rebuild.
-  if (member(ctx, name).role !== "primary" || isEndKnown(server) || isDamaged) return false;
+  if (member(ctx, name).role !== "primary" || isEndKnown(lastReadReport(ctx, name) ?? server) || isDamaged)
+    return false;
   return mayHaveMissed;
 }
 

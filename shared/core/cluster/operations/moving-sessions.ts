@@ -39,7 +39,9 @@ export function buildSessionPreparation(state: ClusterState, protocol: number): 
    * that shuts down, they get that time during the hold instead. Spec: KEEP-7
    */
   const readers = !plan.noKill && !isStoppedByHost(state, plan.primary) && { readersMs: settings.drainMs };
-  return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target: plan.target, ...readers } } : {};
+  // In an upgrade the primary succeeds itself, and readers stay where they are.
+  const target = plan.isUpgrade ? plan.primary : plan.target;
+  return plan.savesIdleSessions ? { prepareFor: { op: plan.op, target, ...readers } } : {};
 }
 
 /**

@@ -24,6 +24,7 @@ import {
   setPlan,
   setState,
 } from "../context.ts";
+import { isHeldByUpgrade } from "../upgrade/state.ts";
 
 /** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;
@@ -185,7 +186,8 @@ function membersDue(ctx: StepContext): MemberRecord[] {
 function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   const { name, state, reason } = record;
   // A replica that was only missed during an outage returns by itself, and a recovery would disconnect its readers.
-  if (record.isMissedInOutage) return false;
+  if (record.isMissedInOutage || ctx.durable.upgrade?.waiting.includes(name) || isHeldByUpgrade(ctx, name))
+    return false;
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || !isReporting(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;

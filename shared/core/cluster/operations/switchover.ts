@@ -289,7 +289,7 @@ function advanceSavingSessions(ctx: StepContext, plan: SwitchPlan, waited: numbe
 
 function beginHold(ctx: StepContext, plan: SwitchPlan): void {
   emitSavepoint(ctx, plan.op, "switch");
-  warnOfReaders(ctx, plan);
+  if (!plan.isUpgrade) warnOfReaders(ctx, plan);
   setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
 }
 

@@ -186,6 +186,12 @@ export function unmarkedProblem(state: ClusterState, { name: member, role }: Mem
   return isRejoinPlanned(state, member) ? { ...problem, remedy: START_PLANNED, commands: [] } : problem;
 }
 
+export function otherVersionProblem({ durable: { upgrade, phase } }: ClusterState, member: MemberName): Problem {
+  const isGivenUp = upgrade?.operation === null && member in upgrade.failures;
+  const next = phase.kind === "vacant" && upgrade?.isBack === false ? "undo" : isGivenUp ? "repeat" : "wait";
+  return buildProblem(MEMBER_PROBLEMS, "other-version", { member, to: upgrade?.to ?? null, next } as const);
+}
+
 /** A failed recovery, from the records of operations. */
 export interface FailedRecovery {
   member: MemberName;

@@ -52,6 +52,7 @@ import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../context.ts";
 import { mayWin } from "../sites.ts";
 import { isAdopting } from "../confirmations.ts";
+import { isHeldByUpgrade } from "../upgrade/state.ts";
 
 /** A command is sent again after this long, if no poll has reported its receipt. */
 const REPEAT_MS = 500;
@@ -99,7 +100,9 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const { server, host: name } = poll;
   if (!server) return [];
   recordResults(ctx, poll);
-  const goal = deriveGoal(ctx, name, server) ?? hostStartGoal(ctx, poll);
+  const goal = isHeldByUpgrade(ctx, name)
+    ? upgradeGoal(ctx, name, server)
+    : (deriveGoal(ctx, name, server) ?? hostStartGoal(ctx, poll));
   if (!goal || (COMMANDS_SINCE_V2.has(goal.kind) && isOldAgent(poll))) return [];
   if ((goal.kind === "start" || goal.kind === "restart") && isStoppedByHost(ctx, name)) return [];
   // A rebuild or a restart starts the server too.
@@ -143,6 +146,15 @@ function deriveGoal(ctx: StepContext, name: MemberName, server: MemberServerRepo
     case "vacant":
       return fenceIfWritable(ctx, name, server) ?? startingGoal(ctx, phase, name, server);
   }
+}
+
+/** A host that is between two major versions gets jobs instead of commands, except to start the converted server. */
+function upgradeGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
+  const { upgrade } = ctx.durable;
+  // The agent refuses to start a directory that it has last seen empty.
+  const isConverted = upgrade?.step.kind === "starting" && upgrade.step.isSeen;
+  const mustStart = isConverted && server.report.state === "stopped";
+  return fenceIfWritable(ctx, name, server) ?? (mustStart ? { kind: "start" } : null);
 }
 
 /**

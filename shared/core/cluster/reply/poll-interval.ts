@@ -25,6 +25,7 @@ import type { ClusterState, LiveHost, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
 import { areSessionsLeaving, isSavingSessions, remainingMoveMs } from "../operations/moving-sessions.ts";
 import { mustWaitForProfile } from "../operations/alike-target.ts";
+import { isConverting } from "../upgrade/state.ts";
 
 /**
  * If no poll has reported the receipt of a command for this long, it is not under way: it was lost, or its agent has
@@ -187,7 +188,11 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
   if (poll.server === null) return false;
   // The agent polls by itself when it has carried out its command.
   if (hasCommandUnderWay(state, poll)) return false;
-  const { phase, plan } = state.durable;
+  const { phase, plan, upgrade } = state.durable;
+  // So it does at the end of a job, and `pg_upgrade` needs the processor.
+  const job = upgrade?.jobs[poll.host];
+  if (job !== undefined && job !== poll.jobs?.upgrade?.id) return true;
+  if (isConverting(state)) return false;
   // While promises run, no timeout ends the reign, so no agent's clock is needed to confirm the lease's expiry.
   const expiry = promisedUntil(state) === null ? expiryAt(state) : null;
   switch (phase.kind) {
@@ -252,7 +257,7 @@ function shouldPollFaster(state: ClusterState, poll: Poll): boolean {
   if (plan?.kind === "switch" || hasCommandUnderWay(state, poll)) return true;
   if (plan?.kind === "recover" && plan.member === poll.host) return true;
   if (durable.durabilityChange !== null && poll.server !== null) return true;
-  if (durable.config?.change && poll.server !== null) return true;
+  if ((durable.config?.change || durable.upgrade?.operation) && poll.server !== null) return true;
   if (phase.kind === "founding") return live.at - live.phaseAt < FOUNDING_WATCH_MS;
   if (phase.kind !== "reigning" || !phase.opened) return phase.kind !== "vacant";
   const stalledAt = live.hosts[poll.host]?.stalledAt ?? null;

@@ -14,6 +14,7 @@ import {
   KNOWS_DRAIN_ROUNDS,
   KNOWS_INSTALLATIONS,
   KNOWS_ORDERS,
+  KNOWS_UPGRADES,
   KNOWS_WATCH,
 } from "../../../domain/protocol-history.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
@@ -53,6 +54,7 @@ import { configOrder } from "../config/orders.ts";
 import { profileOrder } from "../profiles.ts";
 import { isOfferedTo } from "../watch/adoption.ts";
 import { asIfManaged, isWatched } from "../watch/observed.ts";
+import { holdLeftMs } from "../upgrade/state.ts";
 
 /**
  * Builds the reply. If it has a lease or a command, it may be sent only after a write to the storage. That write fails
@@ -355,7 +357,9 @@ function buildRoutes(ctx: StepContext, writers: Route | null, { protocol }: Poll
  * Spec: DOOR-7, KEEP-2
  */
 function withRouteDetails(ctx: StepContext, route: Route | null, protocol: number): Route | null {
-  if (route?.service !== "read-write" || route.target === null) return route;
+  if (route?.service !== "read-write") return route;
+  const holdMs = protocol >= KNOWS_UPGRADES ? holdLeftMs(ctx) : null;
+  if (route.target === null) return holdMs === null ? route : { ...route, holdMs };
   const {
     live,
     durable: { plan },
@@ -365,7 +369,7 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
   return {
     ...route,
     heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
-    ...(isBeingLeft && { switchTo: plan.target }),
+    ...(isBeingLeft && { switchTo: plan.isUpgrade ? plan.primary : plan.target }),
     ...(isBeingLeft && protocol >= KNOWS_DRAIN_ROUNDS && buildDrainRound(ctx)),
     ...buildSessionPreparation(ctx, protocol),
     ...buildInherits(ctx, route),

@@ -51,6 +51,8 @@ import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/reques
 import { withMildestDefects } from "../operations/alike-target.ts";
 import { adopt, planDurability } from "../watch/adoption.ts";
 import { isWatched } from "../watch/observed.ts";
+import { cancelUpgrade, handleUpgradeRequest, refuseDuringUpgrade } from "../upgrade/requests.ts";
+import { yieldUpgrade } from "../upgrade/steps.ts";
 
 /** Who has given a command, for the event log, and whether it overrides guards (`set force true`). */
 export interface CommandOrigin {
@@ -93,7 +95,11 @@ export function handleRequest(
   if (phase.kind === "founding" && !isAllowedAnyTime)
     return handleBeforeBootstrap(ctx, phase, request, { force, logRequest });
   if (request.kind === "cancel")
-    return cancelConfig(ctx, request.op, { by, logRequest }) ?? cancelOperation(ctx, request.op, { by, logRequest });
+    return (
+      cancelUpgrade(ctx, request.op, { by, logRequest }) ??
+      cancelConfig(ctx, request.op, { by, logRequest }) ??
+      cancelOperation(ctx, request.op, { by, logRequest })
+    );
   if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isReporting(ctx, named)) {
     return refused(
       "wrong-state",
@@ -101,7 +107,10 @@ export function handleRequest(
     );
   }
   if (!isAllowedAnyTime) yieldToOperator(ctx);
-  const busy = isAllowedAnyTime ? null : (refuseDuringConfig(ctx, request) ?? refuseBusy(ctx, request, force));
+  if (!isAllowedAnyTime) yieldUpgrade(ctx);
+  const busy = isAllowedAnyTime
+    ? null
+    : (refuseDuringUpgrade(ctx, request) ?? refuseDuringConfig(ctx, request) ?? refuseBusy(ctx, request, force));
   if (busy) return busy;
   switch (request.kind) {
     case "failover": {
@@ -113,6 +122,10 @@ export function handleRequest(
     }
     case "switch":
       return beginSwitch(ctx, request, { force, logRequest });
+    case "upgrade":
+    case "upgrade-finish":
+    case "upgrade-undo":
+      return handleUpgradeRequest(ctx, request, logRequest);
     case "recover":
       return recoverAll(ctx, logRequest);
     case "coordinator-restored":

@@ -8,17 +8,17 @@ import { parseLsn, type Position } from "../../../domain/position.ts";
 import { type ClusterResponse, refused } from "../responses.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
 import type { MemberRecord } from "../state.ts";
-import { type StepContext, emit, setIdentity, setState } from "../context.ts";
-import { getBackups, storeBackups } from "../jobs/records.ts";
+import { type StepContext, emit, setState } from "../context.ts";
+import { adoptSystem } from "../identity/system.ts";
 import { beginReopening } from "./recovery-commands.ts";
 
 /**
  * Accepts the new cluster as the dataservice's, and opens it in a new epoch. The other members still have the old
- * cluster. Their agents are refused until their data directories are empty, and `datasource M provision` then fills
+ * cluster. They are out of service until their data directories are empty, and `datasource M provision` then fills
  * them. Spec: UPGRADE-1
  */
 export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, logRequest: () => void): ClusterResponse {
-  const { dataservice, durability, identities, phase } = ctx.durable;
+  const { dataservice, durability, phase } = ctx.durable;
   // Only a release by the primary's own agent proves that the old cluster accepts no more writes.
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
     return refused(
@@ -48,14 +48,12 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, logRequ
     );
   }
   logRequest();
-  for (const host of Object.keys(identities)) {
-    if (identities[host]?.systemId !== null) setIdentity(ctx, host, { systemId: found, lost: null, isStray: false });
-  }
+  adoptSystem(ctx, found);
   // The reports about the old cluster's servers cannot be compared with the new cluster, so they are dropped.
   const others = Object.entries(ctx.live.hosts).filter(([, { poll }]) => poll.server === null);
   ctx.live = { ...ctx.live, hosts: Object.fromEntries(others) };
-  ctx.durable = { ...ctx.durable, syncSets: [] };
-  if (getBackups(ctx).records.length > 0) storeBackups(ctx, { upgradedWallMs: ctx.live.wallMs });
+  for (const { name: each, state } of Object.values(ctx.durable.members))
+    if (state === "online" && each !== name) setState(ctx, each, "offline", { kind: "none" });
   setState(ctx, name, "offline", { kind: "none" });
   const attempt = {
     kind: "datasource-upgraded",

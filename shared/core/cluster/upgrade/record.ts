@@ -1,0 +1,71 @@
+/** Changes the stored upgrade: its step, its hosts' jobs, its transcript and its operation. */
+import type { JobRun } from "../../../domain/jobs.ts";
+import type { MemberName } from "../../../domain/names.ts";
+import {
+  formatUpgradeOrder,
+  type UpgradeEvent,
+  type UpgradeFailure,
+  type UpgradeJob,
+} from "../../../domain/upgrade.ts";
+import { emit, type StepContext } from "../context.ts";
+import { activePrimary } from "../datasources.ts";
+import type { JobHandler } from "../jobs/kind.ts";
+import type { ClusterState, Upgrade } from "../state.ts";
+
+export function getUpgrade({ durable: { upgrade } }: ClusterState): Upgrade {
+  if (!upgrade) throw new Error("no upgrade is stored");
+  return upgrade;
+}
+
+export function setUpgrade(ctx: StepContext, patch: Partial<Upgrade>): void {
+  ctx.durable = { ...ctx.durable, upgrade: { ...getUpgrade(ctx), ...patch } };
+}
+
+export function forgetUpgrade(ctx: StepContext): void {
+  const { upgrade: _, ...durable } = ctx.durable;
+  ctx.durable = durable;
+}
+
+/** Logs a line of the upgrade's own transcript, also while a switch or a recovery is running for it. */
+export function tell(
+  ctx: StepContext,
+  news: UpgradeEvent["news"],
+  member: MemberName,
+  more: Pick<UpgradeEvent, "detail" | "ms"> = {},
+): void {
+  const { op, to, operation } = getUpgrade(ctx);
+  const entry = { kind: "upgrade-progress", op, to, news, member, ...more } as const;
+  emit(ctx, entry);
+  if (operation) ctx.effects.push({ kind: "transcript", op: operation.op, entry });
+}
+
+/** Ends the upgrade's operation, if it is still running. The upgrade itself may go on for members that are away. */
+export function endUpgradeOperation(ctx: StepContext, code: UpgradeFailure | ""): void {
+  const { operation } = getUpgrade(ctx);
+  if (!operation) return;
+  const state = code === "" ? "succeeded" : "failed";
+  ctx.effects.push({ kind: "operation", record: { ...operation, state, code, endedWallMs: ctx.live.wallMs } });
+  setUpgrade(ctx, { operation: null });
+}
+
+/** Orders a job, in place of the host's present one. */
+export function orderJob(ctx: StepContext, name: MemberName, job: UpgradeJob): void {
+  const { to, jobs, primary } = getUpgrade(ctx);
+  // This change raises the version, so no later order gets the same id.
+  const id = formatUpgradeOrder({ job, to, primary: activePrimary(ctx) ?? primary }, ctx.durable.version);
+  setUpgrade(ctx, { jobs: { ...jobs, [name]: id } });
+}
+
+/** Returns the result of the host's job once it has ended, and withdraws the order. Its warnings are passed on. */
+export function takeResult(ctx: StepContext, name: MemberName): JobRun | null {
+  const [{ [name]: id, ...jobs }, run] = [getUpgrade(ctx).jobs, ctx.live.hosts[name]?.poll.jobs?.upgrade];
+  if (id === undefined || run?.id !== id || run.state === "running") return null;
+  setUpgrade(ctx, { jobs });
+  for (const detail of run.warnings ?? []) tell(ctx, "warning", name, { detail });
+  return run.code === "interrupted" ? { ...run, detail: "its agent was restarted" } : run;
+}
+
+export const UPGRADE_JOBS: JobHandler = {
+  recordPoll: () => {},
+  order: ({ durable }, { host }) => durable.upgrade?.jobs[host],
+};

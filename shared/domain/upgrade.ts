@@ -1,0 +1,85 @@
+/** A major upgrade of PostgreSQL: the jobs that hosts run for it, and what the coordinator tells of its progress. */
+import { formatDuration } from "./durations.ts";
+import type { MemberName } from "./names.ts";
+
+/**
+ * What a host does for an upgrade. Each job can be repeated.
+ *
+ *   check    Looks for reasons against the upgrade. The primary's host also rehearses it.
+ *   prepare  The same, and the primary's host makes the new cluster with `initdb`.
+ *   enter    Stops the old server, points agent.toml to an empty directory and the new programs, and restarts the agent.
+ *   convert  On the primary's host: fills that directory with `pg_upgrade --link`.
+ *   link     On a replica's host: fills it with the primary's catalog, and links to the replica's own files.
+ *   leave    Undoes `enter`. It deletes nothing.
+ *   settle   Gives the service unit to the version in use. The primary's host also renews statistics and the archive.
+ *   discard  Deletes the new version's directories, unless they are in use.
+ *   finish   Deletes the old version's directories, unless they are in use.
+ */
+const UPGRADE_JOBS = ["check", "prepare", "enter", "convert", "link", "leave", "settle", "discard", "finish"] as const;
+export type UpgradeJob = (typeof UPGRADE_JOBS)[number];
+
+export interface UpgradeOrder {
+  job: UpgradeJob;
+  /** The new major version. The coordinator never names a path. */
+  to: number;
+  primary: MemberName;
+}
+
+/** A reply names a job by its id alone. `serial` makes the id new, so that the host runs the job again. */
+export function formatUpgradeOrder({ job, to, primary }: UpgradeOrder, serial: number): string {
+  return [job, to, serial, primary].join(".");
+}
+
+export function parseUpgradeOrder(id: string): UpgradeOrder | null {
+  const [, name, to, primary = ""] = /^(\w+)\.(\d{2,3})\.\d+\.(.+)$/.exec(id) ?? [];
+  const job = UPGRADE_JOBS.find((each) => each === name);
+  return job ? { job, to: Number(to), primary } : null;
+}
+
+export type UpgradeFailure =
+  /** A host has found a reason against the upgrade, and nothing has changed. */
+  | "upgrade-refused"
+  /** The dataservice stays on the old version, with every commit. */
+  | "upgrade-undone"
+  /** The primary has the new version, but something is left to do. */
+  | "upgrade-unfinished"
+  | "cancelled";
+
+const NEWS = {
+  checking: ({ to }) => `Checking every host for PostgreSQL ${to}, and rehearsing on a copy of the schema`,
+  checked: ({ member, detail }) => `${member}: ${detail}`,
+  warning: ({ member, detail }) => `WARNING: ${member}: ${detail}`,
+  forecast: ({ ms = 0 }) => `Clients will wait for about ${formatDuration(Math.ceil(ms / 1_000) * 1_000)}`,
+  pausing: ({ member }) => `Making clients wait, and stopping ${member}`,
+  converting: ({ member, detail }) => `${detail} has every commit. Running pg_upgrade on ${member}`,
+  committed: ({ member, to }) => `${member} runs PostgreSQL ${to}. From here on, the upgrade is not undone by itself`,
+  opened: ({ member, ms = 0 }) => `${member} accepts writes, after a pause of ${(ms / 1_000).toFixed(1)} s`,
+  linking: ({ member }) => `Upgrading ${member} with links to its own files`,
+  cloning: ({ member, detail }) => `Cloning ${member}, because ${detail}`,
+  joined: ({ member }) => `${member} is a replica again`,
+  settled: ({ member, detail }) => `${member}: ${detail}`,
+  "backing-up": () => "Taking a backup, because the new version cannot use the old ones",
+  failed: ({ member, detail }) => `FAILED: ${member}: ${detail}`,
+  returning: ({ member }) => `Going back to the old version, with ${member} as the primary`,
+  abandoned: ({ member, detail }) => `Going back to the old version. ALL WRITES ON ${member} SINCE ${detail} ARE LOST`,
+  left: ({ member, detail }) => `${member} is left to do: ${detail}`,
+  completed: ({ to }) => `The dataservice runs PostgreSQL ${to}. \`upgrade finish\` deletes the old directories`,
+  removed: ({ member, detail }) => `${member}: ${detail}`,
+} satisfies Record<string, (event: UpgradeFacts) => string>;
+
+interface UpgradeFacts {
+  to: number;
+  member: MemberName;
+  detail?: string;
+  ms?: number;
+}
+
+export interface UpgradeEvent extends UpgradeFacts {
+  kind: "upgrade-progress";
+  op: number;
+  news: keyof typeof NEWS;
+}
+
+export function describeUpgradeEvent(event: Omit<UpgradeEvent, "op">): string {
+  return NEWS[event.news](event);
+}
