@@ -43,7 +43,7 @@ const FLUSH_TIMEOUT_MS = 500;
 
 type ConfigSource = { path: string; text: string };
 
-/** Exit statuses: 0 ended by a signal, 1 cannot start, 70 a broken invariant (after fencing). */
+/** Exit statuses: 0 ended by a signal, 1 cannot start, 70 a broken invariant (after fencing), 75 an upgrade has changed agent.toml. */
 export async function agentMain(argv: { config: string }): Promise<number> {
   try {
     const text = readText(argv.config);
@@ -98,7 +98,18 @@ async function runLogged(config: AgentConfig, { path: configPath, text }: Config
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
   const check = checkWork({ config, configPath, isAhead: hasRaisedPriority });
   const agentKeys = keysToPassOn(configPath);
-  return serve({ config, agentKeys, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
+  return serve({
+    config,
+    configPath,
+    agentKeys,
+    check,
+    log,
+    file,
+    onKeepFailure,
+    engine,
+    firewall: firewall?.port ?? null,
+    first,
+  });
 }
 
 function makeStateDirectory(path: string): void {

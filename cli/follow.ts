@@ -69,7 +69,8 @@ async function waitForOperation(
     }
     const fresh = current.transcript.slice(seen);
     // It also restarts with each step of a configuration change, whose duration grows with the number of members.
-    if (fresh.length > 0 && current.command?.startsWith("config"))
+    // Every step of an upgrade ends by itself, however long a rehearsal or the statistics take.
+    if ((fresh.length > 0 && current.command?.startsWith("config")) || current.command?.startsWith("upgrade"))
       deadlineMs = performance.now() + session.settings().followMs;
     if (fresh.length > 0) {
       quietSinceMs = performance.now();

@@ -135,6 +135,8 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
   #vacated: MemberName | null = null;
   /** Whether saved sessions stay saved until their clients send something. */
   #isPreparing = false;
+  /** Until when the coordinator has asked clients to wait, for a major upgrade. */
+  #heldUntilMs = -Infinity;
   #isListening = false;
   /** When new clients began to be held, or Infinity if they are not held. */
   #heldSinceMs = Number.POSITIVE_INFINITY;
@@ -235,6 +237,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     const { state, change } = this.#options.rules.accept(this.#route, route, sentMs);
     if (change === "ignored") return change;
     this.#route = state;
+    this.#heldUntilMs = "holdMs" in route ? sentMs + Number(route.holdMs) : -Infinity;
     if (this.#destinations().length > 0) this.#heldSinceMs = Number.POSITIVE_INFINITY;
     else this.#heldSinceMs = Math.min(this.#heldSinceMs, this.#options.now());
     if (change === "changed") {
@@ -412,7 +415,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     if (this.#isPreparing && connection.mover?.isDormant && this.isAccepting) return holdTimeoutMs;
     const isQueued = this.#waiting.has(connection) && this.#destinations().length > 0;
     const progressMs = Math.max(isQueued ? this.#pace.latestMs : -Infinity, moves?.latestSaveMs ?? -Infinity);
-    return Math.max(0, progressMs + holdTimeoutMs - now());
+    return Math.max(0, progressMs + holdTimeoutMs - now(), this.#heldUntilMs - now());
   }
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
@@ -593,7 +596,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
    */
   #logRoute(route: AnyRoute): void {
     const { log, service } = this.#options;
-    const routeKey = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0 });
+    const routeKey = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0, holdMs: 0 });
     if (routeKey === this.#lastRoute) return;
     this.#lastRoute = routeKey;
     this.#lastFailure = "";

@@ -46,12 +46,16 @@ import { limitMemoryUse } from "../process/memory.ts";
 import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
 import { IN_EFFECT_TIMEOUT_MS, recordInEffect } from "./state/loaded.ts";
+import { catalogSource, upgradeWork } from "./jobs/upgrade.ts";
 
 /** A guardian normally starts in a fraction of a second. If it does not, the agent logs that and continues. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
 
 /** Closing usually takes no time. */
 export const CLOSE_TIMEOUT_MS = 500;
+
+/** EX_TEMPFAIL, after which every service manager starts the agent again. */
+const RESTART_STATUS = 75;
 
 export const CONNECTOR_TIMEOUT_MS = 1_000;
 
@@ -68,6 +72,7 @@ export function managedServer({ server }: AgentConfig): ServerConfig | undefined
 /** Runs the agent until it is stopped, and returns its exit status. Spec: PEER-3 */
 export async function serve(deps: {
   config: AgentConfig;
+  configPath: string;
   agentKeys: AgentKeys;
   check: JobDefinition;
   log: Logger;
@@ -116,9 +121,19 @@ export async function serve(deps: {
     ending: ending.signal,
     log,
   });
-  const jobs = new JobRunner(
-    { check, ...backups?.works },
-    { stateDirectory: config.state_directory, log, onEnd: pollSoon },
+  let isReconfigured = false;
+  const onReconfigured = (): void => void (isReconfigured = true);
+  const upgrade =
+    server?.engine === "postgres" &&
+    upgradeWork({ config, configPath: deps.configPath, server, log, peers: () => peers.channel, onReconfigured });
+  const jobs: JobRunner = new JobRunner(
+    { check, ...(upgrade && { upgrade }), ...backups?.works },
+    // The next agent reports the end of the job that has changed agent.toml, so that no order reaches the old server.
+    {
+      stateDirectory: config.state_directory,
+      log,
+      onEnd: (kind) => (kind === "upgrade" && isReconfigured ? end(RESTART_STATUS) : pollSoon()),
+    },
   );
   const processes = new HostProcesses([connector?.health, backups?.link.health]);
   const peers = await openPeerChannel(config, retryOptions, {
@@ -283,6 +298,7 @@ export async function serve(deps: {
  */
 async function openCopySource(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
   const server = managedServer(config);
+  if (server?.engine === "postgres") return catalogSource({ config, server, log });
   const source = server ? await makeCopySource(server, config.host, log) : null;
   return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
 }

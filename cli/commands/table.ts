@@ -25,6 +25,7 @@ import { SET } from "./set.ts";
 import { SETTINGS } from "./settings.ts";
 import { TOKEN } from "./token.ts";
 import { unsupportedCommandFailure, UNSUPPORTED_COMMANDS } from "./unsupported.ts";
+import { UPGRADE } from "./upgrade.ts";
 import { WATCH } from "./watch.ts";
 import { WEBHOOK } from "./webhook.ts";
 import { BACKUP, BACKUPS } from "./backups.ts";
@@ -37,7 +38,7 @@ import { INCIDENTS } from "./incidents.ts";
 const GROUPS: Record<string, CommandSpec[]> = {
   State: [LS, WHY, VALIDATE, WATCH, MEMBERS, PING, SHOW, SERVICES],
   History: [INCIDENTS, EVENTS, OPERATIONS, DIAG],
-  "Roles and repair": [SWITCH, FAILOVER, RECOVER, DATASOURCE, REPLICATOR, RESTART, CLUSTER, CANCEL],
+  "Roles and repair": [SWITCH, FAILOVER, RECOVER, DATASOURCE, REPLICATOR, RESTART, UPGRADE, CLUSTER, CANCEL],
   Backups: [BACKUP, BACKUPS],
   Configuration: [SET, SETTINGS, CONFIG, TOKEN, ROTATE, WEBHOOK],
   "Dataservices and hosts": [CREATE, ADOPT, DELETE, MEMBER, ROUTER, SITE, AGENT],

@@ -33,6 +33,7 @@ export type ConflictingTask = Task["kind"] | "copy";
 type JobFindings = Partial<Omit<JobRun, "id" | "state" | "code" | "warnings">>;
 
 export interface JobTask {
+  id: string;
   signal: AbortSignal;
   onProgress: (progress: JobFindings) => void;
   warn: (text: string) => void;
@@ -59,7 +60,7 @@ interface JobRunnerDeps {
   stateDirectory: string;
   log: Logger;
   /** Called when a job has ended. */
-  onEnd: () => void;
+  onEnd: (kind: JobKind) => void;
 }
 
 export class JobRunner {
@@ -165,7 +166,7 @@ class JobSlot {
       log.warn(redactPasswords(text));
       update({ warnings: withWarning(run.warnings ?? [], text) });
     };
-    const ended = work({ signal: ending.signal, onProgress: update, warn }).then(
+    const ended = work({ id: initial.id, signal: ending.signal, onProgress: update, warn }).then(
       (findings): Partial<JobRun> => ({ detail: "", ...findings, state: "done" }),
       async (error: Error): Promise<Partial<JobRun>> => {
         const wasKilled = error instanceof Refusal;
@@ -183,7 +184,7 @@ class JobSlot {
       );
     this.#ending = null;
     this.#record(bounded({ ...run, ...result }));
-    onEnd();
+    onEnd(this.kind);
   }
 
   #record(run: JobRun): void {

@@ -4,7 +4,13 @@
  */
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { rehearse, type RehearsalResult } from "./postgres/rehearsal.ts";
+import {
+  FACTS_SQL,
+  type LiveServerFacts,
+  rehearse,
+  type RehearsalResult,
+} from "../../engine/postgres/upgrade/rehearsal.ts";
+import { connectionTo } from "./postgres/facts.ts";
 import { timeoutError } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
 import type { Host } from "./host.ts";
@@ -14,6 +20,7 @@ import { getSoftware } from "./software.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import { formatTasks } from "./tasks.ts";
 
+const QUERY_TIMEOUT_MS = 10_000;
 const EXIT_SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 /** `to` is a major version, or the directory of that version's programs. */
@@ -54,7 +61,7 @@ async function tryUpgrade(
   const { title } = getSoftware(server);
   if (server.engine !== "postgres")
     throw new SetupError([
-      `${title} is upgraded on a replica first, while the primary serves: that is its rehearsal. See docs/operate/upgrades.md`,
+      `${title} is upgraded on a replica first, while the primary serves: that is its rehearsal. See docs/operate/upgrade-mysql.md`,
     ]);
   if (facts.hasTimedOut) throw timeoutError(server.name);
   if (facts.role === "down" || facts.queryError !== null)
@@ -67,7 +74,11 @@ async function tryUpgrade(
     throw new SetupError([
       `there is no pg_upgrade in ${directories.join(" or ")}: install the new version, or name the directory of its programs`,
     ]);
-  const result = await rehearse(found, { newBin, signal, onStep: (what) => host.writeError(`${what}\n`) });
+  const [row] = await connectionTo(facts).queryOnce(FACTS_SQL, QUERY_TIMEOUT_MS);
+  const { uid, gid, name, home } = facts.account;
+  const account = { uid, gid, name, ...(home && { home }) };
+  const live = { ...facts, binDirectory: server.binDirectory ?? "", account, facts: row as unknown as LiveServerFacts };
+  const result = await rehearse(live, { newBin, signal, onStep: (what) => host.writeError(`${what}\n`) });
   if (facts.role === "replica")
     result.losses.push({ why: "This is a replica: only the primary knows all logical slots", lines: [] });
   return result;

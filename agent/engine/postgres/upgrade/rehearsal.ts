@@ -12,11 +12,8 @@ import { Deadline } from "../../../os/deadline.ts";
 import { serverProcesses, signal as send } from "../../../os/processes.ts";
 import { formatLastOutput, run, type ProgramResult } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
-import type { FoundServer } from "../server.ts";
-import { sessionOptions, withoutTimeouts } from "../../../engine/postgres/connection/session-settings.ts";
-import { connectionTo } from "./facts.ts";
+import { sessionOptions, withoutTimeouts } from "../connection/session-settings.ts";
 import { SetupError } from "../../../os/file-changes.ts";
-import type { Task } from "../tasks.ts";
 
 const QUERY_TIMEOUT_MS = 10_000;
 /** The timeout of each step. A schema with a million tables takes hours. */
@@ -25,7 +22,7 @@ const STEP_TIMEOUT_MS = 6 * 3_600_000;
 const LOCK_WAIT_MS = 30_000;
 const MAX_REPORTED_LINES = 20;
 
-const FACTS_SQL = `
+export const FACTS_SQL = `
   SELECT (SELECT json_object_agg(name, setting) FROM pg_settings) AS settings,
     (SELECT rolname::text FROM pg_roles WHERE oid = 10) AS owner,
     (SELECT ARRAY[pg_encoding_to_char(encoding)::text, datcollate::text, datctype::text] FROM pg_database WHERE datname = 'template0') AS locale,
@@ -33,7 +30,25 @@ const FACTS_SQL = `
       WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1) AS slots,
     ARRAY(SELECT subname::text FROM pg_subscription ORDER BY 1) AS subscriptions`;
 
-interface LiveServerFacts {
+interface Task {
+  why: string;
+  lines: string[];
+}
+
+/** The running server whose schema is copied. */
+export interface RehearsedServer {
+  binDirectory: string;
+  socketDirectory: string;
+  port: number;
+  /** Null for the account of this process. */
+  account: RunAs | null;
+  /** How its programs log in, if the account's own name is not enough. */
+  environment?: Record<string, string>;
+  /** The result of `FACTS_SQL`. */
+  facts: LiveServerFacts;
+}
+
+export interface LiveServerFacts {
   settings: Record<string, string>;
   owner: string;
   locale: [encoding: string, collate: string, ctype: string];
@@ -44,6 +59,8 @@ interface LiveServerFacts {
 export interface RehearsalResult {
   from: number;
   to: number;
+  /** How long `pg_upgrade` has taken. */
+  upgradeMs: number;
   /** Why the upgrade would fail. */
   failures: Task[];
   /** What even a successful upgrade does not preserve. */
@@ -53,6 +70,8 @@ export interface RehearsalResult {
 export interface RehearsalContext {
   /** The directory of the new version's programs. */
   newBin: string;
+  /** How the path of the scratch directory begins, if it is not to be among the temporary files. */
+  scratchPrefix?: string;
   signal: AbortSignal;
   onStep: (what: string) => void;
 }
@@ -60,9 +79,8 @@ export interface RehearsalContext {
 /**
  * Runs the rehearsal, which only reads from the live server. Throws a SetupError if the rehearsal itself cannot be run.
  */
-export async function rehearse(found: FoundServer, context: RehearsalContext): Promise<RehearsalResult> {
-  const [row] = await connectionTo(found.facts).queryOnce(FACTS_SQL, QUERY_TIMEOUT_MS);
-  const facts = row as unknown as LiveServerFacts;
+export async function rehearse(found: RehearsedServer, context: RehearsalContext): Promise<RehearsalResult> {
+  const { facts } = found;
   const scratch = new ScratchClusters(found, facts, context);
   try {
     const from = Math.floor(Number(facts.settings["server_version_num"]) / 10_000);
@@ -76,7 +94,13 @@ export async function rehearse(found: FoundServer, context: RehearsalContext): P
     await scratch.copySchema(from);
     context.onStep(`upgrading that cluster to ${to}`);
     const upgrade = await scratch.upgrade(to);
-    return { from, to, failures: [...upgrade, ...settings], losses: listLosses(facts, from) };
+    return {
+      from,
+      to,
+      upgradeMs: scratch.upgradeMs,
+      failures: [...upgrade, ...settings],
+      losses: listLosses(facts, from),
+    };
   } finally {
     await scratch.remove();
   }
@@ -104,19 +128,21 @@ function listLosses({ slots, subscriptions }: LiveServerFacts, from: number): Ta
  * listens on TCP.
  */
 class ScratchClusters {
-  readonly #home = mkdtempSync(join(tmpdir(), "interrex-rehearsal-"));
-  readonly #found: FoundServer;
+  readonly #home: string;
+  upgradeMs = 0;
+  readonly #found: RehearsedServer;
   readonly #facts: LiveServerFacts;
   readonly #context: RehearsalContext;
   readonly #oldBin: string;
-  readonly #account: RunAs;
+  readonly #account: RunAs | null;
 
-  constructor(found: FoundServer, facts: LiveServerFacts, context: RehearsalContext) {
-    const { uid, gid, name, home } = found.facts.account;
+  constructor(found: RehearsedServer, facts: LiveServerFacts, context: RehearsalContext) {
+    const { account } = found;
     [this.#found, this.#facts, this.#context] = [found, facts, context];
-    this.#oldBin = found.server.binDirectory ?? "";
-    this.#account = { uid, gid, name, home: home ?? this.#home };
-    chownSync(this.#home, uid, gid);
+    this.#home = mkdtempSync(context.scratchPrefix ?? join(tmpdir(), "interrex-rehearsal-"));
+    this.#oldBin = found.binDirectory;
+    this.#account = account && { home: this.#home, ...account };
+    if (account) chownSync(this.#home, account.uid, account.gid);
   }
 
   async newVersion(): Promise<number> {
@@ -138,13 +164,14 @@ class ScratchClusters {
   }
 
   async copySchema(version: number): Promise<void> {
-    const { socketDirectory, port } = this.#found.facts;
+    const { socketDirectory, port } = this.#found;
     const [old, dump] = [join(this.#home, "old"), join(this.#home, "schema.sql")];
     const dumpArgs = ["--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-subscriptions", "--no-sync"];
     const sourceArgs = ["-w", "-h", socketDirectory, "-p", String(port), `--lock-wait-timeout=${LOCK_WAIT_MS}`];
     // This uses the old version's pg_dumpall. The new one, which the real upgrade uses, would write statements that the
     // old server does not understand.
     await this.#runOrThrow(join(this.#oldBin, "pg_dumpall"), [...dumpArgs, ...sourceArgs, "-f", dump], {
+      ...this.#found.environment,
       PGOPTIONS: sessionOptions(version),
     });
     await this.#initialise(this.#oldBin, old, version);
@@ -201,6 +228,7 @@ class ScratchClusters {
       "-s",
       this.#home,
     ];
+    const beganMs = performance.now();
     const result = await this.#run(join(newBin, "pg_upgrade"), [
       ...clusterArgs,
       "--link",
@@ -210,6 +238,7 @@ class ScratchClusters {
       options,
       ...(version >= 15 ? ["--no-sync"] : []),
     ]);
+    this.upgradeMs = Math.round(performance.now() - beganMs);
     if (result.ok) return [];
     const rest = result.output.slice(result.output.lastIndexOf("ok\n") + 3);
     // The output of pg_upgrade names the files that hold the details.
@@ -256,22 +285,7 @@ class ScratchClusters {
   }
 
   async #initialise(bin: string, directory: string, version: number): Promise<void> {
-    const { owner, locale } = this.#facts;
-    const [encoding, collate, ctype] = locale;
-    const args = [
-      "-D",
-      directory,
-      "-U",
-      owner,
-      "-A",
-      "trust",
-      "-N",
-      "-E",
-      encoding,
-      `--lc-collate=${collate}`,
-      `--lc-ctype=${ctype}`,
-    ];
-    await this.#runOrThrow(join(bin, "initdb"), [...args, ...(version >= 18 ? ["--no-data-checksums"] : [])]);
+    await this.#runOrThrow(join(bin, "initdb"), ["-D", directory, "-N", ...initdbArguments(this.#facts, version)]);
   }
 
   async #run(path: string, args: string[], own: Record<string, string> = {}): Promise<ProgramResult> {
@@ -290,6 +304,28 @@ class ScratchClusters {
     if (!result.ok) throw new SetupError([`${path}: ${formatLastOutput(result)}`]);
     return result;
   }
+}
+
+/** `pg_upgrade` needs a new cluster that is made like the old one. */
+export function initdbArguments(
+  { owner, locale: [encoding, collate, ctype], settings }: LiveServerFacts,
+  version: number,
+): string[] {
+  const checksums =
+    settings["data_checksums"] === "on" ? ["--data-checksums"] : version >= 18 ? ["--no-data-checksums"] : [];
+  const segments = `--wal-segsize=${Number(settings["wal_segment_size"]) / 1_048_576}`;
+  return [
+    "-U",
+    owner,
+    "-A",
+    "trust",
+    "-E",
+    encoding,
+    `--lc-collate=${collate}`,
+    `--lc-ctype=${ctype}`,
+    segments,
+    ...checksums,
+  ];
 }
 
 function readOrEmpty(path: string): string {
