@@ -1,5 +1,5 @@
 /**
- * A dataservice through `pg_upgrade`, as docs/operate/upgrades.md describes it: from the oldest PostgreSQL that is installed to
+ * A dataservice through `pg_upgrade`, as docs/operate/upgrade-postgresql.md describes it: from the oldest PostgreSQL that is installed to
  * the newest. Where there is only one, the new cluster is of the same version, which `pg_upgrade` allows.
  */
 import { execFile } from "node:child_process";
@@ -139,7 +139,7 @@ test(
       await until(`${name} heard`, POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
         const codes = problems.flatMap((each) => (each.member === name ? [each.code] : []));
-        return !(codes.includes("wrong-system") || codes.includes("agent-silent")) || notYet(codes.join());
+        return !(codes.includes("other-version") || codes.includes("agent-silent")) || notYet(codes.join());
       });
       await rex("datasource", name, "provision");
     }

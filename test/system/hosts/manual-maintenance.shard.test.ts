@@ -126,7 +126,7 @@ onHosts(
       await db1.type(`systemctl stop interrex-agent; rm ${OLD}/standby.signal`);
       const onDebian = `${OLD} -o "-c config_file=/etc/postgresql/17/main/postgresql.conf"`;
       await run(company, "pg-upgrade", { user: "postgres", fill: { OLD: onDebian, NEW } });
-      await run(company, "single-user", { user: "postgres", fill: { NEW } });
+      await run(company, "single-user", { user: "postgres", fill: { OLD, NEW } });
       await db1.type(`cp -a /etc/postgresql/17 /etc/postgresql/18
         sed -i 's,\\([/@]\\)17\\([/-]\\),\\118\\2,' /etc/postgresql/18/main/postgresql.conf /etc/interrex/agent.toml
         systemctl start interrex-agent`);

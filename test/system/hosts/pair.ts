@@ -138,8 +138,8 @@ export abstract class Pair extends Company {
 }
 
 export class PairWithSmallHost extends Pair {
-  constructor(engine: Engine) {
-    super(["mon1"], engine);
+  constructor(engine: Engine, others: HostName[] = []) {
+    super(["mon1", ...others], engine);
   }
 
   override async powerOn(): Promise<void> {

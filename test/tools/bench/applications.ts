@@ -9,6 +9,7 @@ import { median } from "../../support/harness/figures.ts";
 import { parseEngineOption, parseSelection, parseWholeNumber } from "../../support/harness/options.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { NEW, prepareUpgrade, superviseAgents } from "../../support/harness/upgradable.ts";
 import { type ActionFigures, carryOut } from "./applications/actions.ts";
 import { Load, type UserFigures } from "./applications/load.ts";
 import { MEDIAWIKI } from "./applications/mediawiki.ts";
@@ -34,6 +35,7 @@ The exit status is 1 if an acknowledged write is missing, a switch failed, or a 
   --only LIST         of mediawiki, zabbix and powerdns (default: all)
   --switches N        the number of switches (default 20)
   --kills N           the number of killed servers after them (default 5)
+  --upgrade           make the first switch a major upgrade of PostgreSQL
   --no-keep-sessions  turn keep_sessions off
   --logs DIRECTORY    save the events, and the logs of applications, servers and agents
   --json              print one line of JSON for each engine
@@ -72,7 +74,7 @@ async function measure(cluster: RealCluster): Promise<Result> {
     await rest();
     for (const kind of ["switch", "kill"] as const)
       for (let run = 0; run < counts[kind]; run += 1) {
-        const action = await carryOut(cluster, kind);
+        const action = await carryOut(cluster, kind, values.upgrade && actions.length === 0 ? NEW.major : undefined);
         console.error(formatAction(action, actions.push(action) - 1).join(" | "));
         await rest();
       }
@@ -150,6 +152,7 @@ const { values } = parseArgs({
     switches: { type: "string", default: "20" },
     kills: { type: "string", default: "5" },
     "no-keep-sessions": { type: "boolean", default: false },
+    upgrade: { type: "boolean", default: false },
     logs: { type: "string" },
     json: { type: "boolean", default: false },
     help: { type: "boolean", default: false },
@@ -159,7 +162,9 @@ if (values.help) {
   process.stdout.write(HELP);
   process.exit(0);
 }
-const databases = parseSelection(values.engine, ["postgres", "mariadb"]).map(parseEngineOption);
+const databases = parseSelection(values.upgrade ? "postgres" : values.engine, ["postgres", "mariadb"]).map(
+  parseEngineOption,
+);
 const names = parseSelection(values.only, ["mediawiki", "zabbix", "powerdns"]);
 const counts = {
   switch: parseWholeNumber("switches", values.switches, 0),
@@ -169,7 +174,9 @@ const keepsSessions = !values["no-keep-sessions"];
 buildAgent();
 const sites: Site[] = [];
 let stage: Stage | undefined;
+let agents: { stop: () => Promise<void> } | undefined;
 async function endAll(): Promise<void> {
+  await agents?.stop();
   await Promise.all(sites.map((site) => site.stop()));
   sites.length = 0;
   for (const left of (await stage?.end()) ?? []) console.error(`left behind: ${left}`);
@@ -180,7 +187,8 @@ for (const database of databases) {
   stage = await Stage.open(console.error, database);
   let cluster: RealCluster | undefined;
   try {
-    cluster = await startCluster(stage, keepsSessions);
+    cluster = await startCluster(stage, keepsSessions, values.upgrade ? await prepareUpgrade(stage) : {});
+    if (values.upgrade) agents = superviseAgents(cluster);
     const result = await measure(cluster);
     console.log(values.json ? JSON.stringify(result) : formatResult(result));
     if (hasFailed(result)) process.exitCode = 1;

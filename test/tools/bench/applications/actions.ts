@@ -16,8 +16,8 @@ export interface ActionFigures extends Action {
   cut: CutCount[];
 }
 
-/** Resolves when all members are ONLINE again. */
-export async function carryOut(cluster: RealCluster, kind: Action["kind"]): Promise<ActionFigures> {
+/** Resolves when all members are ONLINE again. With a `version`, the switch is that of a major upgrade. */
+export async function carryOut(cluster: RealCluster, kind: Action["kind"], version?: number): Promise<ActionFigures> {
   const { primary, epoch } = await cluster.untilSettled();
   const { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   const beganMs = performance.now();
@@ -26,7 +26,10 @@ export async function carryOut(cluster: RealCluster, kind: Action["kind"]): Prom
     await cluster.host(primary ?? "").kill();
     await cluster.untilPrimary({ afterEpoch: epoch });
   } else {
-    const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+    const { op } = await cluster.client.command(
+      DATASERVICE,
+      version ? { command: "upgrade", version } : { command: "switch" },
+    );
     await untilSwitched(cluster, op).catch(({ message }: Error) => (failure = message));
   }
   const durationMs = Math.round(performance.now() - beganMs);

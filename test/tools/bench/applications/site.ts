@@ -2,7 +2,12 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { OwnedChild } from "../../../support/harness/child.ts";
-import { FIRST_PRIMARY, MANY_FAILOVERS, type RealCluster } from "../../../support/harness/cluster.ts";
+import {
+  FIRST_PRIMARY,
+  MANY_FAILOVERS,
+  type RealCluster,
+  type StartOptions,
+} from "../../../support/harness/cluster.ts";
 import { makeDirectory } from "../../../support/harness/pristine.ts";
 import { runToEnd } from "../../../support/harness/rex.ts";
 import { startReadOnly } from "../../../support/harness/server.ts";
@@ -32,10 +37,11 @@ export interface Application {
   loggedError: RegExp;
 }
 
-export async function startCluster(stage: Stage, keepsSessions: boolean): Promise<RealCluster> {
+export async function startCluster(stage: Stage, keepsSessions: boolean, options: StartOptions): Promise<RealCluster> {
   const passwordFile = join(stage.tempdir, "passwords");
   writeFileSync(passwordFile, `*:*:*:*:${PASSWORD}\n`, { mode: 0o600 });
   const cluster = await stage.cluster({
+    ...options,
     create: { durability: "sync", settings: { ...MANY_FAILOVERS, autoRebuild: true } },
     connector: keepsSessions ? { keep_sessions: "true", password_file: JSON.stringify(passwordFile) } : {},
     startServers: (members, pristine) => {

@@ -1,0 +1,131 @@
+/** `upgrade to` with three members, with a primary that is lost for good, and with what it refuses. Spec: UPGRADE-4, UPGRADE-5 */
+import { cpSync, rmSync, truncateSync } from "node:fs";
+import { join } from "node:path";
+import { expect } from "vitest";
+import { DATASERVICE } from "../../support/harness/cluster.ts";
+import { notYet, until } from "../../support/harness/until.ts";
+import { crashHost, NEW, OLD, sql } from "../../support/harness/upgradable.ts";
+import { test } from "../../support/servers/fixtures.ts";
+import { untilStep } from "./faults.ts";
+import { expectWhole, LIMITS, majorOf, startWriting, untilEnded } from "./outcome.ts";
+
+const TIMEOUT = { timeout: 400_000 };
+const UPGRADE = { command: "upgrade", version: NEW.major } as const;
+
+test("readers are served in the pause, and never by an old replica after it", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 3, isSync: false });
+  const { cluster, writer } = running;
+  const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
+  await untilStep(cluster, "converting");
+  expect(await majorOf(cluster.readOnlyPort)).toBe(OLD.major);
+  expect(await majorOf(cluster.connectorPort)).toBe(NEW.major);
+  for (let count = 0; count < 20; count += 1) expect(await majorOf(cluster.readOnlyPort)).toBe(NEW.major);
+  const { code, transcript } = await untilEnded(cluster, op);
+  expect([code, transcript.filter((line) => /Cloning|FAILED/.test(line)), writer.errors]).toEqual(["", [], []]);
+  await expectWhole(running, NEW.major);
+  expect(await running.rex("incidents")).toMatch(/nothing +upgrade of db1/);
+});
+
+test("a replica that is behind, or whose file is short, is cloned", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 3 });
+  const { cluster } = running;
+  const [file] = await sql<{ path: string }>(cluster.connectorPort, "select pg_relation_filepath('orders') as path");
+  const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
+  await sql(cluster.member("db3").port, "select pg_wal_replay_pause()");
+  await untilStep(cluster, "converting");
+  // The replica has nothing left to write there once it has made a restartpoint.
+  await sql(cluster.member("db2").port, "checkpoint");
+  truncateSync(join(cluster.member("db2").dataDirectory, file!.path), 8_192);
+  const { code, transcript } = await untilEnded(cluster, op);
+  expect([code, transcript.filter((line) => line.startsWith("Cloning"))]).toEqual([
+    "",
+    [
+      expect.stringMatching(/db2, because its file .* has 8192 bytes/),
+      expect.stringMatching(/db3, because it has not replayed/),
+    ],
+  ]);
+  await expectWhole(running, NEW.major);
+});
+
+test("a replica that was away is upgraded when it returns", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 3 });
+  const { cluster, down, rex } = running;
+  const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
+  await untilStep(cluster, "converting");
+  down.add("db3");
+  await crashHost(cluster, "db3");
+  expect(await untilEnded(cluster, op)).toMatchObject({ code: "upgrade-unfinished" });
+  await expect(rex("upgrade finish")).rejects.toThrow(/db3 must first get the dataservice's version/);
+  down.delete("db3");
+  await expectWhole(running, NEW.major);
+  await until("`upgrade finish` works", LIMITS, () =>
+    rex("upgrade finish").catch((error: Error) => notYet(error.message)),
+  );
+});
+
+test("`upgrade undo` returns to the old replica if the new primary is lost", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 2 });
+  const { cluster, down, rex } = running;
+  await cluster.client.command(DATASERVICE, UPGRADE);
+  await untilStep(cluster, "converting");
+  down.add("db2");
+  cluster.host("db2").killAgent();
+  await untilStep(cluster, "moving");
+  down.add("db1");
+  await crashHost(cluster, "db1");
+  down.delete("db2");
+  await until("`ls` names the command", LIMITS, async () => {
+    const { problems = [] } = await cluster.status();
+    return problems.some(({ commands }) => commands?.includes("upgrade undo")) || notYet(JSON.stringify(problems));
+  });
+  expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
+  expect((await cluster.status()).primary).toBe("db2");
+  down.delete("db1");
+  // With `sync 1`, no commit on the new version was acknowledged.
+  await expectWhole(running, OLD.major);
+  await until("the end", LIMITS, () =>
+    rex(`upgrade to ${NEW.major} --check`).catch((error: Error) => notYet(error.message)),
+  );
+});
+
+test(
+  "a coordinator that is restored from before the upgrade accepts the new cluster",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await startWriting(ownStage, { count: 2 });
+    const { cluster, rex } = running;
+    const [data, copy] = [join(cluster.directory, "coordinator/data"), join(cluster.directory, "copy")];
+    const copyState = async (from: string, to: string): Promise<void> => {
+      await cluster.coordinator.kill();
+      rmSync(to, { recursive: true, force: true });
+      cpSync(from, to, { recursive: true });
+      await cluster.coordinator.start();
+    };
+    await copyState(data, copy);
+    await until("the upgrade", LIMITS, () =>
+      rex(`upgrade to ${NEW.major}`).catch((error: Error) => notYet(error.message)),
+    );
+    await copyState(copy, data);
+    await until("the restoration", LIMITS, async () => /RESTORED/.test(await rex("ls")));
+    await rex("set policy automatic");
+    await expectWhole(running, NEW.major);
+    await rex("switch to db2");
+  },
+);
+
+test("what cannot be upgraded is refused with a remedy, and nothing changes", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 2 });
+  const { cluster, rex, writer } = running;
+  const upgrade = () => rex(`upgrade to ${NEW.major}`);
+  await expect(rex(`upgrade to ${OLD.major}`)).rejects.toThrow(/name a later major version/);
+  await expect(rex("upgrade to 99")).rejects.toThrow(/install PostgreSQL 99 on this host/);
+  await sql(cluster.connectorPort, "create table refers (procedure regproc)");
+  await expect(upgrade()).rejects.toThrow(/reg\* data types[^]*upgrade-refused/);
+  await sql(cluster.connectorPort, "drop table refers");
+  // This setting is gone in version 17.
+  await sql(cluster.member("db2").port, "alter system set old_snapshot_threshold = -1");
+  await expect(upgrade()).rejects.toThrow(/FAILED: db2: .*old_snapshot_threshold/);
+  await sql(cluster.member("db2").port, "alter system reset old_snapshot_threshold");
+  expect(writer.errors).toEqual([]);
+  await expectWhole(running, OLD.major);
+});
