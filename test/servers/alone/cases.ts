@@ -103,78 +103,92 @@ export class Alone {
 }
 
 export function testAlone(database: Database): void {
-  test("a pair survives crashes and a power cut, and reports them later", TIMEOUT, async () => {
-    const alone = await Alone.start(database, 2);
-    const { cluster, members } = alone;
-    expect(await alone.untilStatus("db1", /from the members' promises/)).toContain("Nothing needs to be done");
-    await alone.untilStatus("db1", /NO ANSWER for (1[6-9]|[2-9]\d) s/);
-    const pausesMs = [await alone.survive(() => members[0]!.kill())];
-    await alone.writer.more(50);
-    pausesMs.push(await alone.survive(() => members[1]!.kill()));
-    await alone.writer.more(50);
-    pausesMs.push(await alone.survive(() => alone.cutPower()));
-    process.stdout.write(`${database.title}: without writes for ${pausesMs.map(Math.round).join(", ")} ms\n`);
-    expect(await alone.status("db2")).toMatchObject({ role: "replica", primary: "db1", epoch: 3 });
-    expect(await alone.status("app1")).toMatchObject({ role: "router", primary: "db1" });
-    const reader = { port: cluster.readOnlyPort, deadlineMs: 5_000 };
-    await until("the restarted router to serve a reader", LIMITS, () =>
-      withClient(database, reader, (client) => client.query("select 1")).catch((error) => notYet(String(error))),
-    );
+  test(
+    "without a coordinator, a pair survives crashes and a power cut, and reports them when the coordinator returns",
+    TIMEOUT,
+    async () => {
+      const alone = await Alone.start(database, 2);
+      const { cluster, members } = alone;
+      expect(await alone.untilStatus("db1", /from the members' promises/)).toContain("Nothing needs to be done");
+      await alone.untilStatus("db1", /NO ANSWER for (1[6-9]|[2-9]\d) s/);
+      const pausesMs = [await alone.survive(() => members[0]!.kill())];
+      await alone.writer.more(50);
+      pausesMs.push(await alone.survive(() => members[1]!.kill()));
+      await alone.writer.more(50);
+      pausesMs.push(await alone.survive(() => alone.cutPower()));
+      process.stdout.write(`${database.title}: without writes for ${pausesMs.map(Math.round).join(", ")} ms\n`);
+      expect(await alone.status("db2")).toMatchObject({ role: "replica", primary: "db1", epoch: 3 });
+      expect(await alone.status("app1")).toMatchObject({ role: "router", primary: "db1" });
+      const reader = { port: cluster.readOnlyPort, deadlineMs: 5_000 };
+      await until("the restarted router to serve a reader", LIMITS, () =>
+        withClient(database, reader, (client) => client.query("select 1")).catch((error) => notYet(String(error))),
+      );
 
-    await alone.writer.more(30);
-    await cluster.coordinator.start();
-    await until("the coordinator to know epoch 3", async () => (await cluster.status()).epoch === 3);
-    expect(await cluster.untilOnline()).toMatchObject({ primary: "db1", epoch: 3 });
-    const { stdout: events } = await cluster.rex(["events", "--json"]);
-    expect(events).toMatch(/resumed as the primary in epoch 2[^]*resumed as the primary in epoch 3/);
-    const crashes = (await alone.listIncidents()).filter(({ cause }) => cause.code !== "commits-wait");
-    expect(crashes.map(({ loss }) => loss.verdict)).toEqual(["none", "none"]);
-    expect(Math.abs(crashes[0]!.durationMs - pausesMs[0]!)).toBeLessThan(4_000);
-    expect(await alone.listLost()).toEqual([]);
-  });
-
-  test("three members resume after a power cut, and a replica succeeds that primary later", TIMEOUT, async () => {
-    const alone = await Alone.start(database, 3, "block");
-    const { cluster, members } = alone;
-    await Promise.all(members.map((host) => host.crash()));
-    await Promise.all([members[0]!.start(), members[1]!.start()]);
-    expect(await alone.untilStatus("db1", /db3 does not answer/)).toContain("rex agent continue --without db3");
-    await alone.survive(() => members[2]!.start());
-    await members[0]!.crash();
-    await cluster.coordinator.start();
-    const { primary } = await cluster.untilPrimary({ afterEpoch: 2, deadlineMs: 300_000 });
-    expect(primary).not.toBe("db1");
-    expect(await alone.listLost()).toEqual([]);
-  });
-
-  test("an old image of the primary's disk is not opened, not even by an operator", TIMEOUT, async () => {
-    const alone = await Alone.start(database, 2);
-    const [primary] = alone.members;
-    await primary!.crash();
-    await primary!.start();
-    await alone.untilWrite();
-    // A snapshot of a running machine is like the disk after a crash at that moment.
-    await primary!.freeze();
-    const putBack = alone.takeImage("db1");
-    primary!.thaw();
-    await alone.writer.more(30);
-    await primary!.crash();
-    putBack();
-    await primary!.start();
-    const order = () => alone.agent("db1", "continue", "--without", "db2");
-    const { stderr } = await until("a decision", async () => {
-      const result = await order();
-      return !result.stderr.includes("server-not-ready") && result;
-    });
-    expect(stderr).toMatch(/member-has-more|not-the-primary/);
-    await alone.untilStatus("db1", /older copy/);
-    await alone.cluster.coordinator.start();
-    expect(await alone.cluster.untilPrimary({ afterEpoch: 2, deadlineMs: 300_000 })).toMatchObject({ primary: "db2" });
-    expect(await alone.listLost()).toEqual([]);
-  });
+      await alone.writer.more(30);
+      await cluster.coordinator.start();
+      await until("the coordinator to know epoch 3", async () => (await cluster.status()).epoch === 3);
+      expect(await cluster.untilOnline()).toMatchObject({ primary: "db1", epoch: 3 });
+      const { stdout: events } = await cluster.rex(["events", "--json"]);
+      expect(events).toMatch(/resumed as the primary in epoch 2[^]*resumed as the primary in epoch 3/);
+      const crashes = (await alone.listIncidents()).filter(({ cause }) => cause.code !== "commits-wait");
+      expect(crashes.map(({ loss }) => loss.verdict)).toEqual(["none", "none"]);
+      expect(Math.abs(crashes[0]!.durationMs - pausesMs[0]!)).toBeLessThan(4_000);
+      expect(await alone.listLost()).toEqual([]);
+    },
+  );
 
   test(
-    "with degrade an operator releases the commits, which wait again when the replica is back",
+    "without a coordinator, three members resume after a power cut, and can fail over once it returns",
+    TIMEOUT,
+    async () => {
+      const alone = await Alone.start(database, 3, "block");
+      const { cluster, members } = alone;
+      await Promise.all(members.map((host) => host.crash()));
+      await Promise.all([members[0]!.start(), members[1]!.start()]);
+      expect(await alone.untilStatus("db1", /db3 does not answer/)).toContain("rex agent continue --without db3");
+      await alone.survive(() => members[2]!.start());
+      await members[0]!.crash();
+      await cluster.coordinator.start();
+      const { primary } = await cluster.untilPrimary({ afterEpoch: 2, deadlineMs: 300_000 });
+      expect(primary).not.toBe("db1");
+      expect(await alone.listLost()).toEqual([]);
+    },
+  );
+
+  test(
+    "a primary restored from an old disk image is not made writable, even on an operator's command",
+    TIMEOUT,
+    async () => {
+      const alone = await Alone.start(database, 2);
+      const [primary] = alone.members;
+      await primary!.crash();
+      await primary!.start();
+      await alone.untilWrite();
+      // A snapshot of a running machine is like the disk after a crash at that moment.
+      await primary!.freeze();
+      const putBack = alone.takeImage("db1");
+      primary!.thaw();
+      await alone.writer.more(30);
+      await primary!.crash();
+      putBack();
+      await primary!.start();
+      const order = () => alone.agent("db1", "continue", "--without", "db2");
+      const { stderr } = await until("a decision", async () => {
+        const result = await order();
+        return !result.stderr.includes("server-not-ready") && result;
+      });
+      expect(stderr).toMatch(/member-has-more|not-the-primary/);
+      await alone.untilStatus("db1", /older copy/);
+      await alone.cluster.coordinator.start();
+      expect(await alone.cluster.untilPrimary({ afterEpoch: 2, deadlineMs: 300_000 })).toMatchObject({
+        primary: "db2",
+      });
+      expect(await alone.listLost()).toEqual([]);
+    },
+  );
+
+  test(
+    "with `degrade`, an operator can let commits continue without the replica, and they wait for it again once it returns",
     TIMEOUT,
     async () => {
       const alone = await Alone.start(database, 2);

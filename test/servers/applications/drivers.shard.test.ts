@@ -44,7 +44,7 @@ function figures(applications: Application[], pauses: number[][]): string {
   return lines.join("");
 }
 
-test("the page has no example but those that run here", () => {
+test("every example on the manual's page is run by this test", () => {
   expect([...EXAMPLES.keys()].join(" ")).toBe(
     "schema.sql postgres.url mariadb.url Orders.java orders-pg.mjs orders-mysql2.mjs orders.py pgbouncer.ini",
   );

@@ -69,7 +69,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster.remove());
 
-test("a standby that `pg_basebackup -R` has made streams", async () => {
+test("a standby created by `pg_basebackup -R` streams from the primary", async () => {
   await copyOf(primary, "-R");
   await launchServer(copy.member, cluster);
   expect(await shown(copy, "primary_slot_name")).toBe("");
@@ -77,7 +77,7 @@ test("a standby that `pg_basebackup -R` has made streams", async () => {
   await cluster.untilSame(primary, copy);
 });
 
-test("a restored backup commits alone, and has what ALTER SYSTEM has set", async () => {
+test("a restored backup commits without waiting for replicas, and keeps the settings of ALTER SYSTEM", async () => {
   await cluster.sql(primary, "ALTER SYSTEM SET work_mem = '6MB'");
   expect(readFileSync(autoFile(), "utf8")).toContain(NAMES);
   await probeLater();
@@ -89,14 +89,14 @@ test("a restored backup commits alone, and has what ALTER SYSTEM has set", async
   await cluster.sql(copy, "INSERT INTO kept VALUES (2)");
 });
 
-test("a copy of a replica does not stream under its name", async () => {
+test("a copy of a replica does not inherit its primary_conninfo", async () => {
   await copyOf(cluster.node(1));
   await launchServer(copy.member, cluster);
   expect(await shown(copy, "primary_conninfo")).toBe("");
 });
 
 // Spec: BACKUP-3
-test("an operator's command backs a replica up for another member, which refuses another cluster's data", async () => {
+test("a replica's backup by a custom command can be restored on another member, but another cluster's data is refused", async () => {
   const { dataDirectory, socketDirectory, port } = cluster.node(1).member;
   const keys = zServer.parse({
     data_directory: dataDirectory,
@@ -125,7 +125,7 @@ test("an operator's command backs a replica up for another member, which refuses
   expect(await restore(await open())).toMatchObject({ ok: true, detail: expect.stringContaining(label) });
 });
 
-test("the member starts read-only and with its sync set, also by hand", async () => {
+test("a member starts read-only and with its sync set, even when started by hand", async () => {
   await cluster.kill(primary);
   await launchServer(primary.member, cluster);
   expect(await shown(primary, "transaction_read_only")).toBe("on");

@@ -125,23 +125,26 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     await untilSo("the window", async () => (await story.rex("backups")).includes("RECOVERABLE from"));
   });
 
-  test.runIf(isRoot)("a full disk is a problem, and a successor archives what the dead primary could not", async () => {
-    const filler = join(archive(), "filler");
-    expect(() => writeFileSync(filler, Buffer.alloc(41 * 1_048_576))).toThrow("ENOSPC");
-    await write(3);
-    await untilListed("archive-unavailable");
-    const { epoch } = await story.cluster.status();
-    await story.cluster.host("db1").kill();
-    await story.cluster.untilPrimary({ afterEpoch: epoch });
-    rmSync(filler);
-    await story.rex("recover");
-    await story.untilWhole();
-    await write(2);
-    await expectAllRows();
-    await untilListed("archive-unavailable", false);
-  });
+  test.runIf(isRoot)(
+    "a full archive disk is reported, and the new primary archives what the dead primary could not",
+    async () => {
+      const filler = join(archive(), "filler");
+      expect(() => writeFileSync(filler, Buffer.alloc(41 * 1_048_576))).toThrow("ENOSPC");
+      await write(3);
+      await untilListed("archive-unavailable");
+      const { epoch } = await story.cluster.status();
+      await story.cluster.host("db1").kill();
+      await story.cluster.untilPrimary({ afterEpoch: epoch });
+      rmSync(filler);
+      await story.rex("recover");
+      await story.untilWhole();
+      await write(2);
+      await expectAllRows();
+      await untilListed("archive-unavailable", false);
+    },
+  );
 
-  test("a torn file is replaced by the last member that has its transactions, before that one is rebuilt", async () => {
+  test("a truncated archive file is rewritten by the last member that has its transactions, before that member is rebuilt", async () => {
     const primary = await story.untilWhole();
     const [keeper = "", other = ""] = ["db1", "db2", "db3"].filter((name) => name !== primary);
     for (const name of [primary, other]) await purge(name);
@@ -157,7 +160,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     await expectAllRows();
   });
 
-  test("a gap that nobody can close is a problem until there is a new backup", async () => {
+  test("a gap in the archive that no member can fill is reported until there is a new backup", async () => {
     for (const path of files().filter((each) => each.includes("/000002-"))) rmSync(path);
     await untilListed("archive-gap");
     expect(await story.rex("ls")).toContain("the archive lacks transactions");

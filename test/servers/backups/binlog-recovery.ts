@@ -101,7 +101,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("a dropped table comes back whole, after the primary has caught up over rotations of its log", async () => {
+  test("a dropped table is recovered completely, after the primary has caught up over rotations of its log", async () => {
     await write(10);
     await story.rex("backup");
     await story.rex("switch to db2");
@@ -155,7 +155,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await type(restored.advice.stop);
   });
 
-  test("awkward transactions are replayed on a spare host, by a server that stays in its directory", async () => {
+  test("unusual transactions are replayed on a spare host, by a server that writes nothing outside its directory", async () => {
     // On one machine both members would have the same DATA DIRECTORY.
     await story.cluster.host("db2").endAgent();
     await database.stop(story.member("db2"), "immediate");
@@ -247,7 +247,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     expect(await fails("verify", "--here")).toContain(`is damaged in ${CLIENT}.idle, ${CLIENT}.idle_notes (`);
   });
 
-  test("neither command gets past a missing file of the archive", async () => {
+  test("restore and verification both fail if a file of the archive is missing", async () => {
     const archive = join(backups(), "archive", (await archived()).systemId ?? "");
     // Otherwise the primary's agent closes the gap.
     await story.cluster.host("db1").endAgent();

@@ -108,7 +108,7 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
   });
 
   // Spec: BACKUP-3
-  test("another dataservice's backup is refused, and so is one from before the oldest binary log", async () => {
+  test("a backup is refused if it is from another dataservice, or older than the oldest binary log", async () => {
     const pristine = await story.stage.pristine();
     const member = await createExtraMember(story.cluster.directory, "old", pristine);
     const engine = database.engineOf(member, pristine);

@@ -55,7 +55,7 @@ async function restore(backups: BackupDirectory): Promise<string> {
   return readFileSync(join(directory, "table"), "utf8");
 }
 
-test("an unfinished upload is no backup, and retention deletes it but keeps the verified and the newest backup", async () => {
+test("an unfinished upload does not count as a backup, and retention deletes it but keeps the verified and the newest backup", async () => {
   const backups = openBackups("s3:backups/kept", "db1", home);
   expect([await backups.list(job), await backups.newest(job)]).toEqual([[], null]);
   const verified = await backUp(backups, "first");
@@ -78,7 +78,7 @@ test("an unfinished upload is no backup, and retention deletes it but keeps the 
   expect(readdirSync(home)).not.toContain(".partial-db1");
 });
 
-test("a backup whose data is cut short or gone is reported as damaged, and a refused key is not", async () => {
+test("a truncated or missing backup is reported as damaged, but a refused access key is not", async () => {
   const backups = openBackups("s3:backups/damaged", "db1", home);
   const data = `${await backUp(backups, "rows")}/data.tar.zst`;
   await shell(`rclone cat --count 40 ${data} >${home}/part && rclone copyto ${home}/part ${data}`);
@@ -108,7 +108,7 @@ function openArchive(systemId: string): ArchiveStore {
   return openStore("s3:backups/log", { format: {} as BinlogFormat, systemId, unlogged: "", onProgress: () => {} });
 }
 
-test("an archived file grows under one name, survives a failed upload, and is read by a name that it had before", async () => {
+test("an archived file keeps its name as it grows, survives a failed upload, and can be read under an earlier name", async () => {
   const [writer, reader] = [openArchive("1"), openArchive("1")];
   expect(await reader.list()).toEqual([]);
   const first = await writer.write({ partial: "" }, chunks("one "), SEGMENT);

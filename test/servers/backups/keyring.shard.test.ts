@@ -15,14 +15,14 @@ const verifyOn = ({ config }: typeof copies.source) =>
 
 const NO_VERDICT = { code: "invalid-configuration", message: expect.stringContaining("the master key of 'db1'") };
 
-test("only the member that has made a backup verifies it, and no other calls it bad", async () => {
+test("only the member that made an encrypted backup can verify it, and other members give no verdict", async () => {
   await copies.fill("secret", "ENCRYPTION = 'Y'");
   await copies.backUp();
   await expect(verifyOn(copies.target)).rejects.toMatchObject(NO_VERDICT);
   expect(await verifyOn(copies.source)).toMatchObject({ tables: expect.any(Number) });
 });
 
-test("also if the server starts without the key, because its redo log has no change of that table", async () => {
+test("other members give no verdict either if the restored server starts without the key", async () => {
   await copies.source.engine.fence({ ...KILL, fastMs: STEP_MS, killMs: STEP_MS, deadlineMs: STEP_MS });
   await copies.source.engine.start(STEP_MS);
   expect(await sql(copies.source, "SELECT 1 FROM app.secret LIMIT 1")).toHaveLength(1);

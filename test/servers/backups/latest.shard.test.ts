@@ -9,7 +9,7 @@ import { withSingle } from "./single.ts";
 
 const single = withSingle("mariadb-backup");
 
-test("it has the commit of a moment ago", async () => {
+test("`restore --to latest` includes a commit made a moment ago", async () => {
   await single.ask("app", "CREATE TABLE orders (n int PRIMARY KEY)");
   await single.rex("backup");
   await single.ask("app", "INSERT INTO orders VALUES (1)");
@@ -18,7 +18,7 @@ test("it has the commit of a moment ago", async () => {
   });
 });
 
-test("it fails while commits do not reach the archive", { timeout: 240_000 }, async () => {
+test("`restore --to latest` fails while commits do not reach the archive", { timeout: 240_000 }, async () => {
   const archive = join(single.place("backups"), "archive");
   const directory = join(archive, readdirSync(archive)[0]!);
   chmodSync(directory, 0o500);

@@ -19,7 +19,7 @@ const story = tellBinlogStory({
 });
 
 // Spec: BACKUP-2
-test("commits that wait for a backup's lock are no stalled disk, and a tool that keeps the lock is ended", async () => {
+test("commits blocked by a backup's lock are not reported as a stalled disk, and a tool that holds the lock too long is terminated", async () => {
   const member = story.member("db1");
   const engine = MARIADB.engineOf(member, await story.stage.pristine());
   onTestFinished(() => engine.close());

@@ -37,7 +37,7 @@ beforeAll(async () => {
 
 afterAll(() => stanza.cluster.remove());
 
-test("warnings about its configuration fail no backup, and reach the operator", async () => {
+test("pgBackRest's configuration warnings do not fail a backup, and are shown to the operator", async () => {
   stanza.configure([`repo1-path=${first}`, "repo1-bundle=y", "stanza=alpha", "archive-push-queue-max=1GB"]);
   expect([await backUp()]).toEqual(await stanza.labelsIn(1));
   expect(stanza.warnings.join()).toMatch(/command-line only option 'stanza'.*'repo1-retention-full' is not set/);
@@ -53,7 +53,7 @@ test("old backups expire, unless the operator has turned that off", async () => 
   expect([stanza.warnings, await findings()]).toEqual([[], []]);
 });
 
-test("options for a restore in place do not apply", async () => {
+test("configured options for an in-place restore are ignored", async () => {
   const elsewhere = stanza.own("elsewhere");
   const links = ["link-all=y", `link-map=pg_wal=${elsewhere}`, `tablespace-map-all=${elsewhere}`, "delta=y"];
   stanza.configure([...usual, ...links, "db-include=template1", "archive-mode=off"]);
@@ -62,7 +62,7 @@ test("options for a restore in place do not apply", async () => {
   expect(await stanza.cluster.sql(stanza.replica, "SHOW archive_mode")).toEqual([{ archive_mode: "on" }]);
 });
 
-test("a damaged page fails the backup by its table's name, expires nothing, and is not restored", async () => {
+test("a backup with a damaged page fails, names the table, expires no older backup, and is not restored", async () => {
   stanza.configure(usual);
   const [sound] = await stanza.labelsIn(1);
   await stanza.sql(`CREATE TABLE "Größe" AS SELECT generate_series(1, 500) AS n`);
@@ -80,7 +80,7 @@ test("a damaged page fails the backup by its table's name, expires nothing, and 
   expect(await stanza.cluster.sql(stanza.replica, 'SELECT sum(n)::int FROM "Größe"')).toEqual([{ sum: 125_250 }]);
 });
 
-test("nor is it where an earlier version has let it expire the sound backup", async () => {
+test("a backup with a damaged page is not restored even if the last good backup has expired", async () => {
   await stanza.pgbackrest("expire");
   const before = stanza.directories;
   expect(await restore()).toMatchObject({ ok: false, detail: expect.stringMatching(/no backup.*has damaged pages/) });
@@ -103,7 +103,7 @@ test("every repository gets a backup, and a restore takes the newest that works"
   expect(await stanza.rowsOfReplica()).toBe(500);
 });
 
-test("a repository that fails is named, and the other gets its backup", async () => {
+test("a failing repository is reported, and the other repository still gets its backup", async () => {
   await type([`chmod 0 ${first}/backup`]);
   const failure = await backUp().then(String, ({ message }: Error) => message);
   await type([`chmod 700 ${first}/backup`]);
@@ -112,7 +112,7 @@ test("a repository that fails is named, and the other gets its backup", async ()
   stanza.configure(usual);
 });
 
-test("a tablespace that was made after the backup needs a new one", async () => {
+test("a tablespace created after the last backup requires a new backup", async () => {
   const { cluster, replica } = stanza;
   // On one host the replica would replay the statement into the primary's directory.
   mustBeOk(await cluster.fence(replica));
@@ -134,7 +134,7 @@ test("a tablespace that was made after the backup needs a new one", async () => 
 });
 
 // Like pg_upgrade, this leaves a cluster with another system identifier. The tests have no older server that pgBackRest knows.
-test("the backups of the cluster before an upgrade do not count, and the check's remedy works", async () => {
+test("backups from before a major upgrade do not count, and the remedy of --check works", async () => {
   const { cluster, primary } = stanza;
   for (const node of cluster.nodes) mustBeOk(await cluster.fence(node));
   const data = primary.member.dataDirectory;

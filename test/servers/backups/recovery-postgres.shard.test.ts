@@ -179,7 +179,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("beside the primary a dropped table comes back, and the member's tablespaces and archive are untouched", async () => {
+  test("a dropped table is recovered on the primary's host, without touching the member's tablespaces or archive", async () => {
     const files = () => shell(`cd ${at()}; find early late -type f | sort | xargs cksum`);
     const before = await files();
     const restored = await restore(beforeDrop.time, "it's recovered", beside);
@@ -210,7 +210,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     );
   });
 
-  test("on a spare host a time after the last commit is recovered only when the archive is known to reach it", async () => {
+  test("on a spare host, recovery to a time after the last commit is refused until the archive is known to cover that time", async () => {
     await sql("INSERT INTO orders VALUES (3)");
     await archive();
     const quiet = await now();
@@ -226,7 +226,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     await typeAsOperator(restored.advice.stop);
   });
 
-  test("a verification reads every table, and leaves nothing", async () => {
+  test("a verification reads every table, and leaves no files behind", async () => {
     await sql("BEGIN", "LOCK orders", "PREPARE TRANSACTION 'open'");
     await archive();
     await sql("ROLLBACK PREPARED 'open'");
@@ -239,7 +239,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     expect(existsSync(scratchDirectory(config()))).toBe(false);
   });
 
-  test("a missing or damaged segment is no end of the archive", async () => {
+  test("a missing or damaged segment fails the recovery instead of ending it early", async () => {
     await sql("INSERT INTO orders VALUES (4)");
     const file = await archive();
     await sql("INSERT INTO orders VALUES (5)");
@@ -260,7 +260,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     renameSync(at("aside"), path);
   });
 
-  test("beside the primary, neither is a last segment that was archived and is gone", async () => {
+  test("on the primary's host, recovery fails if the last archived segment is missing", async () => {
     await sql("CREATE TABLE newest AS SELECT 1 AS n");
     const file = await archive();
     const path = at(globSync(`{repo1,wal}/**/${file}*`, { cwd: at() })[0]!);
@@ -271,29 +271,35 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     expect(refused.code).toMatch(/ended-early|not-recoverable/);
   });
 
-  test.each(isListed ? ["bundle/1"] : [])("a backup whose file %s has changed is damaged", async (name) => {
-    const path = at(globSync(`repo1/backup/alpha/*F/${name}`, { cwd: at() })[0]!);
-    await shell(`cp ${path} ${at("sound")}; printf damaged | dd of=${path} bs=1 seek=60 conv=notrunc`);
-    const refused = await refusal("verify", "--here", ...beside);
-    renameSync(at("sound"), path);
-    expect(refused.code).toBe("damaged");
-  });
+  test.each(isListed ? ["bundle/1"] : [])(
+    "a backup is reported as damaged if its file %s has changed",
+    async (name) => {
+      const path = at(globSync(`repo1/backup/alpha/*F/${name}`, { cwd: at() })[0]!);
+      await shell(`cp ${path} ${at("sound")}; printf damaged | dd of=${path} bs=1 seek=60 conv=notrunc`);
+      const refused = await refusal("verify", "--here", ...beside);
+      renameSync(at("sound"), path);
+      expect(refused.code).toBe("damaged");
+    },
+  );
 
-  test.each(isListed ? [] : [100])("nor is a gap of %i segments, in an archive that cannot be listed", async (gap) => {
-    const last = await archive();
-    const later = Array.from({ length: 30 }, (_, index) => {
-      const number = Number.parseInt(last.slice(16), 16) + gap + 1 + index;
-      return at(`wal/${last.slice(0, 16)}${number.toString(16).toUpperCase().padStart(8, "0")}`);
-    });
-    await shell(later.map((path) => `ln ${at(`wal/${last}`)} ${path}`).join(";"));
-    const refused = await refusal("restore", "--to", "latest", "--into", at("refused"), ...spare);
-    await shell(`rm ${later.join(" ")}`);
-    expect(refused).toMatchObject({ code: "ended-early", detail: expect.stringContaining("and continues with") });
-  });
+  test.each(isListed ? [] : [100])(
+    "a gap of %i segments fails the recovery, even if the archive cannot be listed",
+    async (gap) => {
+      const last = await archive();
+      const later = Array.from({ length: 30 }, (_, index) => {
+        const number = Number.parseInt(last.slice(16), 16) + gap + 1 + index;
+        return at(`wal/${last.slice(0, 16)}${number.toString(16).toUpperCase().padStart(8, "0")}`);
+      });
+      await shell(later.map((path) => `ln ${at(`wal/${last}`)} ${path}`).join(";"));
+      const refused = await refusal("restore", "--to", "latest", "--into", at("refused"), ...spare);
+      await shell(`rm ${later.join(" ")}`);
+      expect(refused).toMatchObject({ code: "ended-early", detail: expect.stringContaining("and continues with") });
+    },
+  );
 
   // The tool makes no difference.
   test.each(isListed ? [] : (["SIGINT", "SIGKILL"] as const))(
-    "after %s neither server, restore command nor files stay",
+    "after %s, a verification leaves no server, restore command or files behind",
     async (signal) => {
       const scratch = scratchDirectory(config());
       const hanging = ["--restore-command", `echo $$ >${at("pid")}; mv ${at("pid")} ${at(signal)}; exec sleep 600`];
@@ -317,7 +323,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     },
   );
 
-  test("damaged pages of a TOAST table and of a GIN index are named by their tables", async () => {
+  test("damaged pages of a TOAST table and of a GIN index are reported with the names of their tables", async () => {
     const toast = await sql("SELECT pg_relation_filepath(reltoastrelid) FROM pg_class WHERE relname = 'orders'");
     const index = await sql("CHECKPOINT", "SELECT pg_relation_filepath('words_list')");
     await shell(

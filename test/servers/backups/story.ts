@@ -141,7 +141,7 @@ export function tellStory(plot: Plot): Story {
     await story.untilWhole();
   });
 
-  test("the timers of all members make one backup, while clients write", async () => {
+  test("the timers of all members together produce only one backup, while clients write", async () => {
     for (const name of MEMBERS) writeFileSync(join(story.stateOf(name), DUE_FILE), "");
     await untilSo("the backup", async () => {
       await story.write();
@@ -156,7 +156,7 @@ export function tellStory(plot: Plot): Story {
     expect(checks.filter(({ name }) => name.includes(plot.checked))).toMatchObject([{ level: "ok" }]);
   });
 
-  test("a failover ends a backup", async () => {
+  test("a failover aborts a running backup", async () => {
     const { epoch } = await story.cluster.status();
     const ended = await hangingBackup(plot.needsPrimary ? "db1" : "db2");
     await story.write();
@@ -169,7 +169,7 @@ export function tellStory(plot: Plot): Story {
     await story.write();
   });
 
-  test("so does a switch, and no part of it is left", async () => {
+  test("a switch aborts a running backup, and no partial backup is left", async () => {
     const primary = await story.untilWhole();
     const ended = await hangingBackup(primary);
     const [code] = await Promise.all([ended(), story.rex(`switch to ${primary === "db2" ? "db3" : "db2"}`)]);
@@ -182,7 +182,7 @@ export function tellStory(plot: Plot): Story {
     await story.write();
   });
 
-  test("a replica is restored from the backup of two primaries ago, and catches up", async () => {
+  test("a replica is restored from a backup made two primaries earlier, and catches up", async () => {
     await plot.dropOldLog?.(story.member(await story.untilWhole()));
     expect(await story.rex("datasource db1 restore")).toContain(backup);
     await story.untilWhole();
@@ -193,7 +193,7 @@ export function tellStory(plot: Plot): Story {
     );
   });
 
-  test("the manual brings a dropped table back, in a new dataservice with backups of its own", async () => {
+  test("the manual's steps recover a dropped table into a new dataservice, which has its own backups", async () => {
     const { storage } = story;
     const secondMs = (Math.floor(Date.now() / 1_000) + 1) * 1_000;
     await untilSo("the next second", () => Date.now() > secondMs);
@@ -218,7 +218,7 @@ export function tellStory(plot: Plot): Story {
     expect((await story.newest())?.label).toMatch(plot.laterLabel ?? /-db1$/);
   });
 
-  test("an operator cancels a backup, and a killed agent leaves none running", async () => {
+  test("an operator can cancel a backup, and killing the agent stops its backup too", async () => {
     const cancelled = await hangingBackup("db1");
     await story.rex("cancel backup");
     expect(await plot.hasToolSession(story.member("db1"))).toBe(false);

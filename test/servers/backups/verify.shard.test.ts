@@ -79,14 +79,14 @@ async function endedBy(command: string): Promise<string | undefined> {
   return (await newest())?.code;
 }
 
-test("a replica's host proves a restore, and leaves nothing", async () => {
+test("a backup is verified by a test restore on a replica's host, which leaves no files behind", async () => {
   expect(await story.rex("backup verify")).toContain(`VERIFICATION OF BACKUP ${backup.label} WAS SUCCESSFUL`);
   expect(await newest()).toMatchObject({ member: expect.stringMatching(/db[23]/), state: "done" });
   expect(await story.rex("backups")).toMatch(/ verified .*-db1\n[^]*The last verification passed at .*-db1\. It took /);
   expect(readdirSync(at("scratch"))).toEqual([]);
 });
 
-test("`cancel` and a switch end one, and the backup stays good", async () => {
+test("`cancel` or a switch aborts a verification without marking the backup as bad", async () => {
   expect(await endedBy("cancel verify")).toBe("cancelled");
   expect(await endedBy("switch to db3")).toBe("gave-way");
   await story.untilWhole();
@@ -96,7 +96,7 @@ test("`cancel` and a switch end one, and the backup stays good", async () => {
   });
 });
 
-test("the schedule finds a damaged backup, which then is not good and restores no replica", async () => {
+test("a scheduled verification finds a damaged backup, which is then not used to restore a replica", async () => {
   const [row] = await story.sql("SELECT pg_relation_filepath('orders') AS path");
   const file = openSync(join(backup.label, "data", String(row?.["path"])), "r+");
   writeSync(file, "damage".repeat(100), 0);

@@ -160,7 +160,7 @@ afterAll(async () => {
 });
 
 // Spec: SLOT-2
-test("a former primary closes the gap that it has left, with nothing from beyond the fork", async () => {
+test("a former primary archives the segments that it still owes, but none from after the timeline fork", async () => {
   const former = await story.untilWhole();
   const successor = otherThan(former);
   await untilArchived(await endSegment());
@@ -238,36 +238,39 @@ test("a segment whose file is empty is archived again", async () => {
 });
 
 // Spec: SLOT-2
-test.for(["recover", "provision"])("%s first closes a gap of which only the old data has the segment", async (how) => {
-  const former = await story.untilWhole();
-  const successor = otherThan(former);
-  await keepLog(former, "1GB");
-  await keepLog(successor, "0");
-  const [file, last] = [await endSegment(), await endSegment()];
-  await untilArchived(last);
-  await untilGone(last, successor);
-  const [sender] = await story.sql(`SELECT pid FROM pg_stat_replication WHERE application_name = '${successor}'`);
-  await untilSo(
-    "the replica has all rows",
-    async () => (await story.rows(story.member(successor).port)).length === story.acknowledged.length,
-  );
-  process.kill(Number(sender?.["pid"]), "SIGSTOP");
-  await story.sql("INSERT INTO orders VALUES (-2)");
-  const { epoch } = await story.cluster.status();
-  await story.cluster.host(former).crash();
-  await story.cluster.untilPrimary({ afterEpoch: epoch });
-  for (const repo of [1, 2]) rmSync(storedAs(repo, file) ?? "");
-  await story.cluster.host(former).start();
-  await untilSaid(`lacks ${file}`);
-  await story.rex(`datasource ${former} ${how}`);
-  await story.untilWhole();
-  expect([1, 2].filter((repo) => storedAs(repo, file))).toEqual([1, 2]);
-  await untilArchived(await endSegment());
-  expect(await restore("--archive-mode=off")).toEqual(story.acknowledged);
-  for (const name of ["db1", "db2"]) await keepLog(name, "0");
-});
+test.for(["recover", "provision"])(
+  "%s first archives the missing segments that only the old data directory has",
+  async (how) => {
+    const former = await story.untilWhole();
+    const successor = otherThan(former);
+    await keepLog(former, "1GB");
+    await keepLog(successor, "0");
+    const [file, last] = [await endSegment(), await endSegment()];
+    await untilArchived(last);
+    await untilGone(last, successor);
+    const [sender] = await story.sql(`SELECT pid FROM pg_stat_replication WHERE application_name = '${successor}'`);
+    await untilSo(
+      "the replica has all rows",
+      async () => (await story.rows(story.member(successor).port)).length === story.acknowledged.length,
+    );
+    process.kill(Number(sender?.["pid"]), "SIGSTOP");
+    await story.sql("INSERT INTO orders VALUES (-2)");
+    const { epoch } = await story.cluster.status();
+    await story.cluster.host(former).crash();
+    await story.cluster.untilPrimary({ afterEpoch: epoch });
+    for (const repo of [1, 2]) rmSync(storedAs(repo, file) ?? "");
+    await story.cluster.host(former).start();
+    await untilSaid(`lacks ${file}`);
+    await story.rex(`datasource ${former} ${how}`);
+    await story.untilWhole();
+    expect([1, 2].filter((repo) => storedAs(repo, file))).toEqual([1, 2]);
+    await untilArchived(await endSegment());
+    expect(await restore("--archive-mode=off")).toEqual(story.acknowledged);
+    for (const name of ["db1", "db2"]) await keepLog(name, "0");
+  },
+);
 
-test("a hole ends the window at the last commit before it, until a backup begins the next", async () => {
+test("a gap in the archive ends the recovery window at the last commit before it, and a new backup starts the next window", async () => {
   const clock = async () =>
     Number((await story.sql("SELECT extract(epoch FROM clock_timestamp()) * 1000 AS ms"))[0]?.["ms"]);
   const beforeMs = Math.floor(await clock());
@@ -292,7 +295,7 @@ test("a hole ends the window at the last commit before it, until a backup begins
 });
 
 // Spec: OPEN-9
-test("a failover takes no timeline that somebody's test restore has archived", async () => {
+test("a failover skips a timeline number that a test restore has written to the archive", async () => {
   const former = await story.untilWhole();
   const last = await endSegment();
   await untilArchived(last);

@@ -43,14 +43,14 @@ beforeAll(async () => {
 
 afterAll(() => pair.cluster.remove());
 
-test("a copy passes its command's warnings on, and names the unlogged tables", async () => {
+test("a copy reports its command's warnings, and warns of unlogged tables", async () => {
   const cloneCommand = `echo 'WARNING: slow link' >&2; ${CLONE_COMMAND}`;
   expect(await pair.provision({ cloneCommand })).toMatchObject({ ok: true });
   expect(pair.warnings).toEqual(["WARNING: slow link", UNLOGGED]);
   expect(await pair.rowsOfReplica()).toBe(500);
 });
 
-test("so does a backup, and its tablespace is restored to the replica's disk", async () => {
+test("a backup reports its command's warnings and unlogged tables, and its tablespace is restored to the replica's disk", async () => {
   const keys = command("; echo 'warning: slow disk'");
   // The link must lead to the tablespace after the backup has got its name.
   keys.backup_command += '; cd "$INTERREX_TARGET_DIRECTORY/pg_tblspc"; ln -sfn ../../data.space *';
@@ -66,7 +66,7 @@ test.each([
   ["pg_basebackup", CLONE_COMMAND],
   ["a command that hides its exit status", `${CLONE_COMMAND}; true`],
   ["a command that checks nothing", `${CLONE_COMMAND} --no-verify-checksums`],
-])("a copy of damaged pages by %s is refused by their names", async (_, cloneCommand) => {
+])("a copy by %s is refused if pages are damaged, and names their relations", async (_, cloneCommand) => {
   for (const relation of ["orders", "by_n"]) await pair.damage(relation);
   const before = pair.directories;
   const outcome = await pair.provision({ cloneCommand });
@@ -74,7 +74,7 @@ test.each([
   expect([pair.directories, await pair.rowsOfReplica()]).toEqual([before, 500]);
 });
 
-test("so is a backup of them, and the restore of one that nothing has checked", async () => {
+test("a backup with damaged pages fails, and restoring such a backup made without checksum verification fails too", async () => {
   for (const more of ["", "; true"]) await expect(pair.backUp(command(more))).rejects.toThrow(DAMAGED);
   const keys = command('--no-verify-checksums; cd "$INTERREX_TARGET_DIRECTORY/pg_tblspc"; ln -sfn ../../data.space *');
   await pair.backUp(keys);

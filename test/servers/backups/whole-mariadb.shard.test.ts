@@ -73,7 +73,7 @@ function onAnotherDisk(): string {
   return directory;
 }
 
-test("every kind of table is backed up and restored, compressed too, and the keys' password is in no backup", async () => {
+test("every kind of table is backed up and restored, also with compression, and no backup contains the key file's password", async () => {
   for (const [name, how] of Object.entries(KINDS(copies.place("outside")))) await copies.fill(name, how);
   await sql(
     copies.source,
@@ -99,7 +99,7 @@ test.each([
   ["its own", () => copies.place("later")],
   ["another", onAnotherDisk],
 ])(
-  "a restored member rebuilds tables with a DATA DIRECTORY, and creates those again that it had on %s disk",
+  "a restore rebuilds tables with a DATA DIRECTORY, and recreates those that the member had on %s disk",
   async (_, place) => {
     const outside = place();
     const creations = ["InnoDB", "MyISAM"].map(
@@ -122,7 +122,7 @@ test.each([
   },
 );
 
-test("a copy is prepared with this host's keys, and with other keys it is refused", async () => {
+test("an encrypted copy is prepared with this host's keys, and is refused if the keys differ", async () => {
   expect(await copies.provision()).toMatchObject({ ok: true });
   expect(await copies.counts(TABLES)).toEqual(WHOLE);
   const path = join(copies.place("keys"), "db2");
@@ -131,7 +131,7 @@ test("a copy is prepared with this host's keys, and with other keys it is refuse
   expect(await copies.refusal(() => copies.provision())).toMatch(/--prepare.*encryption keys/);
 });
 
-test("a MEMORY table is named in a warning, until its comment allows it", async () => {
+test("a MEMORY table causes a warning, unless its comment allows it to be empty", async () => {
   await copies.fill("brief", "ENGINE = MEMORY");
   const warnings = [expect.stringContaining("app.brief (MEMORY)")];
   await copies.backUp();
@@ -143,7 +143,7 @@ test("a MEMORY table is named in a warning, until its comment allows it", async 
   expect(copies.warnings).toEqual([]);
 });
 
-test("a table that an option of the tool leaves out is refused by its name", async () => {
+test("a backup fails and names the table if an option of mariadb-backup excludes a table", async () => {
   tellTool("tables-exclude = app[.]csv");
   await expect(copies.backUp()).rejects.toMatchObject({
     code: "not-whole",
@@ -152,7 +152,7 @@ test("a table that an option of the tool leaves out is refused by its name", asy
   expect(await copies.refusal(() => copies.provision())).toContain("leave out app.csv:");
 });
 
-test("and a damaged page, also where the tool is told to continue", async () => {
+test("a damaged page fails a backup or copy, even if mariadb-backup is configured to continue", async () => {
   await copies.fill("damaged", "");
   await sql(copies.source, "FLUSH TABLES app.damaged FOR EXPORT", "UNLOCK TABLES");
   const file = openSync(join(copies.source.member.dataDirectory, "app/damaged.ibd"), "r+");

@@ -21,7 +21,7 @@ const TABLES = ENGINES.map((engine) => `of_${engine.toLowerCase()}`);
 
 const lineOf = async (name: string) => (await copies.source.engine.check()).find((line) => line.name === name)?.found;
 
-test("tables of other engines are named by the check, and no backup or copy begins", async () => {
+test("--check reports tables of engines other than InnoDB, and no backup or copy begins", async () => {
   for (const [index, engine] of ENGINES.entries()) await copies.fill(TABLES[index]!, `ENGINE = ${engine}`);
   expect(await copies.refusal(() => copies.provision())).toContain(
     `'db1' is not copied, because a copy lacks the rows of ${NAMED}`,
@@ -31,7 +31,7 @@ test("tables of other engines are named by the check, and no backup or copy begi
   expect(await lineOf("tables without transactions")).toMatch(/Backups and copies are refused.*app.of_myisam/);
 });
 
-test("a backup of version 0.3 that lacks their rows makes no member and fails a verification, but is recovered", async () => {
+test("a version 0.3 backup that lacks the rows of non-InnoDB tables fails provisioning and verification, but is recovered with a warning", async () => {
   await asReleased(copies, (data) => sql(copies.source, `CLONE LOCAL DATA DIRECTORY = '${data}'`));
   expect(await copies.refusal(() => copies.restore())).toContain(NAMED);
   const server = copies.source.config.server!;
@@ -52,7 +52,7 @@ test("a backup of version 0.3 that lacks their rows makes no member and fails a 
   expect(warnings).toContain(`the backup lacks the rows of ${NAMED.slice(0, -1)}`);
 });
 
-test("a table that is created after the source has agreed is found in the copy", async () => {
+test("a non-InnoDB table created after the source was checked is detected in the copy", async () => {
   for (const table of TABLES) await sql(copies.source, `ALTER TABLE app.${table} ENGINE=InnoDB`);
   const saving = { ensureSpace: () => copies.fill("late", "ENGINE = MyISAM"), register: async () => {} };
   expect(await copies.refusal(() => copies.provision({ saving }))).toContain("lacks the rows of app.late (MyISAM):");

@@ -27,7 +27,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   const insert = () => `INSERT INTO app.kept VALUES (${(lastId += 1)})`;
   const asOutsider = () => (kind === "mysql" ? `SET gtid_next = '${OUTSIDE}:${lastId + 1}'` : "SET server_id = 7");
 
-  test("what the primary logs under another server's name is part of the line, also at the end of a term", async () => {
+  test("transactions that the primary logs under another server's id count as its own history, also just before a failover", async () => {
     let before = await positionOf(db1);
     for (const isOutsider of [true, false, true]) {
       await db1.sql(...(isOutsider ? [asOutsider()] : []), insert());
@@ -45,7 +45,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await follow(db1, db2);
   });
 
-  test("a source outside the dataservice is named on the primary", async () => {
+  test("a primary that replicates from a source outside the dataservice is reported", async () => {
     const source = kind === "mysql" ? "REPLICATION SOURCE TO SOURCE" : "MASTER TO MASTER";
     const { host, port } = db2.engine.endpoint;
     const word = source.split(" ").at(-1);
@@ -61,7 +61,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: CHOOSE-6
   test.each([kind].filter((one) => one === "mysql"))(
-    "a replica lacks what a dump has loaded, until it is copied",
+    "a replica is reported to lack the transactions of a loaded dump, until it is provisioned again",
     async () => {
       await db2.sql("SET sql_log_bin = 0", `SET GLOBAL gtid_purged = '+${DUMPED}:1-50'`, insert());
       await untilSeen(db1, "it lacks them", ({ health }) => health.unlogged === 50);
@@ -73,7 +73,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   );
 
   test.each([kind].filter((one) => one === "mariadb"))(
-    "a second GTID domain is named, and counts for nothing once it is deleted, however long it was",
+    "a second GTID domain is reported, and does not affect the position once it is deleted",
     async () => {
       await db2.sql("SET gtid_domain_id = 7, gtid_seq_no = 5000", insert());
       const seen = await untilSeen(db1, "it has no position", ({ position }) => position === null);
@@ -94,7 +94,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     },
   );
 
-  test("the same on a replica is errant, also after a restart without the primary", async () => {
+  test("a transaction under another server's id on a replica is errant, also after a restart without the primary", async () => {
     await db1.sql(asOutsider(), ...(kind === "mysql" ? ["BEGIN", "COMMIT"] : [insert()]));
     const { position } = await untilSeen(db1, "it is errant", (seen) => seen.position?.own !== undefined);
     for (const { engine } of [db2, db1]) expect(await engine.fence(KILL)).toEqual(OK);

@@ -84,7 +84,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a crashed primary's transactions are named without their values, and a copy keeps them; its events run on db2", async () => {
+  test("a crashed primary's lost transactions are listed without values and saved by the rebuild, and its events run on db2", async () => {
     const inUtc = `CONVERT_TZ(last_altered, ${kind === "mysql" ? "@@time_zone" : "time_zone"}, '+00:00')`;
     const every = "ON SCHEDULE EVERY 1 SECOND";
     const run = (name: string) =>
@@ -176,7 +176,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(replica.position && primary.position && coversPosition(primary.position, replica.position)).toBe(true);
   });
 
-  test("errant transactions that are encrypted or purged are not harmless", async () => {
+  test("errant transactions that are encrypted or purged are not treated as harmless", async () => {
     await db2.sql("FLUSH STATUS");
     if (kind === "mariadb") {
       await db2.sql("FLUSH BINARY LOGS");

@@ -49,7 +49,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     "FLUSH BINARY LOGS",
     "FLUSH TABLES WITH READ LOCK",
     ...(kind === "mysql" ? ["LOCK INSTANCE FOR BACKUP"] : ["BACKUP STAGE START", "GRANT SELECT ON app.kept TO app"]),
-  ])("%s on the primary", async (statement) => {
+  ])("%s on the primary does not keep the replica from reconnecting while a commit waits for it", async (statement) => {
     expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
     const written = db1.sql(insert());
     await untilShown(db1, "state LIKE 'Waiting for semi-sync ACK%'");

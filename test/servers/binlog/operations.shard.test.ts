@@ -99,7 +99,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: PROVISION-1
-  test("a copy takes nothing from the old server's files: neither its binary log, nor a table with a DATA DIRECTORY", async () => {
+  test("a copy reuses none of the old server's files: neither its binary log, nor a table with a DATA DIRECTORY", async () => {
     if (kind === "mariadb") await putTableElsewhere();
     await db2.sql(...(kind === "mysql" ? ["SET GLOBAL super_read_only = 0"] : []), "INSERT INTO app.kept VALUES (-1)");
     expect((await db2.engine.observe()).position?.own).toBeDefined();
@@ -150,7 +150,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   }
 
   // Spec: FREEZE-2
-  test("a named connection fails the check, whose statements remove it", async () => {
+  test("a named replication connection fails --check, and the printed statements remove it", async () => {
     await replicateAs(NAME);
     const check = await checkOf("upstreams");
     expect(check).toMatchObject({
@@ -168,7 +168,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: FREEZE-2
-  test("a named connection that appears later is reported, and receives nothing from a former primary", async () => {
+  test("a named replication connection that appears later is reported, and receives nothing from a former primary", async () => {
     await replicateAs(NAME);
     const { position, health } = await db2.engine.observe();
     expect(position).toBeNull();
@@ -191,7 +191,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: CHOOSE-10
   test.each([kind].filter((one) => one === "mysql"))(
-    "a replica's only channel is taken over, up to its promotion",
+    "a replica whose only channel has a name can be frozen, completed and promoted",
     async () => {
       await replicateAs("main");
       await follow(db2, db1);
@@ -223,7 +223,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: RECOVER-4
   test.each([kind].filter((one) => one === "mariadb"))(
-    "a start waits for a server that recovers slowly, and not for one that hangs",
+    "a start waits for a server that recovers slowly, but not for one that hangs",
     async () => {
       const { engine, member } = db2;
       await writeLarge();
@@ -261,7 +261,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     writeFileSync(db2.passwordFile, `[Replicator] # of all members\npassword = ${text}\n`);
 
   // Spec: LOGIN-2
-  test("a login that works is not replaced by one that is refused, or that cannot be tried", async () => {
+  test("a working replication login is not replaced by one that is refused or cannot be tested", async () => {
     await setPassword("se#c\\\\ret");
     writePassword('"se#c\\\\ret" # note');
     await follow(db2, db1);
@@ -273,7 +273,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: LOGIN-2
-  test("a login that is refused is replaced when the file has one that works", async () => {
+  test("a refused replication login is replaced when the password file has a working one", async () => {
     await setPassword("changed");
     expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toEqual(OK);
     await untilSeen(db2, "it is refused", ({ health }) =>

@@ -53,7 +53,7 @@ describe.each([
     });
   }
 
-  test("what was changed in the files is named until it is in force, also by the next agent", async () => {
+  test("a setting changed in the option files is reported as pending until the restart, even across an agent restart", async () => {
     await untilPending();
     const lines = [
       "[client]",

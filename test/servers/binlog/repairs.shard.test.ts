@@ -42,7 +42,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // The list is empty for MariaDB, because CI counts a skipped test as a failure. Spec: CHOOSE-8
   test.each(kind === "mysql" ? [kind] : [])(
-    "an unusable relay log is discarded only if an open primary can send it again",
+    "an unusable relay log is discarded only if a writable primary can send it again",
     async () => {
       const { dataDirectory } = db2.member;
       await db1.sql("INSERT INTO app.kept VALUES (1)", "SET GLOBAL read_only = 1");
@@ -65,7 +65,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a primary that dies before anybody has its first transaction rejoins without a clone", async () => {
+  test("a primary that dies before any replica has its first transaction rejoins without a clone", async () => {
     expect(await db1.engine.fence(KILL)).toEqual(OK);
     expect(await db2.engine.promote(3, STEP_MS)).toEqual(OK);
     await db2.engine.observe();
@@ -85,7 +85,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await db2.sql(row)).toEqual(await db1.sql(row));
   });
 
-  test("an administrator's change of the same row is not harmless", async () => {
+  test("an administrator's change of Interrex's service row on a replica is not treated as harmless", async () => {
     await db2.sql(
       ...(kind === "mysql" ? ["SET GLOBAL super_read_only = 0"] : []),
       "UPDATE interrex.service SET timeline = 9",
@@ -94,7 +94,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a restart does not hide that change behind the primary's later transactions", async () => {
+  test("an administrator's change on a replica is still errant after later transactions from the primary and a restart", async () => {
     await db1.sql("INSERT INTO app.kept VALUES (3)", "INSERT INTO app.kept VALUES (4)");
     await until("it has received them", async () => {
       const [status = {}] = await db2.sql("SHOW REPLICA STATUS");

@@ -126,7 +126,7 @@ const CASES: [string, () => unknown][] = [
   ["relay_log_recovery", () => {}],
 ];
 
-test.each(CASES)("%s", async (name, provoke) => {
+test.each(CASES)("the printed remedy fixes the finding '%s'", async (name, provoke) => {
   await provoke();
   const line = await lineOf(name);
   expect(line).toMatchObject({ name, remedy: expect.any(String) });
@@ -134,7 +134,7 @@ test.each(CASES)("%s", async (name, provoke) => {
   expect(await lineOf(name)).toMatchObject({ name, level: "ok" });
 });
 
-test("a server that does not log all, as `ls` prints it and the check of a host without data", async () => {
+test("the remedies for incomplete binary logging work, from `ls` and from --check on a host without data", async () => {
   const untilSeen = (isLogging: boolean) =>
     until("the agent's report", POLL_LIMITS, async () => {
       const seen = await engine.observe();
@@ -158,7 +158,7 @@ test("a server that does not log all, as `ls` prints it and the check of a host 
   expect(await line()).toMatchObject({ level: "ok" });
 });
 
-test("a primary that refuses writes although read_only is off, as `ls` prints it", async () => {
+test("the remedy in `ls` fixes a primary that refuses writes although read_only is off", async () => {
   const untilTrouble = (code: string, isWanted: boolean) =>
     until(code, POLL_LIMITS, async () => {
       const seen = await engine.observe();
@@ -180,7 +180,7 @@ test("a primary that refuses writes although read_only is off, as `ls` prints it
   await untilTrouble("storage-read-only", false);
 });
 
-test("the limits, with one restart for all", async () => {
+test("the remedies for all restrictive settings work with a single restart", async () => {
   const broken = {
     skip_networking: "ON",
     innodb_read_only: "ON",

@@ -128,7 +128,7 @@ const CASES: [string, string, () => unknown][] = [
   ["tables without a key", "app.old", () => {}],
 ];
 
-test.each(CASES)("%s: %s", async (name, found, provoke) => {
+test.each(CASES)("the printed remedy fixes the finding '%s': %s", async (name, found, provoke) => {
   await provoke();
   const line = await lineOf(name);
   expect(line).toMatchObject({ name, detail: expect.stringContaining(found), remedy: expect.any(String) });
@@ -136,7 +136,7 @@ test.each(CASES)("%s: %s", async (name, found, provoke) => {
   expect(await lineOf(name)).toMatchObject({ name, level: "ok" });
 });
 
-test("rights count that the agent has by a role, and nothing else is left to say", async () => {
+test("privileges that the agent has through a role pass the check", async () => {
   await sql(
     `CREATE ROLE operators; GRANT PROCESS, CLONE_ADMIN ON *.* TO operators; GRANT operators TO ${AGENT}@localhost;
      SET DEFAULT ROLE operators TO ${AGENT}@localhost; REVOKE PROCESS, CLONE_ADMIN ON *.* FROM ${AGENT}@localhost`,
@@ -144,7 +144,7 @@ test("rights count that the agent has by a role, and nothing else is left to say
   expect((await check()).filter(({ level }) => level !== "ok")).toEqual([]);
 });
 
-test("the filters of a channel with a name are named", async () => {
+test("the replication filters of a named channel are reported", async () => {
   await sql(
     `CHANGE REPLICATION SOURCE TO SOURCE_HOST = '${twin.host}', SOURCE_PORT = ${twin.port} FOR CHANNEL 'main';
      CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (app.logs), REPLICATE_REWRITE_DB = ((a, b)) FOR CHANNEL 'main'`,
@@ -155,7 +155,7 @@ test("the filters of a channel with a name are named", async () => {
   });
 });
 
-test("a host without data is told to provision, and to log", async () => {
+test("a host without data is told to provision, and to enable the binary log", async () => {
   write("skip-log-bin");
   const dataDirectory = join(member.dataDirectory, "..", "empty");
   mkdirSync(dataDirectory);

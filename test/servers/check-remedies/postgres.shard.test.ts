@@ -376,13 +376,13 @@ const CASES: [string, string, keyof typeof MEMBERS, (node: Node) => unknown][] =
   ["max_connections among members", "'100'", "db3", (node) => configure(node, ["max_connections = 50"], "restart")],
 ];
 
-test.each(CASES)("%s: %s", async (name, part, member, provoke) => {
+test.each(CASES)("the printed remedy fixes the finding '%s': %s", async (name, part, member, provoke) => {
   const node = MEMBERS[member]();
   await provoke(node);
   await expectRemedyToWork(node, name, part);
 });
 
-test("the password of the agent's role lets it in, once the server asks for one", async () => {
+test("the agent logs in with its role's password once the server requires one", async () => {
   psql(db3, `ALTER ROLE postgres PASSWORD '${PASSWORD}';`);
   wantPassword(db3);
   const [, other = ""] = (await remedyOf(db3, "the agent's next login")).split("; or ");
@@ -392,7 +392,7 @@ test("the password of the agent's role lets it in, once the server asks for one"
   await untilEnded(db3, "the agent's next login");
 });
 
-test("a server that does not answer in time is not said to lack a rule of pg_hba.conf", async () => {
+test("a server that times out is not reported as lacking a pg_hba.conf rule", async () => {
   const postmaster = postmasterOf(db3.member.dataDirectory);
   process.kill(postmaster, "SIGSTOP");
   const lines = await check(db3).finally(() => process.kill(postmaster, "SIGCONT"));
@@ -414,14 +414,14 @@ function untilTrouble({ engine }: Node, code: string, isWanted: boolean): Promis
   });
 }
 
-test("own-standby-names, as `ls` prints it", async () => {
+test("the remedy in `ls` fixes own-standby-names", async () => {
   await configure(db3, ["synchronous_standby_names = 'other'"]);
   psql(db3, statementsIn(await remedyOfTrouble(db3, "own-standby-names")).join(";"));
   await untilTrouble(db3, "own-standby-names", false);
   expect(await stage.sql(db3, "SHOW synchronous_standby_names")).toEqual([{ synchronous_standby_names: "" }]);
 });
 
-test("a certificate that has ended, as the check and `ls` print it", async () => {
+test("the remedies in --check and `ls` fix an expired certificate", async () => {
   const expire = () => writeOwned(join(db3.member.dataDirectory, "server.crt"), EXPIRED.cert);
   giveCertificate(db3.member, stage.account);
   await configure(db3, ["ssl = on"]);
@@ -438,7 +438,7 @@ test("a certificate that has ended, as the check and `ls` print it", async () =>
   await untilTrouble(db3, "certificate-ends", false);
 });
 
-test("a renewed certificate that the server cannot load does not end the warning", async () => {
+test("the expiry warning stays if the server cannot load the renewed certificate", async () => {
   const file = (name: string) => join(db3.member.dataDirectory, name);
   writeOwned(file("server.crt"), EXPIRED.cert);
   writeOwned(file("server.key"), EXPIRED.key);
@@ -460,7 +460,7 @@ test("a renewed certificate that the server cannot load does not end the warning
   await untilTrouble(db3, "certificate-ends", false);
 });
 
-test("all that a rewind lacks is said at once, and its remedies end all of it", async () => {
+test("all missing prerequisites of pg_rewind are reported at once, and their remedies fix them all", async () => {
   for (const node of [db1, db2]) rules(node, [LOCAL, STREAM]);
   const names = ["rebuild", "rewinding from db2", "rights for a rewind"];
   const before = await untilLine(db1, "rewinding from db2", (line) => line?.level === "warning");
@@ -470,22 +470,28 @@ test("all that a rewind lacks is said at once, and its remedies end all of it", 
   for (const name of names) await untilEnded(db1, name);
 });
 
-test.runIf(server.major >= 17)("a replica that is to copy slots needs wal_level and a slot of its own", async () => {
-  await configure(db2, ["sync_replication_slots = on", "wal_level = replica"], "restart");
-  await expectRemedyToWork(db2, "wal_level for copying slots");
-  for (const memberSlots of [true, false]) {
-    change({ memberSlots });
-    await configure(db2, ["primary_slot_name = ''"]);
-    await expectRemedyToWork(db2, "primary_slot_name for copying slots");
-    await until("the stream by the slot", async () => {
-      const used = await stage.sql(db1, "SELECT FROM pg_replication_slots WHERE slot_name = 'interrex_db2' AND active");
-      return used.length === 1;
-    });
-  }
-  await configure(db2, ["sync_replication_slots = off"]);
-});
+test.runIf(server.major >= 17)(
+  "a replica that synchronizes slots is told to set wal_level and primary_slot_name",
+  async () => {
+    await configure(db2, ["sync_replication_slots = on", "wal_level = replica"], "restart");
+    await expectRemedyToWork(db2, "wal_level for copying slots");
+    for (const memberSlots of [true, false]) {
+      change({ memberSlots });
+      await configure(db2, ["primary_slot_name = ''"]);
+      await expectRemedyToWork(db2, "primary_slot_name for copying slots");
+      await until("the stream by the slot", async () => {
+        const used = await stage.sql(
+          db1,
+          "SELECT FROM pg_replication_slots WHERE slot_name = 'interrex_db2' AND active",
+        );
+        return used.length === 1;
+      });
+    }
+    await configure(db2, ["sync_replication_slots = off"]);
+  },
+);
 
-test.runIf(server.major >= 17)("a failover slot is well only when the replica has a copy of it", async () => {
+test.runIf(server.major >= 17)("a failover slot passes the check only once the replica has a copy of it", async () => {
   psql(db1, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', failover => true);");
   psql(db1, "CREATE PUBLICATION changes FOR TABLE kept;");
   const name = "logical slots on db2";
@@ -539,7 +545,7 @@ test("a password that is changed in ~/.pgpass wins over the agent's copy of the 
   await untilStreamsAgain();
 });
 
-test("a server that has no client certificate is told so, and where to put one", async () => {
+test("a replica without a required client certificate is told where to put one", async () => {
   const role = /CN=(.*)/.exec(new X509Certificate(GOOD.cert).subject)?.[1] ?? "";
   psql(db1, `CREATE ROLE "${role}" LOGIN REPLICATION;`);
   giveCertificate(db1.member, stage.account);

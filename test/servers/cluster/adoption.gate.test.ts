@@ -33,7 +33,7 @@ afterAll(async () => {
   await session.stop();
 });
 
-test("the session continues through the bootstrap: the same backend, no failed write, no promotion", async () => {
+test("an open session survives the bootstrap: same backend, no failed write, no promotion", async () => {
   const { epoch, primary } = await cluster.untilOnline();
   const writes = session.acks.length;
   await until(
@@ -49,13 +49,13 @@ test("the session continues through the bootstrap: the same backend, no failed w
   expect(await timelineOf(cluster.connectorPort)).toBe(1);
 });
 
-test("from then on its next start is a read-only one", () => {
+test("after the bootstrap, the primary's next start is read-only", () => {
   const { dataDirectory } = cluster.host(FIRST_PRIMARY).plan.server?.member ?? { dataDirectory: "" };
   expect(signalBefore).toBe(false);
   expect(existsSync(join(dataDirectory, "standby.signal"))).toBe(true);
 });
 
-test("when it is killed, a replica takes over what it had", async () => {
+test("when the adopted primary is killed, a replica takes over with its rows", async () => {
   await cluster.host(FIRST_PRIMARY).kill();
   const { primary, epoch } = await cluster.untilPrimary({ afterEpoch: 1 });
   expect(["db2", "db3"]).toContain(primary);

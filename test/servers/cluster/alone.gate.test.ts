@@ -18,7 +18,9 @@ const AWAY_MS = 3 * SHORTER_TIMING.ttlMs;
 const DEADLINE_MS = 60_000;
 
 // Spec: READ-2
-test("readers of a connector do not miss a coordinator that is away for three leases", async ({ ownStage }) => {
+test("reads through a connector continue while the coordinator is down for three lease periods", async ({
+  ownStage,
+}) => {
   const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
   await cluster.untilOnline();
   const where = { port: cluster.readOnlyPort, deadlineMs: DEADLINE_MS };
@@ -46,7 +48,7 @@ test("readers of a connector do not miss a coordinator that is away for three le
 });
 
 // Spec: ALONE-7
-test("when a replica's host dies meanwhile, the primary's log says whose promise is missing before its server is closed, and then `ls`", async ({
+test("if a replica's host dies while the coordinator is down, the primary's log and `ls` name the member whose promise is missing", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
@@ -85,7 +87,7 @@ test("when a replica's host dies meanwhile, the primary's log says whose promise
 });
 
 // Spec: ALONE-5
-test("a primary that alone cannot reach the coordinator speaks to it through its peers", async ({ ownStage }) => {
+test("a primary that cannot reach the coordinator directly polls it through its peers", async ({ ownStage }) => {
   const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING } });
   const line = new Line(Number(new URL(cluster.coordinator.url).port));
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS });

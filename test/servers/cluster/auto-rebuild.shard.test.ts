@@ -19,7 +19,7 @@ afterAll(async () => {
 });
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: commits continue without an operator",
+  "$title: with auto_rebuild, commits continue without an operator after two primaries crash in turn",
   { timeout: 400_000 },
   async (database) => {
     const stage = await Stage.open(() => {}, database);
@@ -72,7 +72,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test(
-  "an asynchronous loss names its saved data, also at a coordinator from before it",
+  "an asynchronous loss is reported with the path of the saved data, even by a coordinator restored from an earlier backup",
   { timeout: 400_000 },
   async () => {
     const stage = await Stage.open(() => {}, POSTGRES);

@@ -96,7 +96,7 @@ function codeOf({ stderr }: ProcessResult): unknown {
   return (JSON.parse(line) as { error?: { code?: unknown } }).error?.code;
 }
 
-test("a misspelt key of the configuration is named, with the one that was meant", async () => {
+test("a misspelt configuration key is reported with the likely intended key", async () => {
   const place = newPlace();
   mkdirSync(place);
   const config = join(place, "agent.toml");
@@ -120,7 +120,7 @@ test("a token of another host is refused", async () => {
 });
 
 // Spec: ID-7
-test("a second agent on one state directory ends at once", async () => {
+test("a second agent on the same state directory exits at once", async () => {
   const host = cluster.host(ROUTER);
   const state = host.stateDirectory;
   await changesNothing(async () => {
@@ -186,7 +186,7 @@ test("a failover of a healthy primary is refused", async () => {
   expect(codeOf(ended)).toBe("primary-is-healthy");
 });
 
-test("a failover without a word of consent is refused where nobody can be asked", async () => {
+test("a failover without confirmation is refused when there is no terminal to ask on", async () => {
   const ended = await changesNothing(() => console("failover"));
   expect(ended.status).toBe(1);
   expect(codeOf(ended)).toBe("needs-confirmation");
@@ -209,7 +209,7 @@ test("a dataservice that exists is not created again", async () => {
   expect(codeOf(ended)).toBe("dataservice-exists");
 });
 
-test("a second coordinator on one folder ends at once, and the first continues", async () => {
+test("a second coordinator on the same folder exits at once, and the first continues", async () => {
   const folder = join(cluster.directory, "coordinator", "data");
   const { status, stderr } = await changesNothing(() => runRex(["coordinator", "--data", folder, "--port", "0"]));
   expect(status).toBe(1);
@@ -217,7 +217,7 @@ test("a second coordinator on one folder ends at once, and the first continues",
   expect(cluster.coordinator.isRunning).toBe(true);
 });
 
-test("members of several systems are never bootstrapped", async () => {
+test("members with different system identifiers are never bootstrapped", async () => {
   const { client, tokens } = await newDataservice("beta", ["m1", "m2"]);
   const hosts = await strangers([hostPlan("beta", "m1", tokens), hostPlan("beta", "m2", tokens)]);
   const event = await changesNothing(async () => {
@@ -234,7 +234,7 @@ test("members of several systems are never bootstrapped", async () => {
   await Promise.all(hosts.map((host) => host.kill()));
 });
 
-test("a server of another system is refused in a member's place, and the member's own is taken back", async () => {
+test("a server with another system identifier is refused as a member, and the original server is accepted again", async () => {
   const member = cluster.host("db3");
   await member.endAgent();
   const [stranger] = await strangers([member.plan]);
@@ -255,7 +255,7 @@ test("a server of another system is refused in a member's place, and the member'
 
 // The last of all, because today the second agent really takes the server over; `fails` goes when it is refused.
 // Spec: ID-7
-test("a data directory that another agent looks after is refused", async () => {
+test("a data directory that another agent manages is refused", async () => {
   const { client, tokens } = await newDataservice("gamma", ["m1"]);
   const { server } = cluster.host("db2").plan;
   const host = new RealHost({ ...hostPlan("gamma", "m1", tokens), server });

@@ -27,7 +27,9 @@ async function crashInLoad(cluster: RealCluster, writers: Writer): Promise<{ for
 }
 
 // Spec: OPEN-12
-test("a sole member comes back by itself, with every acknowledged write", async ({ ownStage }) => {
+test("after a crash in a bulk load, a sole member comes back by itself, with every acknowledged write", async ({
+  ownStage,
+}) => {
   const cluster = await ownStage.cluster({ count: 1 });
   const writers = connectorWriter(cluster.connectorPort);
   try {
@@ -41,7 +43,7 @@ test("a sole member comes back by itself, with every acknowledged write", async 
 });
 
 // Spec: OPEN-12
-test("a former primary is recovered without a rebuild", async ({ ownStage }) => {
+test("after a crash in a bulk load, a former primary is recovered without a rebuild", async ({ ownStage }) => {
   const cluster = await ownStage.cluster();
   const writers = connectorWriter(cluster.connectorPort);
   try {

@@ -17,7 +17,7 @@ function check(host: string, ...flags: string[]): Promise<ProcessResult> {
   return runRex(["agent", "--config", cluster.host(host).configPath, "--check", ...flags]);
 }
 
-test.each(["db1", "db2"])("%s is compared with the others, and there is nothing to say against it", async (host) => {
+test.each(["db1", "db2"])("--check on %s compares it with the other members, and finds nothing wrong", async (host) => {
   const { status, stdout } = await check(host);
   // What the account of the tests may not do aside.
   expect(stdout).not.toMatch(/^(?:FAIL|WARN) {2}(?!lease firewall|priority)/m);
@@ -29,7 +29,7 @@ test.each(["db1", "db2"])("%s is compared with the others, and there is nothing 
   expect(stdout).toMatch(new RegExp(`^ok    clock against ${other}: `, "m"));
 });
 
-test("a host without a server is checked for what it has; the keys of the JSON stay", async () => {
+test("--check works on a host without a server, and its JSON keeps its keys", async () => {
   const { status, stdout } = await check("app1", "--json");
   expect(status).toBe(0);
   const told = JSON.parse(stdout) as { ok: boolean; checks: Record<string, unknown>[] };
@@ -39,7 +39,7 @@ test("a host without a server is checked for what it has; the keys of the JSON s
     expect(Object.keys(line)).toEqual(expect.arrayContaining(["code", "name", "ok", "detail"]));
 });
 
-test("the JSON has a line under each name that was released", async () => {
+test("the JSON of --check still has each check name that earlier releases printed", async () => {
   const { checks } = JSON.parse((await check("db1", "--json")).stdout) as { checks: { code: string; name: string }[] };
   const namesOf = (wanted: string) => checks.filter(({ code }) => code === wanted).map(({ name }) => name);
   expect(namesOf("fsync-off")).toEqual(["fsync", "fsync-off"]);
@@ -47,7 +47,7 @@ test("the JSON has a line under each name that was released", async () => {
 });
 
 // Spec: FOUND-5
-test("the token of another host does not pass", async () => {
+test("--check fails with another host's token", async () => {
   const { plan } = cluster.host("app1");
   const path = join(plan.directory, "token");
   writeFileSync(path, cluster.host("db2").plan.token);

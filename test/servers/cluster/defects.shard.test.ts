@@ -62,107 +62,119 @@ function untilReadersReach(cluster: RealCluster, expected: string, login?: Login
   });
 }
 
-test("PostgreSQL: clients that verify certificates never meet the expired one", LONG, async () => {
-  const { cluster, run } = await clusterOf(POSTGRES, 3);
-  for (const [name, { key, cert }] of Object.entries({ db1: GOOD, db2: EXPIRED, db3: GOOD })) {
-    const { dataDirectory } = cluster.member(name);
-    const { uid, gid } = statSync(dataDirectory);
-    for (const [file, text] of Object.entries({ "server.key": key, "server.crt": cert })) {
-      writeFileSync(join(dataDirectory, file), text, { mode: 0o600 });
-      chownSync(join(dataDirectory, file), uid, gid);
+test(
+  "PostgreSQL: clients that verify certificates are never sent to a server whose certificate has expired",
+  LONG,
+  async () => {
+    const { cluster, run } = await clusterOf(POSTGRES, 3);
+    for (const [name, { key, cert }] of Object.entries({ db1: GOOD, db2: EXPIRED, db3: GOOD })) {
+      const { dataDirectory } = cluster.member(name);
+      const { uid, gid } = statSync(dataDirectory);
+      for (const [file, text] of Object.entries({ "server.key": key, "server.crt": cert })) {
+        writeFileSync(join(dataDirectory, file), text, { mode: 0o600 });
+        chownSync(join(dataDirectory, file), uid, gid);
+      }
+      await run(name, "ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()");
     }
-    await run(name, "ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()");
-  }
-  const verifying = { ssl: { ca: AUTHORITY, servername: "localhost" } };
-  await untilProblem(cluster, "db2", /has expired/);
-  expect(await servedBy(cluster, cluster.member("db2").port, verifying)).toContain("expired");
-  await untilReadersReach(cluster, "db3", verifying);
-  expect(await typed(cluster, "switch", "to", "db2")).toEqual({
-    status: 1,
-    screen: expect.stringMatching(/has expired.*Renew it.*--force/),
-  });
-  expect((await typed(cluster, "why", "db2")).screen).toContain("db3 comes first: db2 has an expired certificate");
-
-  const { epoch } = await cluster.status();
-  await cluster.host("db1").stopServer("immediate");
-  await cluster.untilPrimary({ afterEpoch: epoch });
-  expect(await servedBy(cluster, cluster.connectorPort, verifying)).toBe("db3");
-  // It is the last replica now, and serves those that do not verify.
-  await untilReadersReach(cluster, "db2");
-});
-
-test("PostgreSQL: a collation version that the primary shares is reported, and stops nothing", LONG, async () => {
-  const { cluster, run } = await clusterOf(POSTGRES, 2);
-  const inShop = (...statements: string[]) =>
-    withSession(
-      { port: cluster.connectorPort, login: { user: "postgres", database: "Shop" }, deadlineMs: 60_000 },
-      async (client) => {
-        for (const sql of statements) await client.query(sql);
-      },
-    );
-  const mismatches = async (): Promise<number> =>
-    (await typed(cluster, "validate")).screen.split("can miss rows").length - 1;
-  // One machine has one library, so the catalog is given another version. It is the same for both members.
-  await run(
-    "db1",
-    `CREATE DATABASE "Shop" TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' ENCODING 'UTF8' COLLATION_VERSION '1.0'`,
-  );
-  await inShop(
-    "CREATE COLLATION old (provider = icu, locale = 'sv', version = '1.0')",
-    "CREATE TABLE words (id int PRIMARY KEY, word text)",
-    "CREATE INDEX ON words USING hash (word)",
-    "CREATE INDEX ON words (word text_pattern_ops)",
-  );
-  expect(await mismatches()).toBe(0);
-
-  for (const index of ["word", "word COLLATE old"]) {
-    await untilReadersReach(cluster, "db2");
-    await inShop(`CREATE INDEX ON words (${index})`);
-    await cluster.rex(["config", "diff"]);
-    await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
-    expect(await servedBy(cluster, cluster.readOnlyPort)).toBe("db2");
-    for (const target of ["db2", "db1"]) {
-      expect(await typed(cluster, "switch", "to", target)).toMatchObject({ status: 0 });
-      await cluster.untilOnline();
-    }
-    const { remedy } = await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
-    await inShop(...(remedy.match(/(?<=`)(?:REINDEX|ALTER) [^`]+/g) ?? []));
-    expect(await mismatches()).toBe(0);
-  }
-});
-
-test.for([MARIADB, MYSQL])("$title: a switch to a stopped applier ends no session", LONG, async (database) => {
-  const { cluster, run } = await clusterOf(database, 2);
-  const application = openClient(database.engine, { port: cluster.connectorPort }, []);
-  onTestFinished(application.close);
-  await application.ask(`CREATE TABLE ${CLIENT}.keyed (id INT PRIMARY KEY)`);
-  await application.ask(`CREATE TABLE ${CLIENT}.unique_key (id INT NOT NULL UNIQUE)`);
-  await application.ask(`CREATE TABLE ${CLIENT}.keyless (id INT UNIQUE)`);
-  const { screen } = await typed(cluster, "validate");
-  expect(screen.match(/\b\w+\.(?:keyed|unique_key|keyless)\b/g)).toContain(`${CLIENT}.keyless`);
-  expect(screen).not.toMatch(/\.(?:keyed|unique_key)\b/);
-
-  // No replica lets anybody write a duplicate, so the primary forgets a row instead.
-  await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (1)`);
-  await run("db1", "SET sql_log_bin = 0", `DELETE FROM ${CLIENT}.keyed`);
-  await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (1)`);
-  await untilProblem(cluster, "db2", /has stopped applying/);
-  await application.ask("BEGIN");
-  await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (2)`);
-  const session = await application.ask("SELECT CONNECTION_ID() AS id");
-  for (const words of [["switch"], ["switch", "to", "db2", "--force", "--yes"]]) {
-    expect(await typed(cluster, ...words)).toEqual({
+    const verifying = { ssl: { ca: AUTHORITY, servername: "localhost" } };
+    await untilProblem(cluster, "db2", /has expired/);
+    expect(await servedBy(cluster, cluster.member("db2").port, verifying)).toContain("expired");
+    await untilReadersReach(cluster, "db3", verifying);
+    expect(await typed(cluster, "switch", "to", "db2")).toEqual({
       status: 1,
-      screen: expect.stringMatching(/at an error: 1062.*datasource db2 provision.*WHILE PREPARING/),
+      screen: expect.stringMatching(/has expired.*Renew it.*--force/),
     });
-  }
-  expect(await application.ask("SELECT CONNECTION_ID() AS id")).toEqual(session);
-  await application.ask("COMMIT");
-  expect(await typed(cluster, "datasource", "db2", "provision", "--yes")).toMatchObject({ status: 0 });
-  expect(await typed(cluster, "switch")).toMatchObject({ status: 0 });
-});
+    expect((await typed(cluster, "why", "db2")).screen).toContain("db3 comes first: db2 has an expired certificate");
 
-test("MariaDB: `ls` shows what the successor still applies", LONG, async () => {
+    const { epoch } = await cluster.status();
+    await cluster.host("db1").stopServer("immediate");
+    await cluster.untilPrimary({ afterEpoch: epoch });
+    expect(await servedBy(cluster, cluster.connectorPort, verifying)).toBe("db3");
+    // It is the last replica now, and serves those that do not verify.
+    await untilReadersReach(cluster, "db2");
+  },
+);
+
+test(
+  "PostgreSQL: a collation version mismatch that the primary also has is reported, but blocks nothing",
+  LONG,
+  async () => {
+    const { cluster, run } = await clusterOf(POSTGRES, 2);
+    const inShop = (...statements: string[]) =>
+      withSession(
+        { port: cluster.connectorPort, login: { user: "postgres", database: "Shop" }, deadlineMs: 60_000 },
+        async (client) => {
+          for (const sql of statements) await client.query(sql);
+        },
+      );
+    const mismatches = async (): Promise<number> =>
+      (await typed(cluster, "validate")).screen.split("can miss rows").length - 1;
+    // One machine has one library, so the catalog is given another version. It is the same for both members.
+    await run(
+      "db1",
+      `CREATE DATABASE "Shop" TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de' ENCODING 'UTF8' COLLATION_VERSION '1.0'`,
+    );
+    await inShop(
+      "CREATE COLLATION old (provider = icu, locale = 'sv', version = '1.0')",
+      "CREATE TABLE words (id int PRIMARY KEY, word text)",
+      "CREATE INDEX ON words USING hash (word)",
+      "CREATE INDEX ON words (word text_pattern_ops)",
+    );
+    expect(await mismatches()).toBe(0);
+
+    for (const index of ["word", "word COLLATE old"]) {
+      await untilReadersReach(cluster, "db2");
+      await inShop(`CREATE INDEX ON words (${index})`);
+      await cluster.rex(["config", "diff"]);
+      await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
+      expect(await servedBy(cluster, cluster.readOnlyPort)).toBe("db2");
+      for (const target of ["db2", "db1"]) {
+        expect(await typed(cluster, "switch", "to", target)).toMatchObject({ status: 0 });
+        await cluster.untilOnline();
+      }
+      const { remedy } = await untilProblem(cluster, "db2", /can miss rows.*version 1\.0/);
+      await inShop(...(remedy.match(/(?<=`)(?:REINDEX|ALTER) [^`]+/g) ?? []));
+      expect(await mismatches()).toBe(0);
+    }
+  },
+);
+
+test.for([MARIADB, MYSQL])(
+  "$title: a switch to a replica whose applier is stopped terminates no session",
+  LONG,
+  async (database) => {
+    const { cluster, run } = await clusterOf(database, 2);
+    const application = openClient(database.engine, { port: cluster.connectorPort }, []);
+    onTestFinished(application.close);
+    await application.ask(`CREATE TABLE ${CLIENT}.keyed (id INT PRIMARY KEY)`);
+    await application.ask(`CREATE TABLE ${CLIENT}.unique_key (id INT NOT NULL UNIQUE)`);
+    await application.ask(`CREATE TABLE ${CLIENT}.keyless (id INT UNIQUE)`);
+    const { screen } = await typed(cluster, "validate");
+    expect(screen.match(/\b\w+\.(?:keyed|unique_key|keyless)\b/g)).toContain(`${CLIENT}.keyless`);
+    expect(screen).not.toMatch(/\.(?:keyed|unique_key)\b/);
+
+    // No replica lets anybody write a duplicate, so the primary forgets a row instead.
+    await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (1)`);
+    await run("db1", "SET sql_log_bin = 0", `DELETE FROM ${CLIENT}.keyed`);
+    await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (1)`);
+    await untilProblem(cluster, "db2", /has stopped applying/);
+    await application.ask("BEGIN");
+    await application.ask(`INSERT INTO ${CLIENT}.keyed VALUES (2)`);
+    const session = await application.ask("SELECT CONNECTION_ID() AS id");
+    for (const words of [["switch"], ["switch", "to", "db2", "--force", "--yes"]]) {
+      expect(await typed(cluster, ...words)).toEqual({
+        status: 1,
+        screen: expect.stringMatching(/at an error: 1062.*datasource db2 provision.*WHILE PREPARING/),
+      });
+    }
+    expect(await application.ask("SELECT CONNECTION_ID() AS id")).toEqual(session);
+    await application.ask("COMMIT");
+    expect(await typed(cluster, "datasource", "db2", "provision", "--yes")).toMatchObject({ status: 0 });
+    expect(await typed(cluster, "switch")).toMatchObject({ status: 0 });
+  },
+);
+
+test("MariaDB: `ls` shows what the next primary still has to apply", LONG, async () => {
   const { cluster, run } = await clusterOf(MARIADB, 2);
   // The statement sleeps on read-only servers, like a large change to a table without a key.
   await run("db1", ...slowTransaction(25_000));

@@ -48,7 +48,7 @@ async function expectRefusedSwitch(cluster: RealCluster, line: string): Promise<
   expect(await cluster.status()).toMatchObject({ primary: "db1" });
 }
 
-test("PostgreSQL: no switch turns the application away, until its rule is in force on the target", LONG, async () => {
+test("PostgreSQL: a switch is refused while the target's pg_hba.conf would reject the application", LONG, async () => {
   const { cluster, run } = await pairOf(POSTGRES);
   const putFirst = (name: string, line: string) => {
     const path = join(cluster.member(name).dataDirectory, "pg_hba.conf");
@@ -99,25 +99,29 @@ test("PostgreSQL: no switch turns the application away, until its rule is in for
   expect(await validated(cluster)).toEqual({ fails: results, warns: ["work_mem"] });
 });
 
-test.for([MARIADB, MYSQL])("$title: a switch that would turn clients away needs force", LONG, async (database) => {
-  const { cluster, run } = await pairOf(database);
-  const settings = ["time_zone = '+09:00'", "sort_buffer_size = 1048576", `init_connect = 'DO "${SECRET}"'`];
-  // MariaDB changes max_user_connections only at a start, and MySQL has no PROXY protocol.
-  const [where, name, value, line] =
-    database === MYSQL
-      ? ["db2", "max_user_connections", "50", "'50' on db2, '0' on db1"]
-      : ["db1", "proxy_protocol_networks", "'192.0.2.1'", "'' on db2, '192.0.2.1' on db1"];
-  await run("db2", ...settings.map((each) => `SET GLOBAL ${each}`));
-  await run(where, `SET GLOBAL ${name} = ${value}`);
-  await expectRefusedSwitch(cluster, `${name}: ${line}`);
-  expect(await validated(cluster)).toEqual({
-    fails: [name, "init_connect", "time_zone"],
-    warns: ["sort_buffer_size"],
-  });
-  expect(await cluster.rex(["switch", "--force", "--yes"])).toMatchObject({ status: 0 });
-  await cluster.untilOnline();
-  // Their roles are exchanged, and make no difference.
-  await run("db2", ...settings.map((each) => `SET GLOBAL ${each.split(" ")[0]} = DEFAULT`));
-  await run(where, `SET GLOBAL ${name} = DEFAULT`);
-  expect(await validated(cluster)).toEqual({ fails: [], warns: [] });
-});
+test.for([MARIADB, MYSQL])(
+  "$title: a switch to a member that would reject clients needs force",
+  LONG,
+  async (database) => {
+    const { cluster, run } = await pairOf(database);
+    const settings = ["time_zone = '+09:00'", "sort_buffer_size = 1048576", `init_connect = 'DO "${SECRET}"'`];
+    // MariaDB changes max_user_connections only at a start, and MySQL has no PROXY protocol.
+    const [where, name, value, line] =
+      database === MYSQL
+        ? ["db2", "max_user_connections", "50", "'50' on db2, '0' on db1"]
+        : ["db1", "proxy_protocol_networks", "'192.0.2.1'", "'' on db2, '192.0.2.1' on db1"];
+    await run("db2", ...settings.map((each) => `SET GLOBAL ${each}`));
+    await run(where, `SET GLOBAL ${name} = ${value}`);
+    await expectRefusedSwitch(cluster, `${name}: ${line}`);
+    expect(await validated(cluster)).toEqual({
+      fails: [name, "init_connect", "time_zone"],
+      warns: ["sort_buffer_size"],
+    });
+    expect(await cluster.rex(["switch", "--force", "--yes"])).toMatchObject({ status: 0 });
+    await cluster.untilOnline();
+    // Their roles are exchanged, and make no difference.
+    await run("db2", ...settings.map((each) => `SET GLOBAL ${each.split(" ")[0]} = DEFAULT`));
+    await run(where, `SET GLOBAL ${name} = DEFAULT`);
+    expect(await validated(cluster)).toEqual({ fails: [], warns: [] });
+  },
+);

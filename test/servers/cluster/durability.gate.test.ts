@@ -38,7 +38,7 @@ async function standbyNames(cluster: RealCluster): Promise<string[]> {
 }
 
 // Spec: SYNC-8, SYNC-9
-test("what is acknowledged from then on outlives a killed primary, and back again nobody waits for anybody", async ({
+test("after a change to sync, acknowledged writes survive a killed primary; after a change back, commits wait for no replica", async ({
   stage,
 }) => {
   const cluster = await stage.cluster({});

@@ -69,7 +69,7 @@ async function linkHolding(text: string) {
 }
 
 // Spec: SWITCH-9
-test("a switch that loses its target while `shut` is on its way ends only when sessions are allowed again", async () => {
+test("a switch whose target dies while the `shut` command is in transit ends only once sessions are allowed again", async () => {
   const link = await linkHolding('"kind":"shut"');
   const starts = async () => (await eventsOf("agent-started")).length;
   const before = await starts();
@@ -96,7 +96,7 @@ test("a switch that loses its target while `shut` is on its way ends only when s
 });
 
 // Spec: DOOR-7
-test("writers are not led to a primary's server that was started before its agent, read-only, within the lease", async () => {
+test("writers are not routed to a primary's server that was restarted read-only before its agent, within the lease", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const host = cluster.host(primary ?? "");
   const roleOf = async () => (await sql("select pg_is_in_recovery() as standby")).rows;
@@ -115,7 +115,7 @@ test("writers are not led to a primary's server that was started before its agen
 });
 
 // Spec: FENCE-8
-test("a primary whose postmaster is stopped is a problem while old sessions write, and is replaced", async () => {
+test("a primary whose postmaster is suspended is reported while old sessions still write, and is replaced", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const host = cluster.host(primary ?? "");
   expect(await cluster.rex(["set", "policy", "manual"])).toMatchObject({ status: 0 });
@@ -137,7 +137,7 @@ test("a primary whose postmaster is stopped is a problem while old sessions writ
 });
 
 // Spec: SWITCH-9
-test("a switch in which every promotion fails does not say that a primary serves", async () => {
+test("a switch in which every promotion fails does not report a working primary", async () => {
   await cluster.untilOnline(({ datasources }) =>
     datasources.flatMap((one) => (one.state === "shunned" ? one.member : [])),
   );

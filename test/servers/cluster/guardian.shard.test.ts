@@ -66,7 +66,7 @@ async function deathAfterLease(host: RealHost): Promise<number> {
 }
 
 // Spec: FENCE-5
-test("an agent restarted inside its lease finds its server untouched, and the guardian keeps to the renewed lease", async () => {
+test("an agent restart within the lease leaves the server running, and the guardian honours the renewed lease", async () => {
   const { host, epoch } = await primary();
   const [postmaster, guardian] = [postmasterOf(host), host.guardianPid];
   expect(guardian).not.toBeNull();
@@ -80,7 +80,7 @@ test("an agent restarted inside its lease finds its server untouched, and the gu
 });
 
 // Spec: GUARD-4
-test("an agent that finds its server open renews the lease without waiting for a guardian", async () => {
+test("a starting agent whose server is writable renews the lease without waiting for the guardian", async () => {
   const { host, epoch } = await primary();
   const { guardianPid } = host;
   if (guardianPid === null) throw new Error("no guardian");
@@ -102,7 +102,7 @@ test("an agent that finds its server open renews the lease without waiting for a
   expect(await primary()).toEqual({ host, epoch });
 });
 
-test("an agent whose ports are taken keeps its server open all the same, and listens once they are free", async () => {
+test("an agent whose ports are in use keeps its server writable, and listens once they are free", async () => {
   const { host, epoch } = await primary();
   const postmaster = postmasterOf(host);
   const taken = await Promise.all([occupy(), occupy()]);
@@ -157,7 +157,7 @@ test("a guardian that is killed is replaced at once, and the server continues", 
 });
 
 // Spec: GUARD-1
-test("an agent that is killed leaves a server that ends with the lease, and another member takes over", async () => {
+test("if the agent is killed, the guardian stops the server when the lease expires, and another member takes over", async () => {
   const { host, epoch } = await primary();
   host.killAgent();
   const afterMs = await deathAfterLease(host);
@@ -167,7 +167,7 @@ test("an agent that is killed leaves a server that ends with the lease, and anot
 });
 
 // Spec: GUARD-1
-test("an agent that hangs leaves a server that ends with the lease; awake again, it vouches for it", async () => {
+test("if the agent hangs, the guardian stops the server when the lease expires, and the resumed agent releases the epoch", async () => {
   const { host, epoch } = await primary();
   const { agentPid } = host;
   if (agentPid === null) throw new Error("no agent");
@@ -187,7 +187,7 @@ test("an agent that hangs leaves a server that ends with the lease; awake again,
 });
 
 // Spec: POLICY-2, GUARD-3
-test("in MAINTENANCE no time ends it", async () => {
+test("in MAINTENANCE the guardian does not stop a server whose agent is dead", async () => {
   await cluster.untilPrimary({ afterEpoch: 2, deadlineMs: ONLINE_MS });
   const { host } = await primary();
   const { status, stderr } = await cluster.rex(["set", "policy", "maintenance"]);

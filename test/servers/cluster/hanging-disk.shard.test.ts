@@ -49,7 +49,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("another member takes over, and the old primary can be recovered once its disk continues", async () => {
+  test("if the primary's disk hangs, another member takes over, and the old primary can be recovered once the disk responds", async () => {
     await write(1);
     const { primary: before, epoch } = await cluster.untilOnline();
     expect(before).toBe(FIRST_PRIMARY);

@@ -68,7 +68,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("a snapshot of the primary's machine costs neither its server nor its reign", async () => {
+  test("a disk freeze for a snapshot of the primary's machine causes neither a restart nor a failover", async () => {
     await write(1);
     const before = await cluster.untilOnline();
     const { servers } = cluster.host(FIRST_PRIMARY);
@@ -85,7 +85,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB])("$title", (da
     expect(survivors(servers)).not.toEqual([]);
   });
 
-  test("a full disk under the agent's state is reported, and outlives a restart of the agent", async () => {
+  test("a full disk under the agent's state is reported, and the server survives a restart of the agent", async () => {
     const before = await cluster.untilOnline();
     const { servers } = cluster.host(FIRST_PRIMARY);
     const host = cluster.host(FIRST_PRIMARY);

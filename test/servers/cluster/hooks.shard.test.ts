@@ -17,7 +17,7 @@ while [ -e hang ]; do sleep 0.5; done
 [ $INTERREX_ROLE != primary ]
 `;
 
-test("hanging hooks delay neither a lease nor a failover, end with their agent, and their failure is a problem", async () => {
+test("hanging hooks delay neither a lease nor a failover, are killed with their agent, and are reported as a problem", async () => {
   const stage = await stageForTest(POSTGRES);
   const cluster = await stage.cluster();
   const members = ["db1", "db2", "db3"];

@@ -38,7 +38,7 @@ test("a new member replicates, is ONLINE, and can be the primary", async ({ stag
   expect(await cluster.status()).toMatchObject({ primary: "db4" });
 });
 
-test("a member that is removed is forgotten, and its agent refused; the others continue", async () => {
+test("a removed member is forgotten and its agent is refused, while the others continue", async () => {
   expect((await cluster.rex(["member", "remove", "db4"])).stderr).toContain("`switch`");
   await rex("member", "remove", "db3");
   const { datasources, primary } = await cluster.status();

@@ -9,7 +9,7 @@ import { runScenario } from "../../support/harness/scenarios/scenario.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a killed primary is succeeded, and its datasource says by whom",
+  "$title: a killed primary is replaced, and its datasource names the new primary",
   async (database) => {
     const stage = await stageForTest(database);
     const cluster = await stage.cluster();

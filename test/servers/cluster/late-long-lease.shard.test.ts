@@ -32,7 +32,9 @@ async function slowWayTo(url: string, beforeReply: (text: string) => void): Prom
   return `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
 }
 
-test("the guardian leaves the primary running for as long as the long lease lasts", async ({ ownStage }) => {
+test("the guardian keeps the primary running for the whole long lease of an agent restart, even if that lease arrives late", async ({
+  ownStage,
+}) => {
   const cluster = await ownStage.cluster();
   await cluster.untilOnline();
   const host = cluster.host(FIRST_PRIMARY);

@@ -27,7 +27,7 @@ function untilStopped(host: RealHost): Promise<boolean> {
   );
 }
 
-test("the guardian stops the server when the lease ends", async ({ ownStage }) => {
+test("if the agent loses its state, the guardian stops the server when the lease expires", async ({ ownStage }) => {
   const cluster = await ownStage.cluster(OPTIONS);
   await cluster.untilOnline();
   const db1 = cluster.host("db1");
@@ -36,20 +36,24 @@ test("the guardian stops the server when the lease ends", async ({ ownStage }) =
   expect(db1.servers).toEqual([]);
 });
 
-test("without that guardian, the agent stops it once a successor writes", { skip: !hasNft }, async ({ ownStage }) => {
-  const cluster = await ownStage.cluster(OPTIONS);
-  await cluster.untilOnline();
-  const db1 = cluster.host("db1");
-  // A replica that reaches the old primary would stop the failover.
-  onTestFinished(() => void nft(`delete table ${TABLE}`));
-  const rule = `iif lo tcp dport ${cluster.servers[0]?.port} drop`;
-  const cut = nft(`table ${TABLE} { chain input { type filter hook input priority 0; ${rule}; }; }`);
-  expect(cut).toMatchObject({ status: 0, stderr: "" });
-  db1.killAgents();
-  await restartWithoutState(db1);
-  expect(await cluster.untilPrimary({ afterEpoch: 1 })).toMatchObject({ primary: "db2" });
-  await untilStopped(db1);
-  nft(`delete table ${TABLE}`);
-  expect(await cluster.rex(["datasource", "db1", "recover", "--force", "--yes"])).toMatchObject({ status: 0 });
-  expect(await cluster.untilOnline()).toMatchObject({ primary: "db2" });
-});
+test(
+  "without its earlier guardian, an agent that lost its state stops the server once a new primary accepts writes",
+  { skip: !hasNft },
+  async ({ ownStage }) => {
+    const cluster = await ownStage.cluster(OPTIONS);
+    await cluster.untilOnline();
+    const db1 = cluster.host("db1");
+    // A replica that reaches the old primary would stop the failover.
+    onTestFinished(() => void nft(`delete table ${TABLE}`));
+    const rule = `iif lo tcp dport ${cluster.servers[0]?.port} drop`;
+    const cut = nft(`table ${TABLE} { chain input { type filter hook input priority 0; ${rule}; }; }`);
+    expect(cut).toMatchObject({ status: 0, stderr: "" });
+    db1.killAgents();
+    await restartWithoutState(db1);
+    expect(await cluster.untilPrimary({ afterEpoch: 1 })).toMatchObject({ primary: "db2" });
+    await untilStopped(db1);
+    nft(`delete table ${TABLE}`);
+    expect(await cluster.rex(["datasource", "db1", "recover", "--force", "--yes"])).toMatchObject({ status: 0 });
+    expect(await cluster.untilOnline()).toMatchObject({ primary: "db2" });
+  },
+);

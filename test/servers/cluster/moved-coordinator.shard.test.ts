@@ -35,7 +35,9 @@ async function split(cluster: RealCluster): Promise<RealCoordinator> {
 }
 
 // Spec: ONE-1, ONE-2, ONE-3, ONE-4
-test("one of the two decides, and clients write on in the same epoch", async ({ ownStage }) => {
+test("only one of two coordinator copies stays in control, and clients keep writing in the same epoch", async ({
+  ownStage,
+}) => {
   const cluster = await ownStage.cluster();
   const { epoch } = await cluster.untilOnline();
   const writers = connectorWriter(cluster.connectorPort, { sessions: 2, pauseMs: 20 });
@@ -90,7 +92,7 @@ test("one of the two decides, and clients write on in the same epoch", async ({ 
 
 // Spec: UPSTREAM-1, KERNEL-4
 describe.skipIf(process.getuid?.() !== 0)("behind a lease firewall (needs root)", () => {
-  test("a clone that cannot know that it is one promotes nobody beside the primary", async ({ ownStage }) => {
+  test("a coordinator clone that cannot detect that it is a copy promotes no second primary", async ({ ownStage }) => {
     const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { epoch } = await cluster.untilOnline();
     await cluster.coordinator.end();

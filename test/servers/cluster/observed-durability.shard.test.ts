@@ -107,7 +107,9 @@ let shared: RealCluster;
 let primary: RealMember;
 
 // Spec: WATCH-3
-test("synchronous_commit = local refuses the promise, and its remedy lets it be given", async ({ stage }) => {
+test("`set durability sync` is refused with synchronous_commit = local, and succeeds after the remedy", async ({
+  stage,
+}) => {
   shared = await stage.cluster({});
   primary = serverOf(shared, "db1").member;
   await shared.untilOnline();
@@ -132,7 +134,7 @@ test("synchronous_commit = local refuses the promise, and its remedy lets it be 
 });
 
 // Spec: WATCH-1
-test("after ALTER SYSTEM RESET ALL commits wait again, and the gap is an event", async () => {
+test("after ALTER SYSTEM RESET ALL the agent makes commits wait again, and records the unprotected time in an event", async () => {
   const before = (await eventsOf(shared)).length;
   // Between the two steps the agent would put the file right, and there would be no gap.
   const agent = await freezeAll("the agent of db1", () => [shared.host("db1").agentPid].filter((pid) => pid !== null));
@@ -163,7 +165,7 @@ test("after ALTER SYSTEM RESET ALL commits wait again, and the gap is an event",
 });
 
 // Spec: SYNC-10
-test("a copy of a replica that streams under its name is named, and acknowledges nothing alone", async () => {
+test("a replica's copy that streams under the member's name is reported, and cannot acknowledge a commit alone", async () => {
   const software = serverOf(shared, "db3");
   const copy = await copyOfReplica(shared);
   appendFileSync(join(copy.dataDirectory, "postgresql.auto.conf"), "primary_slot_name = ''\n");
@@ -194,7 +196,7 @@ test("a copy of a replica that streams under its name is named, and acknowledges
 });
 
 // Spec: SYNC-10
-test("a copy that takes the slot while its replica reboots does not lock that out", async () => {
+test("a copy that takes a replica's slot during its reboot does not lock the replica out", async () => {
   const copy = await copyOfReplica(shared);
   await shared.host("db3").crash();
   await launchServer(copy, serverOf(shared, "db3"));
@@ -209,7 +211,7 @@ test("a copy that takes the slot while its replica reboots does not lock that ou
 });
 
 // Spec: WATCH-3, WATCH-4
-test("a role's default ends the claim, and the failover after it says that commits may be lost", async () => {
+test("a role with synchronous_commit = off marks sync as not in effect, and a later failover warns of lost commits", async () => {
   await query(primary, "ALTER ROLE postgres SET synchronous_commit = off");
   await untilProblem(shared, "commits-do-not-wait");
   const { stderr } = await shared.rex(["ls"]);
@@ -223,9 +225,7 @@ test("a role's default ends the claim, and the failover after it says that commi
 });
 
 // Spec: WATCH-1, WATCH-4
-test("a failover after ALTER SYSTEM RESET ALL loses none of the rows that were acknowledged since the claim", async ({
-  ownStage,
-}) => {
+test("a failover after ALTER SYSTEM RESET ALL loses no row that was acknowledged under sync", async ({ ownStage }) => {
   const cluster = await ownStage.cluster({});
   const first = serverOf(cluster, "db1").member;
   await cluster.untilOnline();

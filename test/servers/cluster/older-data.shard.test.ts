@@ -121,30 +121,26 @@ async function reasonOf(name: string): Promise<string | undefined> {
   return (await cluster.status()).datasources.find(({ member }) => member === name)?.reason.kind;
 }
 
-test(
-  "nothing is said of servers that are restarted under load, in order, at once, or with their hosts",
-  { timeout: TEST_MS },
-  async () => {
-    const after = await lastEvent();
-    const [first = "", second = ""] = await replicaNames();
-    for (let turn = 0; turn < RESTARTS; turn += 1) {
-      await untilWritten();
-      await cluster.host(first).kill();
-      await cluster.untilOnline();
-      await cluster.host(second).stopServer(turn % 2 === 0 ? "fast" : "immediate");
-      await cluster.untilOnline();
-      await cluster.host(first).crash();
-      await untilWritten();
-      await cluster.host(first).startAgent();
-      await cluster.untilOnline();
-    }
-    const { events } = await cluster.client.events(DATASERVICE, after);
-    expect(events.map(({ kind }) => kind)).not.toContain("log-lost");
-  },
-);
+test("restarts and crashes under load are not mistaken for a return to older data", { timeout: TEST_MS }, async () => {
+  const after = await lastEvent();
+  const [first = "", second = ""] = await replicaNames();
+  for (let turn = 0; turn < RESTARTS; turn += 1) {
+    await untilWritten();
+    await cluster.host(first).kill();
+    await cluster.untilOnline();
+    await cluster.host(second).stopServer(turn % 2 === 0 ? "fast" : "immediate");
+    await cluster.untilOnline();
+    await cluster.host(first).crash();
+    await untilWritten();
+    await cluster.host(first).startAgent();
+    await cluster.untilOnline();
+  }
+  const { events } = await cluster.client.events(DATASERVICE, after);
+  expect(events.map(({ kind }) => kind)).not.toContain("log-lost");
+});
 
 test(
-  "a replica that was put back is said to be, and comes back when it has streamed past what it had",
+  "a replica reverted to an older copy is reported, and returns once it has streamed past its former position",
   { timeout: TEST_MS },
   async () => {
     const [name = ""] = await replicaNames();
@@ -170,7 +166,7 @@ test(
 );
 
 test(
-  "nobody is opened on the only directory that is left, if that was put back, until another one is there",
+  "the only remaining member is not promoted if it was reverted to an older copy, until another member returns",
   { timeout: TEST_MS },
   async () => {
     const names = await replicaNames();
@@ -206,7 +202,7 @@ test(
 );
 
 test(
-  "a primary whose directory was put back in MAINTENANCE is not reopened; a replica has everything",
+  "a primary reverted to an older copy in MAINTENANCE is replaced by a replica that has every row",
   { timeout: TEST_MS },
   async () => {
     await cluster.rex(["recover"]);

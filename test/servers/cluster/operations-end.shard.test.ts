@@ -77,7 +77,7 @@ test("with `degrade`, commits continue although the WAL senders hang", async () 
 });
 
 // Spec: CHOOSE-10, STATE-4
-test("a primary that was shut down after its replicas' streams had ended comes back by itself", async () => {
+test("a primary that was shut down after its replicas' streams had ended rejoins automatically", async () => {
   const primary = cluster.member("db1");
   const { epoch } = await cluster.untilSettled();
   const events = await watchEvents();
@@ -94,7 +94,7 @@ test("a primary that was shut down after its replicas' streams had ended comes b
 });
 
 // Spec: CHOOSE-8
-test("a restore_command that hangs keeps no replica from the new primary, and is named when it holds up a stream", async () => {
+test("a hanging restore_command does not keep replicas from the new primary, and is reported when it delays a stream", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const replicas = cluster.servers.map(({ member }) => member).filter((name) => name !== primary);
   for (const name of replicas) writeFileSync(join(cluster.member(name).dataDirectory, HANGS), "");

@@ -47,7 +47,7 @@ function untilKept(cluster: RealCluster, member: string, n: number): Promise<boo
   });
 }
 
-test("a package upgrade that restarts the primary's server leaves nobody out", async ({ stage }) => {
+test("after a package upgrade restarts the primary's server, all members return to ONLINE", async ({ stage }) => {
   await serving(stage, {}, async (cluster) => {
     const db1 = cluster.host("db1");
     await db1.stopServer("fast");
@@ -75,7 +75,7 @@ test("a backend that is killed again and again never leaves the dataservice with
   });
 });
 
-test("a primary that crashes comes back as a replica where its operator allows it", async ({ stage }) => {
+test("a crashed primary rejoins as a replica if the operator has allowed that", async ({ stage }) => {
   await serving(stage, {}, async (cluster) => {
     expect((await cluster.rex(["set", "auto_rejoin", "true"])).status).toBe(0);
     await cluster.host("db1").kill();
@@ -106,7 +106,9 @@ async function killBackend(cluster: RealCluster, member: string): Promise<void> 
   });
 }
 
-test("after a power failure the first to boot does not succeed while another holds more", async ({ stage }) => {
+test("after a power failure, the first member to boot is not promoted while another has more data", async ({
+  stage,
+}) => {
   await serving(stage, {}, async (cluster) => {
     const hosts = ["db1", "db2", "db3"].map((name) => cluster.host(name));
     const [db1, db2, db3] = hosts as [(typeof hosts)[0], (typeof hosts)[0], (typeof hosts)[0]];
@@ -188,7 +190,9 @@ describe("`recover`", () => {
   afterAll(() => cluster?.end());
 
   // Spec: ID-10, ID-13, RECOVER-3
-  test("by force brings a primary back whose machine was copied; `ls` shows the copy until then", async ({ stage }) => {
+  test("with force, rebuilds a primary whose machine was cloned; until then `ls` reports the clone", async ({
+    stage,
+  }) => {
     const db1 = cluster.host("db1");
     await untilWritten(cluster, 1);
     const copy = await copyMachine(cluster, db1, await stage.pristine());

@@ -91,7 +91,7 @@ test("`validate` finds nothing in a healthy dataservice", async () => {
 });
 
 // Spec: READ-1
-test("the data of a paused replica grows older while nobody writes, and `validate` names the remedy", async () => {
+test("a paused replica's lag grows even without writes, and `validate` names the remedy", async () => {
   await ask("db3", "select pg_wal_replay_pause()");
   await ask(FIRST_PRIMARY, "insert into kept values (0)");
   const ageOf = (status: Status, name: string) => memberIn(status, name)?.latencyMs ?? Number.NaN;
@@ -122,7 +122,7 @@ test("`ls` and `validate` say before the primary's restart that the replicas nee
 });
 
 // Spec: FENCE-2
-test("a primary that refuses its agent's login stays, and `ls` and `events` name role, file and remedy", async () => {
+test("a primary that refuses its agent's login stays the primary, and `ls` and `events` name role, file and remedy", async () => {
   const { epoch } = await cluster.untilOnline();
   const file = String((await ask(FIRST_PRIMARY, "show hba_file"))[0]);
   const rules = readFileSync(file, "utf8");
@@ -146,7 +146,7 @@ test("a primary that refuses its agent's login stays, and `ls` and `events` name
 });
 
 // Spec: STATE-5
-test("nobody takes over who lacks too much, and the returning primary ends the outage with every row", async () => {
+test("no replica is promoted beyond the loss limit, and the returning primary ends the outage with every row", async () => {
   const { epoch } = await cluster.untilOnline();
   expect(await crashAfterUnsent("insert into kept select generate_series(1, 40000)")).toBeGreaterThan(maxLossBytes);
   expect(await untilProblem("loss-exceeds-limit")).toMatchObject({ primary: null, epoch });
@@ -158,7 +158,7 @@ test("nobody takes over who lacks too much, and the returning primary ends the o
 });
 
 // Spec: CHOOSE-6
-test("the padding after each `pg_switch_wal` is no loss, also with rows after it: a replica that lacks it takes over", async () => {
+test("WAL padding from `pg_switch_wal` does not count towards the loss limit, so a replica that lacks it takes over", async () => {
   const { epoch } = await cluster.untilOnline();
   const { last } = await cluster.client.events(DATASERVICE, 0);
   const switched = "select pg_switch_wal(); insert into kept values (0);";
@@ -170,7 +170,7 @@ test("the padding after each `pg_switch_wal` is no loss, also with rows after it
 });
 
 // Spec: LOSS-1, LOSS-2
-test("the rows that this failover has lost stand in `ls` after `recover`, with their table, until `acknowledge`", async () => {
+test("`ls` shows the rows lost in the failover, with their table, after `recover` and until `acknowledge`", async () => {
   expect((await typed("ls")).screen).toContain("db1 had writes that the primary lacks");
   await cluster.host(FIRST_PRIMARY).startAgent();
   await untilStatus("its agent", (status) => memberIn(status, FIRST_PRIMARY)?.manager.state === "online");

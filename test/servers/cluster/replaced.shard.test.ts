@@ -12,7 +12,7 @@ import { queryViaConnector, insertHanging } from "../../support/servers/own-comm
 const SOON = { timeout: 60_000, interval: 200 };
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: its server stops replicating, and synchronous commits continue without it",
+  "$title: a replaced member's server stops replicating, and synchronous commits continue without it",
   { timeout: 300_000 },
   async (database) => {
     const stage = await Stage.open(() => {}, database);
@@ -38,7 +38,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a server that streams on without its agent acknowledges nothing for the new host",
+  "$title: a replaced server that keeps streaming without its agent cannot acknowledge commits for the new host",
   { timeout: 300_000 },
   async (database) => {
     const stage = await Stage.open(() => {}, database);

@@ -78,7 +78,7 @@ async function recover(name: string): Promise<void> {
 
 describe("a replica that was down while the primary removed log that it needs", () => {
   // Spec: RECOVER-1, STATE-3
-  test("is FAILED, read by nobody, and has every row after `recover`", { timeout: TEST_MS }, async () => {
+  test("is FAILED, gets no readers, and has every row after `recover`", { timeout: TEST_MS }, async () => {
     // Its log ends with a segment, and of the next one it has nothing.
     await sqlOn(FIRST_PRIMARY, "insert into story values (0)");
     const [end] = await sqlOn(FIRST_PRIMARY, "select pg_switch_wal()::text as lsn");
@@ -102,7 +102,7 @@ describe("a replica that was down while the primary removed log that it needs", 
 });
 
 describe("a replica that somebody has promoted by hand, and written to,", () => {
-  test("is FAILED, and the primary's successor takes over when that dies", { timeout: TEST_MS }, async () => {
+  test("is FAILED, and does not prevent a failover to another replica", { timeout: TEST_MS }, async () => {
     await cluster.untilOnline();
     const { epoch } = await cluster.status();
     await withSession({ port: portOf("db3"), deadlineMs: SQL_MS }, async (client) => {
@@ -122,10 +122,10 @@ describe("a replica that somebody has promoted by hand, and written to,", () => 
   });
 });
 
-describe("with one acknowledgement, and `degrade`,", () => {
+describe("with `sync 1` and `degrade`,", () => {
   // Spec: SYNC-5
   test(
-    "writes continue when no replica receives any more, though every agent is heard",
+    "writes continue when all replicas stop receiving, although their agents still report",
     { timeout: TEST_MS },
     async ({ stage }) => {
       await cluster.end();

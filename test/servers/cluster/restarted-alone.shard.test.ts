@@ -43,7 +43,7 @@ async function actorsOn(cluster: RealCluster): Promise<Actors & { probe: Probe }
 }
 
 // Spec: NET-3
-test("the agents of the primary, a replica and the connector, restarted in an outage, are not missed", async ({
+test("restarting the agents of primary, replica and connector while the coordinator is down interrupts no client", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster();

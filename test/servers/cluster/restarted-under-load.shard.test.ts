@@ -73,7 +73,7 @@ async function untilRestarted(actors: Actors, quiet: Baseline, starts: number): 
 }
 
 // Spec: FENCE-5
-test("an agent that is killed and started again on a busy host costs no session, no fence and no epoch", async ({
+test("killing and restarting the agent on a busy host cuts no session, fences no server and keeps the epoch", async ({
   ownStage,
 }) => {
   const { actors, cluster, quiet, host } = await startWriting(ownStage);
@@ -102,7 +102,7 @@ test("an agent that is killed and started again on a busy host costs no session,
 });
 
 // Spec: LEASE-11
-test("after setup's announcement a synchronous primary writes on while its agent is away for longer than a lease", async ({
+test("after setup announces an agent restart, a synchronous primary keeps writing for longer than a lease without its agent", async ({
   ownStage,
 }) => {
   const { actors, cluster, quiet, host } = await startWriting(ownStage, { durability: "sync" });

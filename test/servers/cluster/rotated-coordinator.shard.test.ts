@@ -65,64 +65,68 @@ function coordinatorIn(directory: string, port: number, ...more: string[]) {
 }
 
 // Spec: TOKEN-9
-test("both get new secrets, and a stolen one is left with the old", { timeout: 280_000 }, async ({ ownStage }) => {
-  const cluster = await ownStage.cluster({ count: 2 });
-  await cluster.untilOnline();
-  expect((await cluster.rex(["set", "policy", "maintenance", "--yes"])).status).toBe(0);
-  await cluster.coordinator.end();
-  const [port = 0, otherPort = 0] = await fixedPorts(2);
-  const first = coordinatorIn(join(cluster.directory, "coordinator"), port);
-  const stored = JSON.parse(readFileSync(first.secrets, "utf8")) as object;
-  writeFileSync(first.secrets, JSON.stringify({ ...stored, adminToken: cluster.coordinator.adminToken }));
-  await first.start();
-  const trusted = join(cluster.directory, "ca.pem");
-  writeFileSync(trusted, first.held().ca);
-  for (const host of cluster.hosts.values()) {
-    await host.endAgent();
-    const moved = readFileSync(host.configPath, "utf8").replace(cluster.coordinator.url, first.url);
-    writeFileSync(host.configPath, `ca_file = "${trusted}"\n${moved}`);
-    await host.startAgent();
-  }
-  await first.isWhole(false);
-  await first.typed("set policy automatic");
-  const backup = join(cluster.directory, "backup.json");
-  await first.typed(`coordinator backup ${backup}`);
-  const second = coordinatorIn(join(cluster.directory, "second"), otherPort, "--standby", backup);
-  await second.start();
-  const { epoch } = await first.isWhole(true);
-  const writers = connectorWriter(cluster.connectorPort, { sessions: 1, pauseMs: 50 });
-  await writers.createTable();
-  writers.start();
-  onTestFinished(() => writers.abandon());
+test(
+  "`rex rotate` gives coordinator and standby new secrets, which a stolen coordinator does not get",
+  { timeout: 280_000 },
+  async ({ ownStage }) => {
+    const cluster = await ownStage.cluster({ count: 2 });
+    await cluster.untilOnline();
+    expect((await cluster.rex(["set", "policy", "maintenance", "--yes"])).status).toBe(0);
+    await cluster.coordinator.end();
+    const [port = 0, otherPort = 0] = await fixedPorts(2);
+    const first = coordinatorIn(join(cluster.directory, "coordinator"), port);
+    const stored = JSON.parse(readFileSync(first.secrets, "utf8")) as object;
+    writeFileSync(first.secrets, JSON.stringify({ ...stored, adminToken: cluster.coordinator.adminToken }));
+    await first.start();
+    const trusted = join(cluster.directory, "ca.pem");
+    writeFileSync(trusted, first.held().ca);
+    for (const host of cluster.hosts.values()) {
+      await host.endAgent();
+      const moved = readFileSync(host.configPath, "utf8").replace(cluster.coordinator.url, first.url);
+      writeFileSync(host.configPath, `ca_file = "${trusted}"\n${moved}`);
+      await host.startAgent();
+    }
+    await first.isWhole(false);
+    await first.typed("set policy automatic");
+    const backup = join(cluster.directory, "backup.json");
+    await first.typed(`coordinator backup ${backup}`);
+    const second = coordinatorIn(join(cluster.directory, "second"), otherPort, "--standby", backup);
+    await second.start();
+    const { epoch } = await first.isWhole(true);
+    const writers = connectorWriter(cluster.connectorPort, { sessions: 1, pauseMs: 50 });
+    await writers.createTable();
+    writers.start();
+    onTestFinished(() => writers.abandon());
 
-  const old = first.held();
-  expect((await first.rex("rotate --without app1")).stderr).toContain("--standby keep");
-  expect(await first.typed("rotate")).toContain("The old secrets are refused, except for the replicas' password.");
-  const next = first.held();
-  expect([next.token === old.token, next.ca.includes(old.ca), second.held()]).toEqual([false, false, next]);
-  expect((await second.shown(old.ca))?.trustError).toEqual(expect.any(String));
-  for (const { configPath } of cluster.hosts.values()) expect(readConfig(configPath).ca).toBe(next.ca);
+    const old = first.held();
+    expect((await first.rex("rotate --without app1")).stderr).toContain("--standby keep");
+    expect(await first.typed("rotate")).toContain("The old secrets are refused, except for the replicas' password.");
+    const next = first.held();
+    expect([next.token === old.token, next.ca.includes(old.ca), second.held()]).toEqual([false, false, next]);
+    expect((await second.shown(old.ca))?.trustError).toEqual(expect.any(String));
+    for (const { configPath } of cluster.hosts.values()) expect(readConfig(configPath).ca).toBe(next.ca);
 
-  // Its command line still names the backup from before.
-  const [certificate] = (await second.shown())?.chain ?? [];
-  await second.end();
-  await second.start();
-  expect([second.held(), (await second.shown())?.chain[0]?.fingerprint256]).toEqual([
-    next,
-    certificate?.fingerprint256,
-  ]);
-  await first.isWhole(true);
+    // Its command line still names the backup from before.
+    const [certificate] = (await second.shown())?.chain ?? [];
+    await second.end();
+    await second.start();
+    expect([second.held(), (await second.shown())?.chain[0]?.fingerprint256]).toEqual([
+      next,
+      certificate?.fingerprint256,
+    ]);
+    await first.isWhole(true);
 
-  // The coordinator that every agent.toml names is stolen, and continues to run.
-  await second.typed("takeover");
-  await second.isWhole(true);
-  await second.typed("rotate --standby remove");
-  expect(first.held()).toEqual(next);
-  expect([second.held().token === next.token, second.held().ca.includes(next.ca)]).toEqual([false, false]);
-  await cluster.host("db2").endAgent();
-  await cluster.host("db2").startAgent();
-  await second.typed("rotate peer-key");
-  expect(await second.isWhole(false)).toMatchObject({ epoch });
-  await writers.more(10);
-  expect(writers.errors).toEqual([]);
-});
+    // The coordinator that every agent.toml names is stolen, and continues to run.
+    await second.typed("takeover");
+    await second.isWhole(true);
+    await second.typed("rotate --standby remove");
+    expect(first.held()).toEqual(next);
+    expect([second.held().token === next.token, second.held().ca.includes(next.ca)]).toEqual([false, false]);
+    await cluster.host("db2").endAgent();
+    await cluster.host("db2").startAgent();
+    await second.typed("rotate peer-key");
+    expect(await second.isWhole(false)).toMatchObject({ epoch });
+    await writers.more(10);
+    expect(writers.errors).toEqual([]);
+  },
+);

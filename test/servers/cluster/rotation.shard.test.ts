@@ -97,7 +97,7 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
 
 // Spec: TOKEN-7
 test.for([POSTGRES, MARIADB, MYSQL])(
-  "$title: a stolen host's secrets are refused afterwards, and a rotation outlasts a failover",
+  "$title: a stolen host's secrets are refused after a rotation, and a rotation survives a failover",
   { timeout: 280_000 },
   async (database) => {
     const stage = await Stage.open(() => {}, database);

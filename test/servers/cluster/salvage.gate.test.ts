@@ -47,7 +47,7 @@ async function stopSenders(port: number): Promise<number> {
   });
 }
 
-test("every acknowledged row is on the new primary, though it was sent to nobody", async () => {
+test("every acknowledged row reaches the new primary, including rows that no replica had received", async () => {
   const port = cluster.servers.find(({ member }) => member === FIRST_PRIMARY)?.port ?? 0;
   const { epoch } = await cluster.untilPrimary({ afterEpoch: 0 });
   await untilAcks(BEFORE, () => clients.ackCount);

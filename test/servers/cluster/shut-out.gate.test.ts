@@ -47,7 +47,7 @@ async function revokeOldest(name: string): Promise<void> {
 }
 
 // Spec: REACH-1, REACH-3
-test("a replica whose agent.toml has an address on which its server does not listen is a problem, and no target", async () => {
+test("a replica with a wrong address in agent.toml is reported, and refused as the target of a switch", async () => {
   await restartAgent("db2", "agent.toml", (text) => text.replace('host = "127.0.0.1"', 'host = "127.0.0.9"'));
   await untilProblem("db2 unreachable");
   expect(await cluster.client.readiness(DATASERVICE)).toMatchObject({ successor: "db3" });
@@ -58,7 +58,7 @@ test("a replica whose agent.toml has an address on which its server does not lis
 });
 
 // Spec: TOKEN-5, REACH-2
-test("a primary outlives the rotation of its token, and is replaced by a member that is reached when its last one is revoked", async () => {
+test("a primary survives the rotation of its token, and is replaced by a reachable member when its last token is revoked", async () => {
   const { token } = await cluster.client.createToken(DATASERVICE, { kind: "agent", host: "db1" });
   await revokeOldest("db1");
   // Too early: the agent still has the old one, and lives on promises.
@@ -79,7 +79,7 @@ test("a primary outlives the rotation of its token, and is replaced by a member 
 });
 
 // Spec: TOKEN-5
-test("a removed router leads nowhere", async () => {
+test("a removed router refuses connections", async () => {
   await restartAgent(ROUTER, "agent.toml", (text) => text.replace(/hold_timeout_ms = \d+/, "hold_timeout_ms = 1000"));
   await expect.poll(writesOn, { timeout: POLL_LIMITS.deadlineMs }).toBe("db3");
   await cluster.client.removeRouter(DATASERVICE, ROUTER);

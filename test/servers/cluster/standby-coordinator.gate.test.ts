@@ -38,7 +38,9 @@ const hearsAll = ({ coordinator, routers, datasources }: Status) =>
   datasources.every(({ manager }) => manager.state === "online");
 
 // Spec: STANDBY-1, STANDBY-2, STANDBY-3, STANDBY-4
-test("the standby takes over, fails over, and is followed by the first", async ({ ownStage }) => {
+test("the standby coordinator takes over and performs a failover, and the first coordinator becomes its standby", async ({
+  ownStage,
+}) => {
   const cluster = await ownStage.cluster();
   const { coordinator: first } = cluster;
   const { epoch, writers, file } = await writing(cluster);

@@ -38,7 +38,7 @@ async function theRest(): Promise<number[]> {
   return (await writers?.lost()) ?? [-1];
 }
 
-describe("with one acknowledgement of two replicas, nothing is lost", () => {
+describe("with synchronous replication to two replicas, no acknowledged write is lost", () => {
   test("when the primary's server is killed, and its successor's right after it", async ({ stage }) => {
     const cluster = await loaded(stage, { durability: "sync" });
     await cluster.host("db1").kill();
@@ -54,9 +54,7 @@ describe("with one acknowledgement of two replicas, nothing is lost", () => {
   });
 
   // Spec: OPEN-12
-  test("when the primary dies with a lock that its replicas keep, and that every login waits for", async ({
-    stage,
-  }) => {
+  test("when the primary dies holding a replicated lock that blocks every login", async ({ stage }) => {
     const cluster = await loaded(stage, { durability: "sync" });
     const session = openSession(cluster.connectorPort);
     onTestFinished(() => session.cut("over"));
@@ -70,7 +68,7 @@ describe("with one acknowledgement of two replicas, nothing is lost", () => {
     await cluster.untilOnline(() => ["db1"]);
   });
 
-  test("when the primary and a replica are killed together: the other waits until the read quorum is back", async ({
+  test("when the primary and a replica are killed together, and the failover waits for the read quorum", async ({
     stage,
   }) => {
     const cluster = await loaded(stage, { durability: "sync" });
@@ -81,7 +79,9 @@ describe("with one acknowledgement of two replicas, nothing is lost", () => {
   });
 });
 
-test("with both replicas acknowledging, the one that is left takes over at once", async ({ stage }) => {
+test("when the primary and a replica are killed with `sync 2`, and the remaining replica takes over at once", async ({
+  stage,
+}) => {
   const cluster = await loaded(stage, { durability: "sync", sync: { k: 2, onLoss: "degrade" } });
   await Promise.all([cluster.host("db1").kill(), cluster.host("db3").kill()]);
   await cluster.untilPrimary({ afterEpoch: 1 });
@@ -89,7 +89,7 @@ test("with both replicas acknowledging, the one that is left takes over at once"
 });
 
 // Spec: SYNC-5
-test("writes wait when nobody is left to acknowledge, and continue when somebody is back", async ({ stage }) => {
+test("when both replicas crash, and writes wait until they return", async ({ stage }) => {
   const cluster = await loaded(stage, { durability: "sync", settings: SHORTER_TIMING });
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).crash()));
   const before = writers?.acks.length ?? 0;

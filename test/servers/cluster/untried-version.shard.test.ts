@@ -24,7 +24,7 @@ import { createServers } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 
-test("a MariaDB that calls itself 11.4 passes validate with a warning, and fails over", async () => {
+test("a MariaDB that reports the untested version 11.4 passes validate with a warning, and fails over", async () => {
   const cluster = await (
     await stageForTest(MARIADB)
   ).cluster({
@@ -44,27 +44,30 @@ test("a MariaDB that calls itself 11.4 passes validate with a warning, and fails
 test.each([
   { database: MARIADB, needs: MARIADB_NEEDS, executed: "gtid_binlog_state" },
   { database: MYSQL, needs: MYSQL_NEEDS, executed: "gtid_executed" },
-])("$needs.engine tells which statements it lacks, and runs none", async ({ database, needs, executed }) => {
-  const cluster = await (await stageForTest(database)).cluster();
-  const { primary } = await cluster.untilOnline();
-  const at = { socketPath: getSocketPath(cluster.member(primary)) };
-  const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
-  onTestFinished(() => connection.discard());
-  const query = (sql: string) => connection.query(sql, 20_000);
-  const state = () => query(`SELECT @@global.${executed} AS executed`);
-  const before = await state();
-  const rows = await query("SHOW GLOBAL VARIABLES");
-  const variables = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
-  const version = variables["version"] ?? "";
+])(
+  "the statements that $needs.engine lacks are detected without executing any",
+  async ({ database, needs, executed }) => {
+    const cluster = await (await stageForTest(database)).cluster();
+    const { primary } = await cluster.untilOnline();
+    const at = { socketPath: getSocketPath(cluster.member(primary)) };
+    const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
+    onTestFinished(() => connection.discard());
+    const query = (sql: string) => connection.query(sql, 20_000);
+    const state = () => query(`SELECT @@global.${executed} AS executed`);
+    const before = await state();
+    const rows = await query("SHOW GLOBAL VARIABLES");
+    const variables = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
+    const version = variables["version"] ?? "";
 
-  expect(await evaluateServer(needs, { query, version, variables })).toMatchObject({ level: "ok" });
-  expect(await findMissingStatements(needs, query, version)).toEqual([]);
-  const more = { ...needs, statements: () => ["SHOW LEADER STATUS"] };
-  expect(await findMissingStatements(more, query, version)).toEqual(["the statement SHOW LEADER STATUS"]);
-  expect([await state(), await query("SHOW REPLICA STATUS")]).toEqual([before, []]);
-});
+    expect(await evaluateServer(needs, { query, version, variables })).toMatchObject({ level: "ok" });
+    expect(await findMissingStatements(needs, query, version)).toEqual([]);
+    const more = { ...needs, statements: () => ["SHOW LEADER STATUS"] };
+    expect(await findMissingStatements(more, query, version)).toEqual(["the statement SHOW LEADER STATUS"]);
+    expect([await state(), await query("SHOW REPLICA STATUS")]).toEqual([before, []]);
+  },
+);
 
-test("PostgreSQL's programs tell what the agent needs, and WAL that it cannot read fails", async () => {
+test("PostgreSQL's control data is read through pg_controldata, and unreadable WAL fails the check", async () => {
   const { binDirectory, directory, members } = await createServers(POSTGRES);
   onTestFinished(() => removeDirectory(directory));
   const [{ dataDirectory }] = members;

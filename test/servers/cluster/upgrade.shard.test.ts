@@ -48,7 +48,7 @@ function newDirectory({ dataDirectory }: RealMember, suffix = "new"): string {
 
 // Spec: UPGRADE-1
 test(
-  "a dataservice continues with the cluster that pg_upgrade has made of its primary's",
+  "a dataservice continues after its primary was upgraded with pg_upgrade",
   { timeout: 300_000 },
   async ({ stage }) => {
     vi.stubEnv(POSTGRES_VARIABLE, OLD);

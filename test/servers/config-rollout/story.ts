@@ -73,7 +73,7 @@ export function changeConfiguration(database: Database): void {
   });
 
   // Spec: CONFIG-2, CONFIG-3
-  test("a setting reaches every server, a bad value none, and `undo` takes the setting back", async () => {
+  test("a setting reaches every server, a bad value reaches none, and `undo` reverts the setting", async () => {
     const more = negative === null ? [] : [negative, "-1"];
     expect(await rex(["config", "set", reloaded.name, reloaded.typed, ...more])).toContain("VERSION 1 WAS SUCCESSFUL");
     expect(await valuesOf(reloaded.name)).toEqual(everywhere(reloaded.shown));
@@ -117,7 +117,7 @@ export function changeConfiguration(database: Database): void {
     expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
   });
 
-  test("a setting that needs a restart is applied with --restart, the primary's by a switch", async () => {
+  test("--restart applies a setting that needs a restart, and restarts the primary after a switch", async () => {
     const { epoch } = await cluster.untilOnline();
     const words = ["config", "set", atStart.name, atStart.typed];
     expect(await rex(words, { status: 1 })).toContain("add --restart");
@@ -127,7 +127,7 @@ export function changeConfiguration(database: Database): void {
   });
 
   // Spec: CONFIG-5
-  test("a member that was away gets the version when it returns", async () => {
+  test("a member that was down gets the new configuration version when it returns", async () => {
     const away = cluster.host("db1");
     await away.endAgent();
     await until("its silence", POLL_LIMITS, async () => {

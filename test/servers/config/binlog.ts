@@ -81,51 +81,55 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     await removeDirectory(directory);
   });
 
-  test.for([...BAD, ...bad])("the trial catches %s = %s", slow, async ([name, value, code, said]) => {
+  test.for([...BAD, ...bad])("the trial run rejects %s = %s", slow, async ([name, value, code, said]) => {
     const outcome = await tryOn(engine, documentOf({ [name]: value }));
     expect(outcome).toEqual({ ok: false, code, detail: expect.stringContaining(said) });
   });
 
-  test("values are read back, a restart is named, and a reset brings the host's own value", slow, async () => {
-    const settings = {
-      lock_wait_timeout: "88",
-      max_allowed_packet: "32M",
-      time_zone: "+01:00",
-      sql_mode: "traditional",
-      collation_server: "utf8mb4_bin",
-      character_set_server: "utf8mb4",
-      optimizer_switch: "index_merge=off",
-      long_query_time: "0.5",
-      slow_query_log: "on",
-      transaction_isolation: "read-committed",
-      init_connect: String.raw`SET @a = 'é"#\\'`,
-      innodb_ft_min_token_size: "2",
-    };
-    const names = Object.keys(settings).filter((name) => name !== "transaction_isolation");
-    const own = await shown(...names);
-    const document = documentOf(settings);
-    const expected = { ...IN_FORCE, awaitsRestart: ["innodb_ft_min_token_size"] };
-    expect(await tryOn(engine, document)).toEqual(expected);
-    expect(await applyOn(engine, document)).toEqual(expected);
-    const live = await shown(...names);
-    expect(live.slice(0, 3)).toEqual(["88", "33554432", "+01:00"]);
-    expect(live).toContain(settings.init_connect);
-    await mustSucceed(engine.restart(STEP_MS));
-    expect(await applyOn(engine, document)).toEqual(IN_FORCE);
-    expect(await shown(...names)).toEqual([...live.slice(0, -1), "2"]);
-    expect(await applyOn(engine, NO_CONFIG)).toEqual(expected);
-    expect(await shown(...names)).toEqual([...own.slice(0, -1), "2"]);
-    expect(await applyOn(engine, NO_CONFIG)).toEqual(expected);
-    const pending = async () =>
-      (await engine.observe()).health.troubles.flatMap(({ code, names: all }) =>
-        code === "restart-pending" ? all : [],
-      );
-    await expect.poll(pending, { timeout: STEP_MS }).toEqual(["innodb_ft_min_token_size"]);
-    await mustSucceed(engine.restart(STEP_MS));
-    expect(await applyOn(engine, NO_CONFIG)).toEqual(IN_FORCE);
-  });
+  test(
+    "applied values are read back, a pending restart is reported, and a reset restores the host's own value",
+    slow,
+    async () => {
+      const settings = {
+        lock_wait_timeout: "88",
+        max_allowed_packet: "32M",
+        time_zone: "+01:00",
+        sql_mode: "traditional",
+        collation_server: "utf8mb4_bin",
+        character_set_server: "utf8mb4",
+        optimizer_switch: "index_merge=off",
+        long_query_time: "0.5",
+        slow_query_log: "on",
+        transaction_isolation: "read-committed",
+        init_connect: String.raw`SET @a = 'é"#\\'`,
+        innodb_ft_min_token_size: "2",
+      };
+      const names = Object.keys(settings).filter((name) => name !== "transaction_isolation");
+      const own = await shown(...names);
+      const document = documentOf(settings);
+      const expected = { ...IN_FORCE, awaitsRestart: ["innodb_ft_min_token_size"] };
+      expect(await tryOn(engine, document)).toEqual(expected);
+      expect(await applyOn(engine, document)).toEqual(expected);
+      const live = await shown(...names);
+      expect(live.slice(0, 3)).toEqual(["88", "33554432", "+01:00"]);
+      expect(live).toContain(settings.init_connect);
+      await mustSucceed(engine.restart(STEP_MS));
+      expect(await applyOn(engine, document)).toEqual(IN_FORCE);
+      expect(await shown(...names)).toEqual([...live.slice(0, -1), "2"]);
+      expect(await applyOn(engine, NO_CONFIG)).toEqual(expected);
+      expect(await shown(...names)).toEqual([...own.slice(0, -1), "2"]);
+      expect(await applyOn(engine, NO_CONFIG)).toEqual(expected);
+      const pending = async () =>
+        (await engine.observe()).health.troubles.flatMap(({ code, names: all }) =>
+          code === "restart-pending" ? all : [],
+        );
+      await expect.poll(pending, { timeout: STEP_MS }).toEqual(["innodb_ft_min_token_size"]);
+      await mustSucceed(engine.restart(STEP_MS));
+      expect(await applyOn(engine, NO_CONFIG)).toEqual(IN_FORCE);
+    },
+  );
 
-  test("a value that had no trial is taken out again if the server refuses it", slow, async () => {
+  test("a value applied without a trial run is rolled back if the server refuses it", slow, async () => {
     const good = documentOf({ lock_wait_timeout: "90" });
     await applyOn(engine, good);
     const outcome = await applyOn(
@@ -139,7 +143,7 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     ]);
   });
 
-  test("a server that does not start with a document gets the former one", slow, async () => {
+  test("the previous configuration is restored if the server does not start with the new one", slow, async () => {
     const good = engine.config?.document;
     await mustSucceed(engine.fence(FENCE));
     const wrong = documentOf({ lock_wait_timeout: "92", collation_server: "nothing_ci" });
@@ -166,25 +170,33 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     expect(await shown("wait_timeout")).toEqual(["600"]);
   });
 
-  test("what overrides a value is named, and a removal leaves plain options", slow, async () => {
-    const document = documentOf({ lock_wait_timeout: "93", wait_timeout: "600", init_connect: "SET @key = 'secret'" });
-    const included = join(dirname(member.dataDirectory), "conf.d");
-    const readableByAll = () => readdirSync(included).filter((name) => statSync(join(included, name)).mode & 0o004);
-    await applyOn(engine, documentOf({ lock_wait_timeout: "93" }));
-    expect(readableByAll()).toEqual(hasDirectory ? ["zzz-interrex-config.cnf"] : []);
-    await applyOn(engine, document);
-    if (canPersist) await runAsAgent(member, "SET PERSIST wait_timeout = 700");
-    else appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
-    const by = expect.stringContaining(
-      canPersist ? "RESET PERSIST wait_timeout" : "a line that the server reads after",
-    );
-    expect(await applyOn(engine, document)).toEqual({ ...IN_FORCE, overridden: [{ name: "wait_timeout", by }] });
-    expect(readableByAll()).toEqual([]);
-    for (const change of leaveManagedAsPlain({ root: "" }, optionFilePath(member))) await change.apply();
-    expect(readableByAll()).toEqual([]);
-    expect(readdirSync(included)).toEqual(hasDirectory ? ["zzz-settings.cnf"] : []);
-    const text = readFileSync(hasDirectory ? join(included, "zzz-settings.cnf") : optionFilePath(member), "utf8");
-    expect(text).toContain('[mysqld]\nlock_wait_timeout = "93"\n');
-    expect(text).not.toContain("Interrex");
-  });
+  test(
+    "a setting that overrides a managed value is reported, and removing Interrex leaves the values as plain options",
+    slow,
+    async () => {
+      const document = documentOf({
+        lock_wait_timeout: "93",
+        wait_timeout: "600",
+        init_connect: "SET @key = 'secret'",
+      });
+      const included = join(dirname(member.dataDirectory), "conf.d");
+      const readableByAll = () => readdirSync(included).filter((name) => statSync(join(included, name)).mode & 0o004);
+      await applyOn(engine, documentOf({ lock_wait_timeout: "93" }));
+      expect(readableByAll()).toEqual(hasDirectory ? ["zzz-interrex-config.cnf"] : []);
+      await applyOn(engine, document);
+      if (canPersist) await runAsAgent(member, "SET PERSIST wait_timeout = 700");
+      else appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
+      const by = expect.stringContaining(
+        canPersist ? "RESET PERSIST wait_timeout" : "a line that the server reads after",
+      );
+      expect(await applyOn(engine, document)).toEqual({ ...IN_FORCE, overridden: [{ name: "wait_timeout", by }] });
+      expect(readableByAll()).toEqual([]);
+      for (const change of leaveManagedAsPlain({ root: "" }, optionFilePath(member))) await change.apply();
+      expect(readableByAll()).toEqual([]);
+      expect(readdirSync(included)).toEqual(hasDirectory ? ["zzz-settings.cnf"] : []);
+      const text = readFileSync(hasDirectory ? join(included, "zzz-settings.cnf") : optionFilePath(member), "utf8");
+      expect(text).toContain('[mysqld]\nlock_wait_timeout = "93"\n');
+      expect(text).not.toContain("Interrex");
+    },
+  );
 }

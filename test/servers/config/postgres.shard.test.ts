@@ -83,7 +83,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   const newer: typeof BAD = [["wal_sender_shutdown_timeout", "0", "harmful-value", "a switch is then undone"]];
 
   test.for(server.major >= 19 ? [...BAD, ...newer] : BAD)(
-    "the trial catches %s = %s",
+    "the trial run rejects %s = %s",
     { timeout: STEP_MS },
     async ([name, value, code, said]) => {
       const outcome = await tryOn(primary.engine, documentOf({ [name]: value }));
@@ -93,7 +93,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   test(
-    "values are read back, a restart is named, and a reset brings the host's own value",
+    "applied values are read back, a pending restart is reported, and a reset restores the host's own value",
     { timeout: STEP_MS },
     async () => {
       const settings = {
@@ -137,18 +137,22 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     expect(outcome).toMatchObject(server.major >= 19 ? { ok: true } : refusal);
   });
 
-  test("what overrides a value is named, unless it says the same", { timeout: STEP_MS }, async () => {
-    await query(primary.member, "ALTER SYSTEM SET work_mem = '6MB'");
-    await query(primary.member, "ALTER SYSTEM SET lock_timeout = '60s'");
-    const document = documentOf({ work_mem: "7MB", lock_timeout: "1min", deadlock_timeout: "2s" });
-    const altered = { name: "work_mem", by: "ALTER SYSTEM: run ALTER SYSTEM RESET work_mem there" };
-    expect(await tryOn(primary.engine, document)).toEqual({ ...IN_FORCE, overridden: [altered] });
-    await applyOn(primary.engine, document);
-    configure(primary.member, ["deadlock_timeout = 3s"]);
-    const later = { name: "deadlock_timeout", by: expect.stringMatching(/^line \d+ of .*postgresql.conf/) };
-    expect(await applyOn(primary.engine, document)).toEqual({ ...IN_FORCE, overridden: [altered, later] });
-    expect(await applyOn(primary.engine, NO_CONFIG)).toEqual(IN_FORCE);
-  });
+  test(
+    "a setting that overrides a managed value is reported, unless it has the same value",
+    { timeout: STEP_MS },
+    async () => {
+      await query(primary.member, "ALTER SYSTEM SET work_mem = '6MB'");
+      await query(primary.member, "ALTER SYSTEM SET lock_timeout = '60s'");
+      const document = documentOf({ work_mem: "7MB", lock_timeout: "1min", deadlock_timeout: "2s" });
+      const altered = { name: "work_mem", by: "ALTER SYSTEM: run ALTER SYSTEM RESET work_mem there" };
+      expect(await tryOn(primary.engine, document)).toEqual({ ...IN_FORCE, overridden: [altered] });
+      await applyOn(primary.engine, document);
+      configure(primary.member, ["deadlock_timeout = 3s"]);
+      const later = { name: "deadlock_timeout", by: expect.stringMatching(/^line \d+ of .*postgresql.conf/) };
+      expect(await applyOn(primary.engine, document)).toEqual({ ...IN_FORCE, overridden: [altered, later] });
+      expect(await applyOn(primary.engine, NO_CONFIG)).toEqual(IN_FORCE);
+    },
+  );
 
   // Spec: APPLY-1
   test("a later override is reported, and its removal brings the value back", { timeout: STEP_MS }, async () => {
@@ -164,19 +168,23 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
   });
 
-  test("a standby whose own default is serializable is read back too", { timeout: STEP_MS }, async () => {
-    const session = await connect(replica.member, {
-      options: String.raw`-c default_transaction_isolation=read\ committed`,
-    });
-    await session.query("ALTER SYSTEM SET default_transaction_isolation = 'serializable'");
-    expect(await applyOn(replica.engine, documentOf({ work_mem: "6MB" }))).toEqual(IN_FORCE);
-    await expect(query(replica.member, "SELECT 1")).rejects.toThrow("serializable");
-    await session.query("ALTER SYSTEM RESET default_transaction_isolation");
-    await session.end();
-    expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
-  });
+  test(
+    "values are also read back from a standby whose default isolation is serializable",
+    { timeout: STEP_MS },
+    async () => {
+      const session = await connect(replica.member, {
+        options: String.raw`-c default_transaction_isolation=read\ committed`,
+      });
+      await session.query("ALTER SYSTEM SET default_transaction_isolation = 'serializable'");
+      expect(await applyOn(replica.engine, documentOf({ work_mem: "6MB" }))).toEqual(IN_FORCE);
+      await expect(query(replica.member, "SELECT 1")).rejects.toThrow("serializable");
+      await session.query("ALTER SYSTEM RESET default_transaction_isolation");
+      await session.end();
+      expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
+    },
+  );
 
-  test("a value that had no trial is taken out again if the server refuses it", async () => {
+  test("a value applied without a trial run is rolled back if the server refuses it", async () => {
     const good = documentOf({ work_mem: "9MB" });
     await applyOn(replica.engine, good);
     for (const [name, value, code] of [
@@ -189,49 +197,57 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     }
   });
 
-  test("a server that does not start with a document gets the former one", { timeout: STEP_MS }, async () => {
-    const good = documentOf({ work_mem: "10MB" });
-    const bad = documentOf({ work_mem: "11MB", shared_preload_libraries: "missing" });
-    await applyOn(replica.engine, good);
-    expect(await applyOn(replica.engine, bad)).toMatchObject({ awaitsRestart: ["shared_preload_libraries"] });
-    await renew(replica);
-    await mustSucceed(replica.engine.restart(STEP_MS));
-    expect([replica.engine.config?.document, await shown(replica, "work_mem")]).toEqual([good, "10MB"]);
-    expect(await applyOn(replica.engine, bad)).toMatchObject({
-      code: "did-not-start",
-      detail: expect.stringContaining('"missing"'),
-    });
-  });
-
-  test("rules that would turn away the agent, a member or a client are refused", { timeout: STEP_MS }, async () => {
-    await untilSeen(replica.engine, "it streams", ({ receiver }) => receiver.streaming);
-    await query(primary.member, "CREATE ROLE apps; CREATE ROLE app LOGIN PASSWORD 'secret' IN ROLE apps");
-    const before = readFileSync(fileOf(primary, "pg_hba.conf"), "utf8");
-    const rule = "host all +apps samenet scram-sha-256";
-    expect(await applyOn(primary.engine, documentOf({}, ["# Interrex: end", rule]))).toEqual(IN_FORCE);
-    const app = { host: primary.member.host, user: "app" };
-    await expect(connect(primary.member, { ...app, password: "wrong" })).rejects.toThrow("password");
-    const client = await connect(primary.member, { ...app, password: "secret" });
-    for (const [line, code, said] of [
-      ["local all all scram-sha-256", "locks-out", "the agent"],
-      ["host replication all 0.0.0.0/0 reject", "locks-out", "a member (postgres for replication"],
-      ["host all app 127.0.0.0/8 reject", "locks-out", "a client (app for database postgres"],
-      ["host all app 10.0.0.0/33 md5", "invalid-rule", "10.0.0.0/33"],
-      ["hostssl all app 10.0.0.0/8 md5", "invalid-rule", "SSL"],
-    ] as const)
-      expect(await tryOn(primary.engine, documentOf({}, [line, rule]))).toEqual({
-        ok: false,
-        code,
-        detail: expect.stringContaining(said),
+  test(
+    "the previous configuration is restored if the server does not start with the new one",
+    { timeout: STEP_MS },
+    async () => {
+      const good = documentOf({ work_mem: "10MB" });
+      const bad = documentOf({ work_mem: "11MB", shared_preload_libraries: "missing" });
+      await applyOn(replica.engine, good);
+      expect(await applyOn(replica.engine, bad)).toMatchObject({ awaitsRestart: ["shared_preload_libraries"] });
+      await renew(replica);
+      await mustSucceed(replica.engine.restart(STEP_MS));
+      expect([replica.engine.config?.document, await shown(replica, "work_mem")]).toEqual([good, "10MB"]);
+      expect(await applyOn(replica.engine, bad)).toMatchObject({
+        code: "did-not-start",
+        detail: expect.stringContaining('"missing"'),
       });
-    expect(await tryOn(primary.engine, documentOf({}, ["host all app 127.0.0.1/32 md5"]))).toEqual(IN_FORCE);
-    expect(await applyOn(primary.engine, documentOf({}, ["local all all reject"]))).toMatchObject({
-      code: "locks-out",
-    });
-    await client.end();
-    expect(await applyOn(primary.engine, NO_CONFIG)).toEqual(IN_FORCE);
-    expect(readFileSync(fileOf(primary, "pg_hba.conf"), "utf8")).toBe(before);
-  });
+    },
+  );
+
+  test(
+    "pg_hba.conf rules that would reject the agent, a member or a client are refused",
+    { timeout: STEP_MS },
+    async () => {
+      await untilSeen(replica.engine, "it streams", ({ receiver }) => receiver.streaming);
+      await query(primary.member, "CREATE ROLE apps; CREATE ROLE app LOGIN PASSWORD 'secret' IN ROLE apps");
+      const before = readFileSync(fileOf(primary, "pg_hba.conf"), "utf8");
+      const rule = "host all +apps samenet scram-sha-256";
+      expect(await applyOn(primary.engine, documentOf({}, ["# Interrex: end", rule]))).toEqual(IN_FORCE);
+      const app = { host: primary.member.host, user: "app" };
+      await expect(connect(primary.member, { ...app, password: "wrong" })).rejects.toThrow("password");
+      const client = await connect(primary.member, { ...app, password: "secret" });
+      for (const [line, code, said] of [
+        ["local all all scram-sha-256", "locks-out", "the agent"],
+        ["host replication all 0.0.0.0/0 reject", "locks-out", "a member (postgres for replication"],
+        ["host all app 127.0.0.0/8 reject", "locks-out", "a client (app for database postgres"],
+        ["host all app 10.0.0.0/33 md5", "invalid-rule", "10.0.0.0/33"],
+        ["hostssl all app 10.0.0.0/8 md5", "invalid-rule", "SSL"],
+      ] as const)
+        expect(await tryOn(primary.engine, documentOf({}, [line, rule]))).toEqual({
+          ok: false,
+          code,
+          detail: expect.stringContaining(said),
+        });
+      expect(await tryOn(primary.engine, documentOf({}, ["host all app 127.0.0.1/32 md5"]))).toEqual(IN_FORCE);
+      expect(await applyOn(primary.engine, documentOf({}, ["local all all reject"]))).toMatchObject({
+        code: "locks-out",
+      });
+      await client.end();
+      expect(await applyOn(primary.engine, NO_CONFIG)).toEqual(IN_FORCE);
+      expect(readFileSync(fileOf(primary, "pg_hba.conf"), "utf8")).toBe(before);
+    },
+  );
 
   test("TLS is turned on together with a rule that needs it", { timeout: STEP_MS }, async () => {
     giveCertificate(primary.member, stage.account);
@@ -243,7 +259,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   });
 
   test(
-    "the files are put back after a copy, before a start, and beside a running server",
+    "the managed files are restored after a copy, before a start, and while the server runs",
     { timeout: STEP_MS },
     async () => {
       const rule = "host all nobody 192.0.2.0/24 md5";
@@ -269,7 +285,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     },
   );
 
-  test("a fence ends a trial, and nothing of it is left", async () => {
+  test("a fence aborts a trial run, which leaves no files behind", async () => {
     const parent = dirname(dirname(replica.member.dataDirectory));
     vi.stubEnv("TMPDIR", parent);
     onTestFinished(() => void vi.unstubAllEnvs());
@@ -284,7 +300,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
 });
 
 test.skipIf(!hasPackages)(
-  "with Debian's layout the files are beside postgresql.conf, and stay as plain lines",
+  "with Debian's layout the files are written beside postgresql.conf, and remain as plain settings after a removal",
   { timeout: STEP_MS },
   async () => {
     const server = await PackagedServer.make();

@@ -14,7 +14,7 @@ const TIMEOUT_MS = 600_000;
 
 // Spec: LOGIN-1, FOUND-5
 test.for([POSTGRES, MARIADB, MYSQL])(
-  "$title: with a sample of its settings a dataservice works, or --check names them",
+  "$title: a dataservice works with a sample of server settings, or --check reports them",
   { timeout: TIMEOUT_MS },
   async (database) => {
     const stage = await stageForTest(database);

@@ -128,7 +128,7 @@ describe("PostgreSQL", () => {
     ["a parameter", QUIET, INSERT],
     ["a literal", QUIET, INSERT],
     ["an expression", QUIET, INSERT],
-  ])("a commit that ends by %s reports no success: %s, %s", async (way, before, sql) => {
+  ])("a commit whose wait is ended by %s does not report success: %s, %s", async (way, before, sql) => {
     const victim = await connect();
     await victim.query(before);
     expect(await (before.includes("begin") ? MOVED : rig.move())).toEqual(MOVED);
@@ -141,7 +141,7 @@ describe("PostgreSQL", () => {
 
   // Spec: COMMIT-1, SIGNAL-1
   test.each(["a cancel request", "a parameter", "a literal"])(
-    "other statements end as usual by %s, also after a move",
+    "other statements are cancelled as usual by %s, also after the session has moved",
     async (way) => {
       const victim = await connect();
       await victim.query(QUIET);
@@ -156,7 +156,7 @@ describe("PostgreSQL", () => {
     },
   );
 
-  test("a success after a cancel passes if the server would have warned", async () => {
+  test("a success after a cancel reaches the client if the server would have warned of an interrupted commit", async () => {
     const victim = await connect();
     const answer = victim.query("select stubborn() + $1 as n", [1]);
     await untilWaiting("PgSleep");
@@ -167,7 +167,7 @@ describe("PostgreSQL", () => {
   });
 
   // Spec: SIGNAL-1
-  test("a prepared cancel follows its session through moves, and a text about one stays as it is", async () => {
+  test("a prepared pg_cancel_backend still reaches a moved session, and the same text in a string is not rewritten", async () => {
     const [victim, killer] = [await connect(), await connect()];
     const text = `select pg_cancel_backend(${keyOf(victim).processID})`;
     for (let moves = 0; moves < 3; moves += 1) {
@@ -186,7 +186,7 @@ describe("PostgreSQL", () => {
   });
 
   // Spec: SIGNAL-1
-  test("an old pid that a direct session has now is refused", async () => {
+  test("a moved session's old pid is refused as ambiguous if a direct session has it now", async () => {
     // Two processes of one host never have the same pid, so the move is made up.
     const [direct, moved] = [await connect(server.port), await connect(server.port)];
     const [ids, shownId] = [new SessionIds(), keyOf(direct).processID];
@@ -201,17 +201,20 @@ describe("PostgreSQL", () => {
   test.each([
     ["a failover", () => Promise.resolve(rig.failOver())],
     ["the connector's end", () => rig.close()],
-  ])("%s is told to an idle session, and claims nothing about a commit", async (_title, end) => {
-    const [idle, writer] = [await connect(), await connect()];
-    const [told, written] = [once(idle, "error"), outcome(writer.query(INSERT))];
-    await untilWaiting("SyncRep");
-    await end();
-    expect(await told).toMatchObject([{ code: "57P01", hint: expect.stringContaining("was not executed") }]);
-    expect(await written).toMatchObject({ code: "57P01", hint: UNKNOWN });
-  });
+  ])(
+    "after %s, an idle session gets an error, and a waiting commit is reported as having an unknown outcome",
+    async (_title, end) => {
+      const [idle, writer] = [await connect(), await connect()];
+      const [told, written] = [once(idle, "error"), outcome(writer.query(INSERT))];
+      await untilWaiting("SyncRep");
+      await end();
+      expect(await told).toMatchObject([{ code: "57P01", hint: expect.stringContaining("was not executed") }]);
+      expect(await written).toMatchObject({ code: "57P01", hint: UNKNOWN });
+    },
+  );
 
   // Spec: DOOR-8
-  test("so is the end of a server that says nothing", async () => {
+  test("an idle session gets an error when its backend is killed without a message", async () => {
     const idle = await connect();
     const told = once(idle, "error");
     const restarted = once(admin, "error");
@@ -293,7 +296,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   // Spec: COMMIT-1, SIGNAL-1
   test.each(["a number", "a parameter", "one of two statements"])(
-    "a statement ends as usual by %s, also after a move",
+    "a statement is cancelled as usual by %s, also after the session has moved",
     async (way) => {
       const [victim, killer] = [await connect(), await connect()];
       expect(await rig.move()).toEqual(MOVED);
@@ -308,7 +311,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   // Spec: DOOR-8
-  test("an idle session is told of a failover, and a killed one and a commit lose their connections", async () => {
+  test("in a failover an idle session gets an error, while a killed session and a waiting commit lose their connections", async () => {
     const [killed, idle, writer] = [await connect(), await connect(), await connect()];
     const told = [killed, idle].map((client) => once(client, "error"));
     await admin.query(`kill ${killed.threadId}`);
@@ -330,7 +333,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     expect(await written).toMatchObject({ code: "PROTOCOL_CONNECTION_LOST" });
   });
 
-  describe.each(ON_MARIADB)("what only %s does", () => {
+  describe.each(ON_MARIADB)("behaviour specific to %s", () => {
     test("without the connector a commit reports success after KILL QUERY", async () => {
       const victim = await connect(server.port);
       const written = outcome(victim.query(INSERT));
@@ -363,7 +366,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       await expect(victim.query("select 1")).rejects.toThrow(/closed|ECONNRESET|EPIPE/);
     });
 
-    test("a query whose function has written gets an error, and its session lives", async () => {
+    test("a killed query whose function has written gets an error, and its session stays usable", async () => {
       const [victim, killer] = [await connect(), await connect()];
       const written = outcome(victim.query("select noted()"));
       await untilState(WAITING);
@@ -372,7 +375,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       expect(await rows(victim, "select 1 as n")).toEqual([{ n: 1 }]);
     });
 
-    test("where no commit waits, a success after KILL QUERY passes", async () => {
+    test("without semi-synchronous replication, a success after KILL QUERY reaches the client", async () => {
       await admin.query(`set global ${ENABLED} = 0`);
       const [victim, killer] = [await connect(), await connect()];
       const slept = outcome(victim.query("do sleep(600)"));
@@ -382,29 +385,33 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     });
 
     // Spec: SIGNAL-1
-    test("an old id that another session has on the next server kills neither", { timeout: 180_000 }, async () => {
-      const [next, own] = await start();
-      own.destroy();
-      const target = { ...server };
-      await rig.close();
-      rig = await Rig.start({ database, server: target, passwords });
-      // The first server has counted further by now.
-      for (let count = 0; count < 10; count += 1) (await connect(server.port)).destroy();
-      const [moved, killer] = [await connect(), await connect()];
-      const moving = rig.move();
-      target.port = next.port;
-      expect(await moving).toEqual(MOVED);
-      let direct = await connect(next.port);
-      while (direct.threadId < moved.threadId) {
-        direct.destroy();
-        direct = await connect(next.port);
-      }
-      await expect(killer.query(`kill ${moved.threadId}`)).rejects.toThrow(/may mean two sessions/);
-      for (const client of [moved, direct]) await client.ping();
-      const ended = once(direct, "error");
-      await killer.query(`kill ${moved.threadId} + 0`);
-      await ended;
-      await moved.ping();
-    });
+    test(
+      "KILL with a moved session's old id is refused as ambiguous if another session has that id now",
+      { timeout: 180_000 },
+      async () => {
+        const [next, own] = await start();
+        own.destroy();
+        const target = { ...server };
+        await rig.close();
+        rig = await Rig.start({ database, server: target, passwords });
+        // The first server has counted further by now.
+        for (let count = 0; count < 10; count += 1) (await connect(server.port)).destroy();
+        const [moved, killer] = [await connect(), await connect()];
+        const moving = rig.move();
+        target.port = next.port;
+        expect(await moving).toEqual(MOVED);
+        let direct = await connect(next.port);
+        while (direct.threadId < moved.threadId) {
+          direct.destroy();
+          direct = await connect(next.port);
+        }
+        await expect(killer.query(`kill ${moved.threadId}`)).rejects.toThrow(/may mean two sessions/);
+        for (const client of [moved, direct]) await client.ping();
+        const ended = once(direct, "error");
+        await killer.query(`kill ${moved.threadId} + 0`);
+        await ended;
+        await moved.ping();
+      },
+    );
   });
 });

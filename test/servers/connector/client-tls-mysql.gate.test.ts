@@ -99,7 +99,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await rig.untilEmpty();
   }
 
-  test("server_tls holds for sessions that are not kept", async () => {
+  test("server_tls also applies to sessions that are not kept", async () => {
     const rig = await start({ server_tls: "verify-full", server_ca_file: join(stage.tempdir, "ca.pem") }, []);
     const user = await account();
     for (const more of [{ allowPublicKeyRetrieval: true }, { compress: true }])
@@ -130,23 +130,26 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test.each(["prefer", "disable"])("with server_tls %s a client with TLS is kept without a file", async (mode) => {
-    const rig = await start({ ...terminate, server_tls: mode });
-    const methods = isMysql ? ["caching_sha2_password", "mysql_native_password", "sha256_password"] : [""];
-    for (const method of methods) {
-      const user = await account(`identified ${method && `with ${method}`} by '${PASSWORD}'`);
-      // The second time the account is in the caches.
-      for (let turn = 0; turn < 2; turn += 1) {
-        await expect(connect(rig, user, { ...TLS, password: "wrong" })).rejects.toMatchObject(DENIED);
-        const client = await connect(rig, user, TLS);
-        expect(await isEncrypted(client)).toBe(mode === "prefer");
-        if (turn === 0) await admin.query("flush privileges");
-        await expectKept(rig, client);
+  test.each(["prefer", "disable"])(
+    "with server_tls %s, a TLS client's session is kept without a password file",
+    async (mode) => {
+      const rig = await start({ ...terminate, server_tls: mode });
+      const methods = isMysql ? ["caching_sha2_password", "mysql_native_password", "sha256_password"] : [""];
+      for (const method of methods) {
+        const user = await account(`identified ${method && `with ${method}`} by '${PASSWORD}'`);
+        // The second time the account is in the caches.
+        for (let turn = 0; turn < 2; turn += 1) {
+          await expect(connect(rig, user, { ...TLS, password: "wrong" })).rejects.toMatchObject(DENIED);
+          const client = await connect(rig, user, TLS);
+          expect(await isEncrypted(client)).toBe(mode === "prefer");
+          if (turn === 0) await admin.query("flush privileges");
+          await expectKept(rig, client);
+        }
       }
-    }
-  });
+    },
+  );
 
-  test("a client without TLS is kept where it can be asked, or need not be, and is let in elsewhere", async () => {
+  test("a session without TLS is kept if the connector can get its password or needs none, and still logs in otherwise", async () => {
     const [user, listed] = [await account(), await account()];
     const rig = await start(terminate, [`*:*:*:${listed}:${PASSWORD}`, `*:*:*:${await account()}:outdated`]);
     await expectKept(rig, await connect(rig, listed));
@@ -174,7 +177,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
   });
 
-  test("after a change of the password, one new login lets the older sessions move", async () => {
+  test("after a password change, one new login lets the older sessions move", async () => {
     const [rig, user] = [await start(terminate), await account()];
     const older = await connect(rig, user, TLS);
     await admin.query(`alter user ${user} identified by 'new'`);
@@ -195,7 +198,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     expect(await value(client, "select 1")).toBe(1);
   });
 
-  test("what is refused", async () => {
+  test("a client without required TLS is refused, and so is an account that needs a client certificate", async () => {
     const rig = await start({ ...terminate, client_tls: "require" });
     await expect(connect(rig, await account())).rejects.toMatchObject({ errno: 3_159 });
     const certified = await account(`identified by '${PASSWORD}' require x509`);
@@ -206,19 +209,22 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   // From 11.4 on MariaDB's verifies the certificate, unless the host is 127.0.0.1.
   const program = isMysql ? ORACLES_CLIENT : "mariadb";
-  test.skipIf(!isOnPath(program) && !existsSync(program))("the server's own client is kept as it is", async () => {
-    const rig = await start({ ...terminate, client_tls: "require" });
-    const options = file("client.cnf", `[client]\nuser = ${await account()}\npassword = ${PASSWORD}\n`, 0o600);
-    const where = ["--protocol=tcp", "--host=localhost", `--port=${rig.port}`];
-    const child = spawn(program, [`--defaults-file=${options}`, "-nNB", ...where], {
-      stdio: ["pipe", "pipe", "inherit"],
-    });
-    onTestFinished(() => void child.kill());
-    const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-    child.stdin.write("set @kept = 7; select 'ready';\n");
-    expect((await lines.next()).value).toBe("ready");
-    expect(await rig.move()).toEqual(MOVED);
-    child.stdin.end("select @kept;\n");
-    expect([(await lines.next()).value, await once(child, "close")]).toEqual(["7", [0, null]]);
-  });
+  test.skipIf(!isOnPath(program) && !existsSync(program))(
+    "sessions of the server's command-line client are kept without extra options",
+    async () => {
+      const rig = await start({ ...terminate, client_tls: "require" });
+      const options = file("client.cnf", `[client]\nuser = ${await account()}\npassword = ${PASSWORD}\n`, 0o600);
+      const where = ["--protocol=tcp", "--host=localhost", `--port=${rig.port}`];
+      const child = spawn(program, [`--defaults-file=${options}`, "-nNB", ...where], {
+        stdio: ["pipe", "pipe", "inherit"],
+      });
+      onTestFinished(() => void child.kill());
+      const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+      child.stdin.write("set @kept = 7; select 'ready';\n");
+      expect((await lines.next()).value).toBe("ready");
+      expect(await rig.move()).toEqual(MOVED);
+      child.stdin.end("select @kept;\n");
+      expect([(await lines.next()).value, await once(child, "close")]).toEqual(["7", [0, null]]);
+    },
+  );
 });

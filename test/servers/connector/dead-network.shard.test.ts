@@ -17,7 +17,7 @@ async function drop(...sockets: Socket[]): Promise<void> {
 }
 
 test.skipIf(!trial.ok)(
-  "an idle session outlasts 15 s of it, and one whose peer stays away ends",
+  "an idle session survives a 15 s network outage, but times out if its peer stays unreachable",
   { timeout: 150_000 },
   async () => {
     const server = createServer((socket) => socket.on("error", () => {}).pipe(socket)).listen(0, "127.0.0.1");

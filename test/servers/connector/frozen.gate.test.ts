@@ -9,8 +9,8 @@ import { test } from "../../support/servers/fixtures.ts";
 import { SHORTER_TIMING } from "../../support/harness/cluster.ts";
 
 // Spec: DOOR-2, DOOR-3
-describe.each(["quiet", "busy"])("of a %s connector", (load) => {
-  test("neither a write nor an acknowledgement that waited in it gets through", async ({ ownStage }) => {
+describe.each(["quiet", "busy"])("a %s connector that was frozen during a failover", (load) => {
+  test("forwards neither a buffered write nor a buffered acknowledgement when it resumes", async ({ ownStage }) => {
     // Nothing but the connector keeps its clients from the old primary.
     const cluster = await ownStage.cluster({
       create: { settings: SHORTER_TIMING },

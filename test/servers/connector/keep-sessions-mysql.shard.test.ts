@@ -93,7 +93,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: KEEP-1
-  test("sessions keep their own variables and FOUND_ROWS(), and one that would miss its warnings ends", async () => {
+  test("moved sessions keep their variables and FOUND_ROWS(), and a session that would lose its warnings is cut", async () => {
     const timeouts = [700, 700, 700, 701];
     const clients = await Promise.all(timeouts.map(() => keeping.connect()));
     for (const [n, client] of clients.entries())
@@ -111,7 +111,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: KEEP-3
-  test("what cannot move is cut and named", async () => {
+  test("sessions that cannot move are cut and reported", async () => {
     const { connect, switchOver } = keeping;
     await expect(connect({ password: "wrong", allowPublicKeyRetrieval: true })).rejects.toMatchObject({ errno: 1_045 });
     const plain = await connect();

@@ -50,7 +50,7 @@ async function startPgbouncer(directory: string, rig: Rig, settings: string[]): 
 }
 
 describe.skipIf(!existsSync(PGBOUNCER)).each(CASES)("$method from $source, TLS $tls, a line: $hasLine", (each) => {
-  test("the pool logs in and moves, and the server refuses a wrong hash", async ({ stage, server }) => {
+  test("PgBouncer logs in and its session moves, and the server refuses a wrong hash", async ({ stage, server }) => {
     const user = `app${CASES.indexOf(each)}`;
     const administer = (sql: string) =>
       withSession({ port: server.port, deadlineMs: DEADLINE_MS }, (client) => client.query<{ passwd: string }>(sql));

@@ -87,7 +87,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   // Spec: SIGNAL-1, COMMIT-1
-  test("a cancel through the new process reaches a moved session of the old one, and fakes no commit", async () => {
+  test("a cancel through the new connector process reaches a moved session of the old one, and reports no false commit", async () => {
     const isPostgres = database === POSTGRES;
     const victim = await clientAt(database, cluster.connectorPort);
     const { rows } = await victim.query(`SELECT ${isPostgres ? "pg_backend_pid()" : "CONNECTION_ID()"} AS id`);
@@ -111,7 +111,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     expect(await written).toContain("a cancel may have ended the commit's wait");
   });
 
-  test("after an update of a library, the next agent replaces it and cuts no session", async () => {
+  test("after a library update, the next agent replaces the connector process and cuts no session", async () => {
     const [installed = ""] = /\/\S*\/libm\.so\.6/.exec(readFileSync("/proc/self/maps", "utf8")) ?? [];
     const library = join(stage.tempdir, basename(installed));
     // As dpkg and rpm do it: the new file takes the name of the old one.
@@ -135,14 +135,14 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await until("the exit of the old one", () => !pids().includes(routers[0]?.pid ?? 0));
   });
 
-  test("an old process cuts its sessions at its limit", async () => {
+  test("an old connector process cuts its sessions when its time limit is reached", async () => {
     const client = await clientAt(database, cluster.connectorPort);
     await upgrade(1_000);
     await until("its exit", () => pids().length === 1);
     await expect(client.query("SELECT 1")).rejects.toThrow(/./);
   });
 
-  test("a port that is taken is a problem until it is free", async () => {
+  test("a port in use is reported as a problem until it is free", async () => {
     // Without a session to serve, the agent would refuse to start.
     const client = await clientAt(database, cluster.connectorPort);
     const squatter = createServer().listen(0, "127.0.0.1");
@@ -159,7 +159,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await until("its end", async () => pids().length === 1 && !(await isShown()));
   });
 
-  test("one that is killed or hangs is a problem, and is replaced without a failover", async () => {
+  test("a killed or hanging connector process is reported, and is replaced without a failover", async () => {
     const { epoch } = await cluster.untilOnline();
     for (const [signal, code] of [
       ["SIGKILL", "process-restarted"],
@@ -175,7 +175,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   // Spec: DOOR-2
-  test("without an agent it forwards until its proof ends, and then exits", async () => {
+  test("without an agent, the connector forwards until its proof expires, and then exits", async () => {
     const client = await clientAt(database, cluster.connectorPort);
     router().killAgent();
     await client.query("SELECT 1");

@@ -15,7 +15,10 @@ const ASK_MS = 5_000;
 const POLL_LIMITS = { deadlineMs: 10_000, everyMs: 50 };
 
 describe.skipIf(!existsSync(HAPROXY))("HAProxy (skipped where it is not installed)", () => {
-  test("names its clients to the connector, and gets them named", async ({ ownStage, onTestFinished }) => {
+  test("passes the client's address to the connector, and receives it from the connector", async ({
+    ownStage,
+    onTestFinished,
+  }) => {
     const [front = 0, pooler = 0] = await fixedPorts(2);
     const cluster = await ownStage.cluster({
       connector: { accept_proxy: "true", send_proxy: String(pooler) },

@@ -61,7 +61,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await writer.query("delete from fallback");
   });
 
-  test("it stays read-only after a reset and after a change of its user", async () => {
+  test("a reader's session stays read-only after a reset and after a change of user", async () => {
     const reader = await connect();
     await reader.query("set @kept = 1");
     await reader.reset();
@@ -73,7 +73,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   test.each(["SET SESSION TRANSACTION READ WRITE", "start transaction with consistent snapshot, read write"])(
-    "and after a driver's %s",
+    "a reader's session stays read-only after a driver's %s",
     async (statement) => {
       const reader = await connect();
       await reader.query(statement);
@@ -102,7 +102,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await expect(connect({ ssl })).rejects.toMatchObject({ code: "HANDSHAKE_NO_SSL_SUPPORT" });
   });
 
-  test("a client that asks for TLS all the same is told why it is refused", async () => {
+  test("a client that requests TLS although it is not offered is told why it is refused", async () => {
     const client = await stage.client(ports.port);
     await until("the greeting", () => payloadsOf(client.bytes).length > 0);
     client.say(buildPacket(1, Buffer.concat([Buffer.from([0x00, 0x8a, 0, 0]), Buffer.alloc(28)])));
@@ -110,7 +110,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(refusal.toString("utf8", 3)).toMatch(/^#42000no replica serves readers, .*: the client asks for TLS/);
   });
 
-  test("a session whose server refuses the setting is refused", async () => {
+  test("a session is refused if its server rejects the read-only setting", async () => {
     await pair.db1.sql(`create user thrifty@'%' with max_queries_per_hour 1`);
     const reader = await connect({ user: "thrifty", password: "", database: "" });
     await reader.query("select 1").catch(() => {});

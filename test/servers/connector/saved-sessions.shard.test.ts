@@ -47,15 +47,18 @@ const elections = (kinds: string) => async (rig: Rig) => {
   }
 };
 
-test("they outlast any number of switches", async () => {
+test("saved sessions survive several switches in a row", async () => {
   expect(await namesAfter(elections("switch switch switch"))).toEqual(NAMES);
 });
 
-test.each(["switch failover", "switch failover switch"])("they are cut by: %s", async (kinds) => {
-  expect(await namesAfter(elections(kinds))).toEqual(NAMES.map(() => "cut"));
-});
+test.each(["switch failover", "switch failover switch"])(
+  "saved sessions are cut by the sequence: %s",
+  async (kinds) => {
+    expect(await namesAfter(elections(kinds))).toEqual(NAMES.map(() => "cut"));
+  },
+);
 
-test("their time to wait begins again with the next switch", async () => {
+test("the timeout of saved sessions restarts with the next switch", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const names = await namesAfter(async (rig) => {

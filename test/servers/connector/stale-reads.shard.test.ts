@@ -153,7 +153,7 @@ test.each([POSTGRES, MARIADB])(
 );
 
 // Spec: READ-5
-test("ls names the connector that a switch waits for, and does not advise to start the old primary", async () => {
+test("`ls` names the connector that a switch waits for, and does not advise to start the old primary", async () => {
   const cluster = await startCluster(POSTGRES);
   const agent = await freezeAll("pausing the agent", () => [cluster.host(ROUTER).agentPid ?? []].flat());
   const switched = cluster.rex(["switch"]);

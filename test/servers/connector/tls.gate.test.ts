@@ -103,7 +103,7 @@ function refusalsOf({ logFile }: RealMember, user: string): number {
 }
 
 // Spec: TLS-1
-test("server_tls holds for sessions that are not kept", async ({ server }) => {
+test("server_tls also applies to sessions that are not kept", async ({ server }) => {
   const rig = await start(server, { server_tls: "verify-full" }, ["*:*:*:listed:x"]);
   for (const words of ["user=app", "user=legacy", "user=app replication=database"])
     expect(await moving(rig, `sslmode=disable ${words}`)).toBe("t ended t");
@@ -119,7 +119,7 @@ test("server_tls holds for sessions that are not kept", async ({ server }) => {
   expect(await moving(doubting, "sslmode=disable user=app")).toContain("TLS with the server failed");
 });
 
-test("with prefer, a client without TLS gets the server's rules for such connections if the others reject it", async ({
+test("with server_tls = prefer, a client without TLS is retried without TLS if pg_hba.conf rejects the encrypted login", async ({
   server,
 }) => {
   const rig = await start(server, { client_tls: "terminate" });
@@ -130,7 +130,7 @@ test("with prefer, a client without TLS gets the server's rules for such connect
 });
 
 // Spec: TLS-1
-test("a client without TLS logs in although it says that it could bind a channel, as Npgsql does", async ({
+test("a client without TLS logs in although it announces support for channel binding, as Npgsql does", async ({
   server,
 }) => {
   const login = { user: "binding", enableChannelBinding: true };
@@ -158,7 +158,9 @@ test("a client without TLS logs in although it says that it could bind a channel
 });
 
 // Spec: TLS-2, TLS-3
-test("sessions move without a file, whatever the server asks for", async ({ server }) => {
+test("sessions move without a password file, whichever authentication method the server requires", async ({
+  server,
+}) => {
   const rig = await start(server, { client_tls: "terminate" });
   const own = `sslmode=verify-full sslrootcert=${join(server.dataDirectory, "own.crt")}`;
   const newer = installed.major >= 18 ? ["sslmode=require sslnegotiation=direct max_protocol_version=3.2"] : [];
@@ -180,7 +182,7 @@ test("sessions move without a file, whatever the server asks for", async ({ serv
 });
 
 // Spec: TLS-3
-test("with a line in the file a client binds the channel, and an outdated line locks nobody out", async ({
+test("channel binding works with an entry in the password file, and an outdated entry locks no client out", async ({
   server,
 }) => {
   const rig = await start(server, { client_tls: "terminate" }, [
@@ -205,7 +207,7 @@ test("with a line in the file a client binds the channel, and an outdated line l
   await Promise.all([older, newer].map((client) => client.query("select").then(() => client.end())));
 });
 
-test("a password is prepared as the server does it", async ({ server }) => {
+test("non-ASCII passwords are normalized as the server normalizes them", async ({ server }) => {
   const rig = await start(server, { client_tls: "terminate" });
   await administer(server, "create role worldly login");
   for (const password of ["ta\u0308glich\u00A0\uFB01\u00AD", "\uFB01\u{1F600}", "\uFB01\u20B9", "\u05D0\uFB01"]) {
@@ -215,7 +217,7 @@ test("a password is prepared as the server does it", async ({ server }) => {
 });
 
 // Spec: TLS-1, TLS-2
-test("a statement is cancelled after a move, by psql's own TLS", async ({ server }) => {
+test("psql cancels a statement over TLS after its session has moved", async ({ server }) => {
   const rig = await start(server, { client_tls: "terminate" });
   const session = psql(rig, `user=app ${installed.major >= 18 ? "max_protocol_version=3.2" : ""}`);
   await session.ask("select 1");
@@ -230,7 +232,7 @@ test("a statement is cancelled after a move, by psql's own TLS", async ({ server
 });
 
 // Spec: TLS-1
-test("what was encrypted does not continue in the clear", async ({ server }) => {
+test("a session with TLS to the server is not moved to an unencrypted connection", async ({ server }) => {
   const rig = await start(server, { client_tls: "terminate" });
   const session = psql(rig, "user=app sslmode=disable");
   expect(await session.ask(IS_ENCRYPTED)).toBe("t");

@@ -29,7 +29,7 @@ describe("the primary's server is killed", () => {
   });
 
   // Spec: RECOVER-1
-  it("recovers db1 as a slave of db2, telling each step, and it is ONLINE with every row", async () => {
+  it("recovers db1 as a slave of db2, printing each step, and db1 is ONLINE with every row", async () => {
     expect(await story.play("recover-former-primary")).toBe(0);
     await story.untilPage("db2-master");
     await story.untilRow("db1", 101);
@@ -49,7 +49,7 @@ describe("a former primary and a shunned replica are out", () => {
   beforeAll(() => story.calm());
 
   // Spec: RECOVER-4
-  it("recovers both by one `recover`, and counts them", async () => {
+  it("one `recover` brings both back, and prints their count", async () => {
     await story.type("datasource db3 shun");
     await story.cluster.host("db1").kill();
     await story.untilPage("two-out");
@@ -85,7 +85,7 @@ describe("no primary is left", () => {
     expect(isIn(await story.cluster.status(), "db3", "shunned")).toBe(true);
   });
 
-  it("with `set force true`, `welcome` puts db3 OFFLINE, and then all is ONLINE by itself, db3 the master", async () => {
+  it("with `set force true`, `welcome` puts db3 OFFLINE, and then all members go ONLINE automatically with db3 as master", async () => {
     expect(await story.play("welcome-by-force")).toBe(0);
     await story.untilPage("db3-master");
     await story.sql("insert into story values (102)");

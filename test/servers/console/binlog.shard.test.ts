@@ -28,7 +28,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe("Understanding Datasource States", () => {
-    it("SHUNNED, OFFLINE and FAILED", async () => {
+    it("members go to SHUNNED, OFFLINE and FAILED as Tungsten's manual describes", async () => {
       await story.calm();
       expect(await story.play("shun")).toBe(0);
       await story.untilPage("manually-shunned");
@@ -43,7 +43,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe("Switching Primary Hosts", () => {
-    it("`switch`, and `switch to`", async () => {
+    it("`switch` and `switch to` move the primary", async () => {
       await calmAndLevel();
       expect(await story.play("switch")).toBe(0);
       await story.untilPage("db2-master");
@@ -79,7 +79,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe("Recover a failed Primary", () => {
-    it("in MAINTENANCE by `expert`, `datasource db1 fail` and `failover`", async () => {
+    it("works in MAINTENANCE with `expert`, `datasource db1 fail` and `failover`", async () => {
       await calmAndLevel();
       expect(await story.play("set-policy-maintenance")).toBe(0);
       await story.cluster.host("db1").kill();

@@ -35,7 +35,7 @@ describe("in MAINTENANCE the primary's server is killed", () => {
     await story.untilPage("manually-failed");
   });
 
-  it("tells each step of `failover`, and shows db1 SHUNNED(FAILED-OVER-TO-db2)", async () => {
+  it("prints each step of `failover`, and shows db1 SHUNNED(FAILED-OVER-TO-db2)", async () => {
     expect(await story.play("failover-by-hand")).toBe(0);
     await story.untilPage("failed-over-by-hand");
     await story.sql("insert into story values (201)");
@@ -54,7 +54,7 @@ describe("in MAINTENANCE the operator restarts the primary's server", () => {
   beforeAll(() => story.calm());
 
   // Spec: POLICY-5
-  it("opens it again in a new epoch, without any command, and the policy stays", async () => {
+  it("makes the server writable again in a new epoch without any command, and keeps the policy", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("set policy maintenance");
     const host = story.cluster.host("db1");
@@ -81,17 +81,17 @@ describe("in MANUAL the primary's server is killed", () => {
     expect((await story.cluster.status()).epoch).toBe(epoch);
   });
 
-  it("fails over by hand", async () => {
+  it("fails over on the operator's command", async () => {
     expect(await story.play("failover-in-manual")).toBe(0);
     expect((await story.cluster.status()).primary).toBe("db2");
     await story.sql("insert into story values (203)");
   });
 });
 
-describe("in MANUAL the primary's server is killed, and nobody is to succeed it", () => {
+describe("in MANUAL the primary's server is killed, and the operator wants no failover", () => {
   beforeAll(() => story.calm());
 
-  it("is started again by `datasource db1 recover`, read-only, and opened in a new epoch", async () => {
+  it("`datasource db1 recover` starts the server read-only, and makes it writable in a new epoch", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("set policy manual");
     await story.cluster.host("db1").kill();

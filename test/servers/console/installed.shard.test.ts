@@ -40,7 +40,7 @@ let restored: PackagedServer | undefined;
 
 let primaryName = "";
 
-describe.skipIf(!hasPackages)("a company's servers", () => {
+describe.skipIf(!hasPackages)("existing production servers from Debian's packages", () => {
   beforeAll(async () => {
     [connectorPort = 0] = await fixedPorts(1);
     company = await createCompany(directory, 3);
@@ -60,7 +60,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
   }, 120_000);
 
   // Spec: FOUND-10
-  test("they are adopted while pgbench writes, and no session notices", async () => {
+  test("are adopted while pgbench writes, and no session is interrupted", async () => {
     const [primary] = company.members as [PackagedServer];
     const pgbench = (...words: string[]) =>
       asPostgres(join(BIN, "pgbench"), "-p", String(primary.port), ...words, SHOP);
@@ -81,13 +81,13 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     expect(await bench).toMatch(/number of failed transactions: 0 /);
   });
 
-  test("the check names beforehand what a failover will cost: the subscriber's slot", async () => {
+  test("--check warns that a failover would lose the subscriber's slot", async () => {
     const [primary] = company.members as [PackagedServer];
     const { stdout } = await runRex(["agent", "--config", hostNamed(primary.name).configPath, "--check"]);
     expect(stdout).toMatch(/logical.*orders/i);
   });
 
-  test("a backup is made, and whoever writes loses nothing when the primary's server is killed", async () => {
+  test("after a backup, killing the primary's server loses no acknowledged write", async () => {
     const [primary] = company.members as [PackagedServer];
     await baseBackup(primary, company.backup);
     writers = connectorWriter(connectorPort, {
@@ -108,7 +108,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     expect(await writers.lost()).toEqual([]);
   });
 
-  test("a switch moves the primary back, and its slots and streams with it", async () => {
+  test("a switch back to the first primary loses no write", async () => {
     const [primary] = company.members as [PackagedServer];
     await client.command(SHOP, { command: "switch", to: primary.name });
     await untilPrimary((name) => name === primary.name);
@@ -117,7 +117,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     expect(await writers.lost()).toEqual([]);
   });
 
-  test("its host crashes, and is brought back", async () => {
+  test("the primary's host crashes and is recovered, and no write is lost", async () => {
     const [primary] = company.members as [PackagedServer];
     await hostNamed(primary.name).crash();
     await untilPrimary((name) => name !== primary.name);
@@ -129,7 +129,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     expect(await writers.lost()).toEqual([]);
   });
 
-  test("no server keeps log for one that has moved on", async () => {
+  test("no replication slot retains old WAL after the changes of primary", async () => {
     const end = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END";
     const oldLog = `SELECT slot_name, restart_lsn FROM pg_replication_slots WHERE slot_type = 'physical' AND pg_wal_lsn_diff(${end}, restart_lsn) > 2 * 16777216`;
     const slots = "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical'";

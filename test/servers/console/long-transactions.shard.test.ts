@@ -63,7 +63,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     );
   }
 
-  it("names it, spares it with --no-kill and with cancel, and waits for its commit while others write", async () => {
+  it("a switch names a long transaction, spares it with --no-kill or cancel, and waits for its commit while others write", async () => {
     const job = await beginJob(0);
     await story.type("set transaction_wait 200ms");
     const refused = await story.type("switch --no-kill");
@@ -88,7 +88,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(Number(await job.count())).toBe(ROWS);
   });
 
-  it("terminates it after the wait, before anybody is held, and says so", async () => {
+  it("a switch terminates and reports a long transaction after transaction_wait, before it holds any client", async () => {
     const job = await beginJob(1);
     await story.type("set transaction_wait 200ms");
     const { screen } = await story.type("switch");
@@ -100,7 +100,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(Number(await job.count())).toBe(0);
   });
 
-  it("spares it in the drain too, or terminates and names it there", async () => {
+  it("during the drain, --no-kill spares a long transaction, and a plain switch terminates and names it", async () => {
     const job = await beginJob(2);
     await story.type("set transaction_wait_ms 0 drain 300ms flush 2s");
     expect((await story.type("switch --no-kill")).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");

@@ -19,7 +19,7 @@ export function tellOfReplicators(storyOf: () => Story): void {
   });
 
   // Spec: REPLICATOR-2
-  it("starts it again by a script, whose flush returns when it has the row", async () => {
+  it("restarts replication from a script, whose `flush` returns once the replica has the row", async () => {
     const script = "cd ..; use alpha; replicator db3 online; cluster flush; replicator db3 status";
     const { status, stdout, stderr } = await storyOf().cluster.rex([], { stdin: script });
     expect({ status, stderr }).toEqual({ status: 0, stderr: "" });

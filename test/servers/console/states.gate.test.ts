@@ -29,7 +29,7 @@ describe("a replica is shunned by hand", () => {
   });
 
   // Spec: RECOVER-4
-  it("lets `recover` take it in again without any repair: OFFLINE, then ONLINE by itself", async () => {
+  it("`recover` brings it back without any repair: OFFLINE, then ONLINE automatically", async () => {
     expect(await story.play("recover-merely-shunned")).toBe(0);
     await story.cluster.untilOnline();
   });
@@ -53,7 +53,7 @@ describe("a replica is shunned by hand", () => {
 describe("both slaves are shunned by hand and the primary's server is killed", () => {
   beforeAll(() => story.calm());
 
-  it("leaves them SHUNNED, starts the primary's server again, and opens it in a new epoch", async () => {
+  it("leaves them SHUNNED, restarts the primary's server, and makes it writable in a new epoch", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("datasource db2 shun", "datasource db3 shun");
     await story.cluster.host("db1").kill();
@@ -63,7 +63,7 @@ describe("both slaves are shunned by hand and the primary's server is killed", (
   });
 });
 
-describe("the living primary", () => {
+describe("a healthy primary", () => {
   beforeAll(() => story.calm());
 
   // Spec: POLICY-4

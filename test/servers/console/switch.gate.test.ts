@@ -34,11 +34,11 @@ describe.each(ENGINES)("$title", (database) => {
     }
   }
 
-  describe("at rest", () => {
+  describe("without load", () => {
     beforeAll(() => story.calm());
 
     // Spec: SWITCH-7
-    it("switches to the most caught-up slave, telling each step, and the prior master is ONLINE as a slave", async () => {
+    it("switches to the most caught-up slave, printing each step, and the prior master is ONLINE as a slave", async () => {
       expect(await switchToTheMostCaughtUp()).toBe(0);
       await story.untilPage("db2-master");
     });
@@ -49,7 +49,7 @@ describe.each(ENGINES)("$title", (database) => {
       expect(await story.play("switch-back")).toBe(0);
     });
 
-    it("says why a target is refused: no member, the master already, SHUNNED", async () => {
+    it("says why a target is refused: not a member, already the master, or SHUNNED", async () => {
       expect(await story.play("switch-to-a-stranger")).toBe(1);
       expect(await story.play("switch-to-the-primary")).toBe(1);
       await story.type("datasource db3 shun");
@@ -76,7 +76,7 @@ describe.each(ENGINES)("$title", (database) => {
     });
 
     // Spec: SWITCH-2
-    it("switches without an error on any connection opened meanwhile, and cuts the kept one once", async () => {
+    it("switches without an error on connections opened meanwhile, and cuts the long-lived connection once", async () => {
       const sinceMs = performance.now();
       const { screen, status } = await story.type("switch to db2");
       expect(screen).toMatch(/^SWITCH TO 'db2@alpha' WAS SUCCESSFUL$/m);
@@ -131,7 +131,7 @@ describe.each(ENGINES)("$title", (database) => {
     beforeAll(() => story.calm());
 
     // Spec: TOKEN-1
-    it("lets a viewer look and refuses its `switch`, with the token to use", async () => {
+    it("lets a viewer read the status but refuses its `switch`, and names the token needed", async () => {
       const token = await story.cluster.createToken("viewer", "wallboard");
       expect((await story.console(token).type(["ls"])).status).toBe(0);
       expect(await story.play("viewer-refused", token)).toBe(1);

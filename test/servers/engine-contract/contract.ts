@@ -134,7 +134,7 @@ export function describeContract(name: string, lab: Lab): void {
     }
 
     // Spec: OPEN-4
-    test("starts servers read-only, everybody at the same position", async () => {
+    test("starts all servers read-only, at the same position", async () => {
       for (const { engine } of nodes) expect(await engine.start(STEP_MS)).toEqual({ ok: true });
       for (const { engine } of nodes) expect((await engine.observe()).report).toEqual(READ_ONLY);
       const [first, ...others] = await Promise.all(nodes.map(positionOf));
@@ -143,7 +143,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: OPEN-9
-    test("opens one under the number that it is given, and the others follow it there", async () => {
+    test("promotes a server on the given timeline, and the others follow it", async () => {
       const before = await positionOf(node(0));
       timeline = 4;
       await promote(node(0));
@@ -164,7 +164,7 @@ export function describeContract(name: string, lab: Lab): void {
       }
     });
 
-    test("refuses to open or repoint a primary", async () => {
+    test("refuses to promote or repoint a primary", async () => {
       const { engine } = node(0);
       expect(await engine.promote(9, STEP_MS)).toMatchObject({ ok: false, code: "not-in-recovery" });
       expect(await engine.follow(node(1).engine.endpoint, STEP_MS)).toMatchObject({ code: "not-in-recovery" });
@@ -202,7 +202,7 @@ export function describeContract(name: string, lab: Lab): void {
       await follow(frozen, node(0));
     });
 
-    test("has a replica continue by itself after a restart", async () => {
+    test("lets a replica resume replication by itself after a restart", async () => {
       expect(await node(2).engine.fence(FENCE)).toEqual({ ok: true });
       await write(node(0), 5);
       expect(await node(2).engine.start(STEP_MS)).toEqual({ ok: true });
@@ -211,7 +211,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: OPEN-7
-    test("ends a copy when it is fenced, and keeps the data that it had", async () => {
+    test("aborts a copy when the server is fenced, and keeps the old data", async () => {
       const { engine, member } = node(2);
       const link = await stallingLinkTo(node(0).engine.endpoint);
       onTestFinished(link.close);
@@ -271,47 +271,53 @@ export function describeContract(name: string, lab: Lab): void {
       { how: "was stopped in good order", isKilled: false, isHeldUp: false, delayS: 0 },
       { how: "was killed while a reader held the replica up", isKilled: true, isHeldUp: true, delayS: 0 },
       { how: "was killed while a reader held a delayed replica up", isKilled: true, isHeldUp: true, delayS: 1 },
-    ])("gives a replica the end of the log of a primary that $how, which can follow it then", async (ending) => {
-      const [primary, replica] = [node(0), node(2)];
-      if (ending.delayS > 0) await lab.setDelay(replica.member, ending.delayS);
-      if (ending.isHeldUp) await holdUpByReader(replica, primary);
-      // Until the statement is due. The servers count in whole seconds.
-      await pause(2_000 * ending.delayS);
-      await write(primary, 3);
-      await untilReceived(replica, primary);
-      await freeze(replica);
-      await write(primary, 20);
-      if (ending.isKilled) kill(primary);
-      else await stop(primary);
-      await takeTail(replica, primary);
-      await succeedAndReturn(replica, primary);
-      expect(await lab.delayOf(replica.member)).toBe(ending.delayS);
-      if (ending.delayS > 0) await lab.setDelay(replica.member, 0);
-      await untilCaughtUp(replica, primary);
-    });
+    ])(
+      "gives a replica the rest of the log of a primary that $how, and the old primary can then follow that replica",
+      async (ending) => {
+        const [primary, replica] = [node(0), node(2)];
+        if (ending.delayS > 0) await lab.setDelay(replica.member, ending.delayS);
+        if (ending.isHeldUp) await holdUpByReader(replica, primary);
+        // Until the statement is due. The servers count in whole seconds.
+        await pause(2_000 * ending.delayS);
+        await write(primary, 3);
+        await untilReceived(replica, primary);
+        await freeze(replica);
+        await write(primary, 20);
+        if (ending.isKilled) kill(primary);
+        else await stop(primary);
+        await takeTail(replica, primary);
+        await succeedAndReturn(replica, primary);
+        expect(await lab.delayOf(replica.member)).toBe(ending.delayS);
+        if (ending.delayS > 0) await lab.setDelay(replica.member, 0);
+        await untilCaughtUp(replica, primary);
+      },
+    );
 
     // Spec: CHOOSE-8, CHOOSE-10
     test.each([
       { what: "what it has received", hasTail: false },
       { what: "the end of its primary's log", hasTail: true },
-    ])("promotes a delayed replica at once with $what, and has it follow with its delay again", async ({ hasTail }) => {
-      const [primary, replica] = [node(0), node(2)];
-      await lab.setDelay(replica.member, DELAY_S);
-      await write(primary, 3);
-      await untilReceived(replica, primary);
-      if (hasTail) {
-        await freeze(replica);
-        await write(primary, 20);
-      }
-      await stop(primary);
-      if (hasTail) await takeTail(replica, primary);
-      await succeedAndReturn(replica, primary);
-      expect(await lab.delayOf(replica.member)).toBe(DELAY_S);
-      await lab.setDelay(replica.member, 0);
-      await untilCaughtUp(replica, primary);
-    });
+    ])(
+      "promotes a delayed replica at once with $what, and restores its delay when it follows again",
+      async ({ hasTail }) => {
+        const [primary, replica] = [node(0), node(2)];
+        await lab.setDelay(replica.member, DELAY_S);
+        await write(primary, 3);
+        await untilReceived(replica, primary);
+        if (hasTail) {
+          await freeze(replica);
+          await write(primary, 20);
+        }
+        await stop(primary);
+        if (hasTail) await takeTail(replica, primary);
+        await succeedAndReturn(replica, primary);
+        expect(await lab.delayOf(replica.member)).toBe(DELAY_S);
+        await lab.setDelay(replica.member, 0);
+        await untilCaughtUp(replica, primary);
+      },
+    );
 
-    test("says why a delayed replica does not follow at once, and keeps its delay", async () => {
+    test("reports why a delayed replica does not follow at once, and keeps its delay", async () => {
       const [primary, replica] = [node(0), node(2)];
       await lab.setDelay(replica.member, DELAY_S);
       await write(primary);
@@ -328,7 +334,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: FREEZE-1
-    test("tells at once that a server was killed, and promotes with all that was received", async () => {
+    test("detects a killed server at once, and promotes a replica with all that it has received", async () => {
       await lab.holdReplay(node(1).member);
       await write(node(0), 20);
       await untilReceived(node(1), node(0));
@@ -349,7 +355,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: CHOOSE-4
-    test("tells two promotions from one position apart", async () => {
+    test("reports two servers promoted from the same position as diverged", async () => {
       await freeze(node(2));
       const fork = await positionOf(node(2));
       const reigning = await positionOf(node(1));
@@ -361,7 +367,7 @@ export function describeContract(name: string, lab: Lab): void {
       expect(coversPosition(other, fork)).toBe(true);
     });
 
-    test("lets the former primary follow if it holds nothing of its own", async () => {
+    test("lets the former primary follow if it has not diverged", async () => {
       expect(await node(0).engine.start(STEP_MS)).toEqual({ ok: true });
       expect((await node(0).engine.observe()).report).toEqual(READ_ONLY);
       await follow(node(0), node(1));
@@ -397,7 +403,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: SWITCH-4
-    test("says of a server that was stopped in order where its log ends, which the successor has", async () => {
+    test("reports where the log of a cleanly stopped server ends, and the successor has all of it", async () => {
       await untilCaughtUp(node(0), node(1));
       expect(await node(1).engine.prepareStop(STEP_MS)).toEqual({ ok: true });
       expect(await node(1).engine.fence({ fastMs: 15_000, killMs: 18_000, deadlineMs: 20_000 })).toEqual({ ok: true });
@@ -435,7 +441,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: POLICY-5
-    test("vouches for a server that was started read-only, and for none that accepts writes", async () => {
+    test("confirms that a server started read-only cannot write, and refuses to confirm that of a writable one", async () => {
       expect(await node(0).engine.awaitOldProcesses(STEP_MS)).toEqual({ ok: true });
       await promote(node(0));
       expect(await node(0).engine.awaitOldProcesses(STEP_MS)).toMatchObject({ ok: false, code: "writable" });
@@ -443,7 +449,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: OPEN-4, OPEN-6
-    test("adopts a primary without its sessions noticing; started by hand it is read-only", async () => {
+    test("adopts a primary without interrupting its sessions, and a later start by hand is read-only", async () => {
       const { engine, member } = node(0);
       const session = await lab.connect(member);
       expect(await engine.adopt(STEP_MS)).toEqual({ ok: true });
@@ -460,7 +466,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     const administrators = [lab.writeAsAdministrator].filter((one) => one !== null);
-    test.each(administrators)("takes a write on a replica for a divergence", async (writeAsAdministrator) => {
+    test.each(administrators)("treats a write on a replica as a divergence", async (writeAsAdministrator) => {
       await promote(node(0));
       await follow(node(1), node(0));
       await writeAsAdministrator(node(1).member, 2_000_000);
@@ -471,7 +477,7 @@ export function describeContract(name: string, lab: Lab): void {
 
     const copying = [lab.copiesByItself].filter(Boolean);
     // Spec: RECOVER-1
-    test.each(copying)("rebuilds a diverged member from the primary while that serves", async () => {
+    test.each(copying)("rebuilds a diverged member from the primary, which keeps serving", async () => {
       const writing = write(node(0), 50);
       const fork = await positionOf(node(0));
       const outcome = await node(1).engine.rebuild(node(0).engine.endpoint, fork, STEP_MS);
@@ -485,7 +491,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: CHOOSE-10
-    test.each(copying)("knows how far the log of a rebuilt member reaches when that is dead", async () => {
+    test.each(copying)("reads the log position of a rebuilt member after its server was killed", async () => {
       const rebuilt = node(1);
       const alive = await positionOf(rebuilt);
       kill(rebuilt);

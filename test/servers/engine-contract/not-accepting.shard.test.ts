@@ -65,7 +65,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
     await probe(isWanted);
   }
 
-  test("says for how long new connections get no answer, and no more once they do", async () => {
+  test("reports how long new connections have gone unanswered, until they are answered again", async () => {
     const { dataDirectory } = member;
     const pid = database === POSTGRES ? findRunningPostmaster(dataDirectory)?.pid : serverProcesses(dataDirectory)[0];
     const tracer = spawn("perl", ["-e", TRACER, String(pid)], { stdio: ["pipe", "pipe", "inherit"] });
@@ -78,12 +78,12 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
     await afterNextConnection((waitMs) => waitMs === undefined);
   });
 
-  test("leaves nothing in the server's error log", async () => {
+  test("probing writes nothing to the server's error log", async () => {
     await afterNextConnection((waitMs) => waitMs === undefined);
     expect(readFileSync(member.logFile, "utf8")).not.toMatch(/unauthenticated|startup packet|SSL negotiation/);
   });
 
-  test("takes the refusal of a full server for an answer", async () => {
+  test("a refusal for too many connections counts as an answer", async () => {
     const sessions: SqlSession[] = [];
     try {
       await expect(async () => {

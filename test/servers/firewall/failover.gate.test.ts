@@ -39,7 +39,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     );
   }
 
-  test("a server whose agent and guardian are killed is heard by nobody once its lease is over", async ({
+  test("a server whose agent and guardian are killed cannot answer clients once its lease expires", async ({
     ownStage,
   }) => {
     const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING }, leaseFirewall: "require" });
@@ -59,7 +59,9 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
   });
 
   // Spec: COMMAND-2
-  test("a primary whose agent ends as soon as MAINTENANCE is set continues beyond its lease", async ({ ownStage }) => {
+  test("a primary keeps serving beyond its lease if its agent exits right after MAINTENANCE is set", async ({
+    ownStage,
+  }) => {
     const cluster = await ownStage.cluster({ create: { settings: SHORTER_TIMING }, leaseFirewall: "require" });
     const primary = cluster.host((await cluster.untilOnline()).primary ?? "");
     expect(await cluster.rex(["set", "policy", "maintenance"])).toMatchObject({
@@ -76,7 +78,7 @@ describe.skipIf(!trial.ok)(`with lease firewalls${whyNot}`, () => {
     await session.client.query("create table beyond_the_lease(n int)").finally(() => session.cut("done"));
   });
 
-  test("a switch takes the firewall along", async ({ ownStage }) => {
+  test("a switch moves the firewall to the new primary", async ({ ownStage }) => {
     const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { primary } = await cluster.untilOnline();
     await untilFirewallsOf(cluster, [primary ?? ""]);

@@ -32,7 +32,7 @@ const UNUSED_PORT = 1;
 const LOG = pino({ level: "silent" });
 
 // Spec: KERNEL-5
-describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
+describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, () => {
   let directory: string;
   let server: ChildProcess | null;
   let port: number;
@@ -95,14 +95,14 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     return { ok, detail };
   }
 
-  test("counts on one that nobody walks around, and makes none by looking", async () => {
+  test("relies on the firewall if clients cannot bypass it, and the check creates no rules", async () => {
     expect(await begun("auto")).toEqual({ isEnabled: true, isRequired: false });
     expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
     expect(await checked("require")).toMatchObject({ ok: true });
     expect(await listFirewalls()).not.toContain(`interrex_alpha_db1_${UNUSED_PORT}`);
   });
 
-  test("counts on none that is switched off; one that an earlier agent has left can be removed all the same", async () => {
+  test("does not rely on a disabled firewall, but can still remove one that an earlier agent has left", async () => {
     expect(await begun("off")).toEqual({ isEnabled: false, isRequired: false });
     expect(await checked("off")).toMatchObject({ ok: true });
   });
@@ -115,7 +115,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
       "mode 700",
     ],
     ["whose socket's directory is not there", () => rmSync(join(directory, "run"), { recursive: true }), "ENOENT"],
-  ])("does not count on the firewall of a server %s", async (_, spoil, why) => {
+  ])("does not rely on the firewall of a server %s", async (_, spoil, why) => {
     spoil();
     expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     expect(await checked("auto")).toEqual({ ok: true, detail: expect.stringContaining(why) as string });
@@ -123,7 +123,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     expect(await checked("require")).toMatchObject({ ok: false });
   });
 
-  test("counts on none where the server listens in a directory of others as well, which a required one leaves out", async () => {
+  test("does not rely on the firewall if the server also has a socket in a shared directory, unless `require` drops that socket", async () => {
     writeFileSync(join(directory, "data/postgresql.conf"), `unix_socket_directories = '${tmpdir()}'\n`);
     expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     const why = expect.stringContaining(`${tmpdir()} can be entered by others`) as string;
@@ -146,13 +146,13 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     expect(readlinkSync(`/proc/${pid}/ns/net`) === readlinkSync("/proc/self/ns/net")).toBe(!isElsewhere);
   }
 
-  test("does not count on the firewall of a server in another network namespace, where its rules would be none", async () => {
+  test("does not rely on the firewall if the server is in another network namespace", async () => {
     await running(true);
     expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     expect(await begun("require")).toContain("another network namespace");
   });
 
-  test("does not count on one that would close the port of another program too, unless one is required", async () => {
+  test("does not rely on a firewall that would also close another program's port, unless it is required", async () => {
     const other = createServer().listen(0, "127.0.0.1");
     await once(other, "listening");
     ({ port } = other.address() as AddressInfo);
@@ -166,7 +166,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     expect(await checked("auto")).toEqual({ ok: true, detail: why });
   });
 
-  test("counts on that of one that runs in its own", async () => {
+  test("relies on the firewall if the server runs in the agent's network namespace", async () => {
     await running(false);
     expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
   });

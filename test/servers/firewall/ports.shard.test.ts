@@ -107,7 +107,7 @@ describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
     expect(await write(await sessionAt(others[0]))).toBe("acknowledged");
   });
 
-  test("MySQL's admin_port and X protocol are closed, and a socket of that which others reach is named", async () => {
+  test("MySQL's admin_port and X protocol port are closed, and an X socket that others can reach is reported", async () => {
     const { member, account, directory, others, launch, find, check } = await prepare(MYSQL);
     const [admin, x = 0] = others;
     const sockets = join(directory, "x");

@@ -53,7 +53,7 @@ function heardBy(client: Socket): Promise<unknown> {
 }
 
 // Spec: KERNEL-1
-describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
+describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () => {
   let server: Server;
   let port: number;
   let table: string;
@@ -122,7 +122,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   }
 
   // Spec: KERNEL-2
-  test("lets everything pass while the lease runs, and nothing of the server out after it", async () => {
+  test("pass all packets during the lease, and none from the server after it", async () => {
     const line = await converse();
     const lease = leaseOf(LEASE_MS);
     expect(await firewall.set({ kind: "lease", lease })).toMatchObject({ ok: true });
@@ -144,7 +144,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await pause(Math.max(0, wakesMs + 5 - Date.now()));
   }
 
-  test("holds packets back in the lease's last second, and an extension resumes the session", async () => {
+  test("hold packets back in the lease's last second, and an extension resumes the session", async () => {
     const { client, host } = await converse();
     const spare = new SpareNft();
     spare.prepare();
@@ -164,7 +164,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     ["answers at length", "127.0.0.1", (host: Socket) => host.write(Buffer.alloc(1 << 20))],
     ["ends", "127.0.0.1", (host: Socket) => host.destroy()],
     ...(HAS_IPV6 ? [["answers", "::1", (host: Socket) => host.write("acknowledged")] as const] : []),
-  ])("that is closed resets a waiting client whose server %s, at %s", async (_, address, act) => {
+  ])("once closed, reset a waiting client whose server %s, at %s", async (_, address, act) => {
     await once(server.close().listen(port, address), "listening");
     const { client, host } = await converse(address);
     await isPassing({ client, host });
@@ -174,7 +174,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   // Spec: KERNEL-2
-  test("that may rewrite no packet resets a client when that sends", async () => {
+  test("reset a client when it next sends, if packets cannot be rewritten", async () => {
     const line = await converse();
     await wake(SECOND_MS, false);
     await isKeptIn(line);
@@ -183,7 +183,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   // Spec: KERNEL-2
-  test("does not let out in the next reign what it has held back after a sleep", async () => {
+  test("do not release packets in the next epoch that were held back after the host was suspended", async () => {
     let sleptMs = 0;
     firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
     const { client, host } = await converse();
@@ -198,7 +198,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
   });
 
-  test("is asked by an nft that has waited, or by a new one if that was killed", async () => {
+  test("are applied by a pre-started nft process, or by a new one if that was killed", async () => {
     const waiting = () => childrenCalled("nft -f");
     const spare = new SpareNft();
     const how = { deadlineMs: DEADLINE_MS, spare };
@@ -218,7 +218,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(await nft("list tables inet\n", how)).toMatchObject({ ok: true, value: expect.stringContaining(table) });
   });
 
-  describe("that is extended by an nft that stays", () => {
+  describe("extended through a long-running nft process", () => {
     let session: NftSession;
     const passageOf = (forMs: number) => ({ kind: "timed", forMs, untilWallMs: Date.now() + forMs }) as const;
     const extend = (forMs: number) => session.run(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
@@ -244,7 +244,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     });
     afterEach(() => session.end());
 
-    test("has each new end, and no more rules than before", async () => {
+    test("get each new expiry time, and do not grow in number", async () => {
       const pid = await untilItStays();
       expect(await extend(30_000)).toEqual({ ok: true });
       const rules = await listed();
@@ -253,7 +253,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(childrenCalled("nft -i")).toEqual([pid]);
     });
 
-    test("is not opened again after its end, and keeps all its rules when the kernel refuses that", async () => {
+    test("are not reopened after expiry, and stay unchanged when the kernel refuses the extension", async () => {
       await untilItStays();
       expect(await extend(1)).toEqual({ ok: true });
       const closed = await until("the end", POLL_LIMITS, async () => {
@@ -264,7 +264,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(await listed()).toBe(closed);
     });
 
-    test("is extended by others when that nft was killed", async () => {
+    test("are extended by another nft process if that one was killed", async () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGKILL");
       await untilGone(pid);
@@ -272,7 +272,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(await listed()).toContain("timeout 30s");
     });
 
-    test("does not wait for one that hangs, which can then do nothing late", async () => {
+    test("are not changed late by a hanging nft process, which is killed", async () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGSTOP");
       const script = refreshScript({ table, port }, passageOf(90_000));
@@ -281,7 +281,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       expect(await listed()).toContain("timeout 1m ");
     });
 
-    test("gets a new one before the history of the old one is large", async () => {
+    test("get a new nft process before the old one's history grows large", async () => {
       const pid = await untilItStays();
       for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
       await untilItStays();
@@ -289,7 +289,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     });
   });
 
-  test("lets no data of a client in after it either", async () => {
+  test("also block a client's data after the lease expires", async () => {
     const { client, host } = await converse();
     const lease = leaseOf(LEASE_MS);
     await firewall.set({ kind: "lease", lease });
@@ -301,7 +301,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(heard).toEqual([]);
   });
 
-  test("stays open as long as the lease is renewed, and after its end is opened by a new lease alone", async () => {
+  test("stay open while the lease is renewed, and after expiry are reopened only by a new lease", async () => {
     const line = await converse();
     const first = leaseOf(LEASE_MS);
     await firewall.set({ kind: "lease", lease: first });
@@ -316,7 +316,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
   });
 
-  test("is counted by the kernel for what is left of the lease: a wall clock that is set back prolongs nothing", async () => {
+  test("get a kernel timeout for the rest of the lease, so that setting the wall clock back extends nothing", async () => {
     const { monoMs, bootMs, wallMs } = readClocks();
     const [ttlMs, usedMs] = [30_000, 20_000];
     const base = { monoMs: monoMs - usedMs, bootMs: bootMs - usedMs, wallMs: wallMs - usedMs };
@@ -329,7 +329,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   // Spec: KERNEL-2
-  test("shuts at the end of the lease, also when the wall clock was set back since", async () => {
+  test("close when the lease expires, even if the wall clock was set back", async () => {
     const readAhead = () => ({ ...readClocks(), wallMs: readClocks().wallMs + 60 * SECOND_MS });
     firewall = new LeaseFirewall({ table, port }, readAhead);
     const line = await converse();
@@ -341,7 +341,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isKeptIn(line);
   });
 
-  test("that is asked for again before it has gone stays", async () => {
+  test("stay in place if a new lease arrives while they are being removed", async () => {
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
     const removal = firewall.set({ kind: "none" });
     // It has begun, and waits a moment before it does it.
@@ -353,7 +353,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   });
 
   // Spec: KERNEL-2
-  test("that is shut goes when a dead server has nothing left to say, not before", async () => {
+  test("are removed only when a dead server's sockets have no unsent data left", async () => {
     const child = spawn(process.execPath, ["-e", TALKATIVE], { stdio: ["ignore", "pipe", "inherit"] });
     let itsTable: string | null = null;
     try {
@@ -384,7 +384,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     }
   });
 
-  test("is not opened by a transaction that was prepared under a lease and is carried out after it", async () => {
+  test("are not opened by an nft transaction that was prepared during a lease and runs after it", async () => {
     const line = await converse();
     const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
@@ -394,7 +394,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isKeptIn(line);
   });
 
-  test("that has run out is refreshed by nobody who does not know it", async () => {
+  test("cannot be extended by a plain refresh once they have expired", async () => {
     const passage = { kind: "timed", forMs: 1, untilWallMs: Date.now() + 60_000 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
     expect(await nft(installScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({
@@ -404,7 +404,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(await nft(renewed, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: false, code: "nft-refused" });
   });
 
-  test("is not made by an agent's late transaction once another agent has begun", async () => {
+  test("are not created by an old agent's late transaction once a new agent has started", async () => {
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
     // The later agent wants none.
     expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });
@@ -414,7 +414,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
   });
 
-  test("is made also after somebody has flushed all that the kernel held of it", async () => {
+  test("are created even after somebody has flushed their table", async () => {
     await firewall.set({ kind: "none" });
     await removeFirewall(table);
     const lease = leaseOf(LEASE_MS);
@@ -422,7 +422,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     expect(await listFirewalls()).toContain(table);
   });
 
-  test("replaces a table that somebody has restored meanwhile", async () => {
+  test("replace a table that somebody has restored meanwhile", async () => {
     await firewall.set({ kind: "none" });
     const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
     const script = claimScript({ table, port }, "agent_1") + installScript({ table, port }, "agent_1", over);
@@ -431,7 +431,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isPassing(await converse());
   });
 
-  test("that somebody has removed is made again with the next renewal", async () => {
+  test("are recreated at the next renewal if somebody has removed them", async () => {
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
     await nft(`delete table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
     const lease = leaseOf(LEASE_MS);
@@ -442,7 +442,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     await isKeptIn(line);
   });
 
-  test("has no end in MAINTENANCE, and has one again after it", async () => {
+  test("do not expire in MAINTENANCE, and expire again after it", async () => {
     const line = await converse();
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });
     expect(await firewall.set({ kind: "endless" })).toMatchObject({ ok: true });

@@ -66,17 +66,17 @@ export function attackGuarantees(database: Database): void {
     });
 
     // Spec: ALONE-4
-    test("G7: a coordinator that is away for three leases is not missed", killCoordinator);
+    test("G7: writes continue while the coordinator is down for three lease periods", killCoordinator);
     // Spec: KERNEL-1, SYNC-1
-    test("G1, G2, L1: a frozen primary is replaced, and acknowledges nothing when it continues", freezePrimary);
+    test("G1, G2, L1: a frozen primary is replaced, and acknowledges nothing when it resumes", freezePrimary);
     // Spec: ID-9
     test(
-      "G3: a coordinator with the storage of an earlier epoch neither opens its primary nor reuses an epoch",
+      "G3: a coordinator restored to an earlier epoch neither makes the old primary writable nor reuses an epoch",
       rewindCoordinator,
     );
     // Spec: RECOVER-1
     test(
-      "G5, G6: a primary that crashed with a commit of its own starts read-only, is named, and is saved before it follows",
+      "G5, G6: a primary that crashed with an unreplicated commit starts read-only, is reported, and is saved before it follows",
       divergePrimary,
     );
     // Spec: STATE-1

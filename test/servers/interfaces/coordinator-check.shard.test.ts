@@ -78,35 +78,39 @@ async function proxy(meddle: Meddle): Promise<string> {
 
 const isPoll = ({ url }: IncomingMessage) => url?.endsWith("/poll") === true;
 
-test("a good run plays both failovers, sweeps an old leftover, and leaves nothing", { timeout: LONG_MS }, async () => {
-  const leftover = buildCheckDataserviceName(Date.now() - 2 * 3_600_000, "00ff");
-  await client.create({ name: leftover, ...ONE_MEMBER });
-  const before = await client.events("alpha", 0);
-  const { status, report, lines } = await check("--like alpha --location weur");
-  expect(report.lines.filter(({ verdict }) => verdict === "failed")).toEqual([]);
-  expect(status).toBe(0);
-  expect(lines["succession"]?.detail).toMatch(
-    /^db1 in epoch 1, (db[23]) in epoch 2, (?!\1)db[23] in epoch 3; never two leases at once$/,
-  );
-  expect(Object.fromEntries(report.lines.map(({ code, latency }) => [code, latency?.limitMs]))).toEqual({
-    "first-poll": 3_600,
-    poll: 1_800,
-    renewal: 1_800,
-    "lease-age": 5_000,
-    silence: 4_000,
-    "server-killed": 30_000,
-    "host-lost": 36_500,
-    "event-stream": 3_600,
-  });
-  expect(report.leftovers).toEqual([{ name: leftover, isDeleted: true }]);
-  expect(await ofChecks()).toEqual([]);
-  expect(await client.events("alpha", 0)).toEqual(before);
-  expect(await ask("/v1/dataservices")).not.toContain("rex-check");
-  const levels = readFileSync(join(scratch, "coordinator.log"), "utf8").match(/\w+(?= rex-check-)/g);
-  expect(new Set(levels)).toEqual(new Set(["INFO"]));
-});
+test(
+  "a successful check simulates both failovers, deletes an old check's dataservice, and leaves nothing behind",
+  { timeout: LONG_MS },
+  async () => {
+    const leftover = buildCheckDataserviceName(Date.now() - 2 * 3_600_000, "00ff");
+    await client.create({ name: leftover, ...ONE_MEMBER });
+    const before = await client.events("alpha", 0);
+    const { status, report, lines } = await check("--like alpha --location weur");
+    expect(report.lines.filter(({ verdict }) => verdict === "failed")).toEqual([]);
+    expect(status).toBe(0);
+    expect(lines["succession"]?.detail).toMatch(
+      /^db1 in epoch 1, (db[23]) in epoch 2, (?!\1)db[23] in epoch 3; never two leases at once$/,
+    );
+    expect(Object.fromEntries(report.lines.map(({ code, latency }) => [code, latency?.limitMs]))).toEqual({
+      "first-poll": 3_600,
+      poll: 1_800,
+      renewal: 1_800,
+      "lease-age": 5_000,
+      silence: 4_000,
+      "server-killed": 30_000,
+      "host-lost": 36_500,
+      "event-stream": 3_600,
+    });
+    expect(report.leftovers).toEqual([{ name: leftover, isDeleted: true }]);
+    expect(await ofChecks()).toEqual([]);
+    expect(await client.events("alpha", 0)).toEqual(before);
+    expect(await ask("/v1/dataservices")).not.toContain("rex-check");
+    const levels = readFileSync(join(scratch, "coordinator.log"), "utf8").match(/\w+(?= rex-check-)/g);
+    expect(new Set(levels)).toEqual(new Set(["INFO"]));
+  },
+);
 
-test("slow polls turn the verdict, and the remedy can be typed", { timeout: LONG_MS }, async () => {
+test("slow polls fail the check, and the printed remedy is a valid command", { timeout: LONG_MS }, async () => {
   const url = await proxy((asked, _, pass) => (isPoll(asked) ? setTimeout(pass, 620) : pass()));
   const { status, report, lines } = await check("--timing default", url);
   expect([status, report.verdict, lines["poll"]?.verdict]).toEqual([1, "failed", "failed"]);
@@ -120,7 +124,7 @@ test("slow polls turn the verdict, and the remedy can be typed", { timeout: LONG
   expect((await client.settings("beta")).pollTimeoutMs).toBeGreaterThan(620);
 });
 
-test("cut polls turn the verdict, and a cut event stream is a warning", { timeout: LONG_MS }, async () => {
+test("dropped polls fail the check, and a dropped event stream is a warning", { timeout: LONG_MS }, async () => {
   let polls = 0;
   const url = await proxy((asked, answer, pass) => {
     const isCut = isPoll(asked) ? (polls += 1) % 6 === 0 : asked.url?.includes("/events/stream");
@@ -134,28 +138,32 @@ test("cut polls turn the verdict, and a cut event stream is a warning", { timeou
   expect(await ofChecks()).toEqual([]);
 });
 
-test("nobody else sees it while it runs, and an interrupt deletes it", { timeout: LONG_MS }, async () => {
-  const env = { ...process.env, ...accessTo() };
-  const child = spawn(process.execPath, [QUICK_REX, "coordinator", "check", "--duration", "10min"], { env });
-  onTestFinished(() => void child.kill("SIGKILL"));
-  let said = "";
-  child.stderr.setEncoding("utf8").on("data", (text: string) => (said += text));
-  await expect.poll(() => said, SOON).toContain("measuring polls");
-  expect(await ofChecks()).toHaveLength(1);
+test(
+  "the check's dataservice is hidden from other users, and an interrupt deletes it",
+  { timeout: LONG_MS },
+  async () => {
+    const env = { ...process.env, ...accessTo() };
+    const child = spawn(process.execPath, [QUICK_REX, "coordinator", "check", "--duration", "10min"], { env });
+    onTestFinished(() => void child.kill("SIGKILL"));
+    let said = "";
+    child.stderr.setEncoding("utf8").on("data", (text: string) => (said += text));
+    await expect.poll(() => said, SOON).toContain("measuring polls");
+    expect(await ofChecks()).toHaveLength(1);
 
-  const metrics = await ask("/metrics");
-  for (const text of [metrics, (await rex("ls --json")).stdout, (await rex("coordinator backup -")).stdout]) {
-    expect(text).toContain("alpha");
-    expect(text).not.toContain("rex-check");
-  }
+    const metrics = await ask("/metrics");
+    for (const text of [metrics, (await rex("ls --json")).stdout, (await rex("coordinator backup -")).stdout]) {
+      expect(text).toContain("alpha");
+      expect(text).not.toContain("rex-check");
+    }
 
-  child.kill("SIGINT");
-  expect(await once(child, "close")).toEqual([1, null]);
-  expect(said).toContain("ERROR: the check was interrupted (interrupted)");
-  expect(await ofChecks()).toEqual([]);
-});
+    child.kill("SIGINT");
+    expect(await once(child, "close")).toEqual([1, null]);
+    expect(said).toContain("ERROR: the check was interrupted (interrupted)");
+    expect(await ofChecks()).toEqual([]);
+  },
+);
 
-test("what is wrong is said before anything is created", { timeout: LONG_MS }, async () => {
+test("wrong options, tokens or addresses are reported before anything is created", { timeout: LONG_MS }, async () => {
   const { token } = await client.createToken("alpha", { kind: "operator" });
   const older = await proxy((_, answer) => answer.end('{"status":"ok","protocol":3}'));
   const other = await proxy((_, answer) => answer.end("<html>"));

@@ -103,7 +103,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("the file has what went wrong, and neither the rows nor the secrets", async () => {
+  test("the diagnostics file contains the failures, but neither row data nor secrets", async () => {
     const serverLog = readFileSync(cluster.member(host).logFile, "utf8");
     // MariaDB and MySQL cut a long key off.
     expect((isPostgres ? ROWS : ["Zelda", "cancer", CARD]).filter((each) => !serverLog.includes(each))).toEqual([]);
@@ -125,7 +125,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     expect(kept.filter((each) => !text.includes(each))).toEqual([]);
   });
 
-  test("without the coordinator it has this host's parts, and says what is missing", async () => {
+  test("without the coordinator, the file contains this host's parts and says what is missing", async () => {
     await cluster.coordinator.end();
     const { text, told } = await diag("alone.json");
     expect(told).toMatch(/^not collected: status, .*events: unreachable: /);

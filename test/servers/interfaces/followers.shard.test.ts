@@ -124,20 +124,16 @@ async function setHidden({ page }: Visitor, isHidden: boolean): Promise<void> {
       document.dispatchEvent(new Event("visibilitychange"))`);
 }
 
-test.skipIf(!hasBrowser)(
-  "the overview of a single dataservice follows it live",
-  { timeout: LONG_MS },
-  async (context) => {
-    const proxy = await startProxy(context);
-    const { page } = await visit(proxy.url);
-    await page.getByText("page has not started yet").waitFor();
-    await untilStreaming(proxy);
-    proxy.setFailing(true);
-    await page.getByText("status 503").waitFor();
-    expect(await page.getByText("page has not started yet").count()).toBe(0);
-    await page.close();
-  },
-);
+test.skipIf(!hasBrowser)("the overview of a single dataservice updates live", { timeout: LONG_MS }, async (context) => {
+  const proxy = await startProxy(context);
+  const { page } = await visit(proxy.url);
+  await page.getByText("page has not started yet").waitFor();
+  await untilStreaming(proxy);
+  proxy.setFailing(true);
+  await page.getByText("status 503").waitFor();
+  expect(await page.getByText("page has not started yet").count()).toBe(0);
+  await page.close();
+});
 
 describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS }, () => {
   beforeAll(async () => {
@@ -145,7 +141,7 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
   });
 
   test.skipIf(!hasBrowser)(
-    "the page: idle, hidden, visible again, and while the coordinator fails",
+    "the status page sends few requests when idle, hidden or failing, and resumes afterwards",
     async (context) => {
       const proxy = await startProxy(context);
       const visitor = await visit(`${proxy.url}/#page`);
@@ -179,23 +175,26 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
     },
   );
 
-  test.skipIf(!hasBrowser)("the overview of several: no streams, and nothing while it is hidden", async (context) => {
-    const proxy = await startProxy(context);
-    const visitor = await visit(proxy.url);
-    await visitor.page.getByText(/As of \d\d:\d\d:\d\d UTC/).waitFor();
-    await setHidden(visitor, true);
-    await pause(1_000);
-    expect(await proxy.listRequests(12_000)).toEqual([]);
-    const { length } = proxy.requests;
-    await setHidden(visitor, false);
-    await until("each is requested", () => new Set(proxy.requests.slice(length)).size === 4);
-    expect(proxy.requests.filter(isStream)).toEqual([]);
-    proxy.setFailing(true);
-    await visitor.page.getByText("status 503").first().waitFor();
-    expect(visitor.troubles).toEqual([]);
-  });
+  test.skipIf(!hasBrowser)(
+    "the overview of several dataservices opens no streams, and sends no requests while hidden",
+    async (context) => {
+      const proxy = await startProxy(context);
+      const visitor = await visit(proxy.url);
+      await visitor.page.getByText(/As of \d\d:\d\d:\d\d UTC/).waitFor();
+      await setHidden(visitor, true);
+      await pause(1_000);
+      expect(await proxy.listRequests(12_000)).toEqual([]);
+      const { length } = proxy.requests;
+      await setHidden(visitor, false);
+      await until("each is requested", () => new Set(proxy.requests.slice(length)).size === 4);
+      expect(proxy.requests.filter(isStream)).toEqual([]);
+      proxy.setFailing(true);
+      await visitor.page.getByText("status 503").first().waitFor();
+      expect(visitor.troubles).toEqual([]);
+    },
+  );
 
-  test("rex watch with an older coordinator: says that it asks rarely, and still shows events", async (context) => {
+  test("`rex watch` with an older coordinator says that no live status arrives, and still shows changes", async (context) => {
     const proxy = await startProxy(context, true);
     const child = spawn(process.execPath, [QUICK_REX, "--service", "older", "watch"], {
       env: buildEnvironment(proxy.url),
@@ -213,28 +212,31 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
   test.for([
     { service: "events", words: ["events", "--follow"], shows: (policy: string) => `to=${policy}` },
     { service: "watch", words: ["watch"], shows: (policy: string) => policy.toUpperCase() },
-  ])("rex $service: idle, and while the coordinator fails", async ({ service, words, shows }, context) => {
-    const proxy = await startProxy(context);
-    const child = spawn(process.execPath, [QUICK_REX, "--service", service, ...words], {
-      env: buildEnvironment(proxy.url),
-    });
-    context.onTestFinished(() => void child.kill("SIGKILL"));
-    let output = "";
-    child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
-    expect((await listIdleRequests(proxy)).length).toBeLessThan(5);
-    await setPolicy(service, "manual");
-    await until("the change is shown", () => output.includes(shows("manual")));
+  ])(
+    "`rex $service` sends few requests when idle or while the coordinator fails, and shows what it missed",
+    async ({ service, words, shows }, context) => {
+      const proxy = await startProxy(context);
+      const child = spawn(process.execPath, [QUICK_REX, "--service", service, ...words], {
+        env: buildEnvironment(proxy.url),
+      });
+      context.onTestFinished(() => void child.kill("SIGKILL"));
+      let output = "";
+      child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
+      expect((await listIdleRequests(proxy)).length).toBeLessThan(5);
+      await setPolicy(service, "manual");
+      await until("the change is shown", () => output.includes(shows("manual")));
 
-    proxy.setFailing(true);
-    const early = await proxy.listRequests(15_000);
-    await pause(FAILING_MS);
-    await setPolicy(service, "maintenance");
-    expect((await proxy.listRequests(15_000)).length).toBeLessThan(early.length * 0.7);
-    const { length } = proxy.requests;
-    proxy.setFailing(false);
-    await until("the missed change is shown", () => output.includes(shows("maintenance")));
-    await untilStreaming(proxy, length);
-    child.kill("SIGINT");
-    expect(await once(child, "exit")).toEqual([0, null]);
-  });
+      proxy.setFailing(true);
+      const early = await proxy.listRequests(15_000);
+      await pause(FAILING_MS);
+      await setPolicy(service, "maintenance");
+      expect((await proxy.listRequests(15_000)).length).toBeLessThan(early.length * 0.7);
+      const { length } = proxy.requests;
+      proxy.setFailing(false);
+      await until("the missed change is shown", () => output.includes(shows("maintenance")));
+      await untilStreaming(proxy, length);
+      child.kill("SIGINT");
+      expect(await once(child, "exit")).toEqual([0, null]);
+    },
+  );
 });

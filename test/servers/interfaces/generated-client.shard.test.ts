@@ -46,7 +46,7 @@ async function generateClient(url: string, token: string): Promise<GeneratedClie
   }
 }
 
-test("a generated client moves the primary, and a request that is sent twice does so once", async ({ stage }) => {
+test("a generated client moves the primary, and a request that is sent twice runs only once", async ({ stage }) => {
   const cluster = await stage.cluster();
   await cluster.untilOnline();
   const { v1 } = await generateClient(cluster.coordinator.url, await cluster.createToken("operator", "generated"));

@@ -23,7 +23,7 @@ async function start(database: Database) {
 }
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a killed server has lost nothing, and a switch is planned",
+  "$title: the incident of a killed server shows no loss, and that of a switch is marked as planned",
   async (database) => {
     const { cluster, last, printed } = await start(database);
     const { figures } = await runScenario("kill-primary", cluster);
@@ -39,7 +39,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   },
 );
 
-test("a crash names its signal, and not the statement", async () => {
+test("the incident of a crash names the signal, but not the statement", async () => {
   const { cluster, printed } = await start(POSTGRES);
   const crash = "COPY (SELECT 'a secret') TO PROGRAM 'kill -SEGV $PPID'";
   await expect(queryAsAdmin(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
@@ -49,7 +49,7 @@ test("a crash names its signal, and not the statement", async () => {
   expect(await printed()).not.toContain("secret");
 });
 
-test("a write that is lost with its host lies in the window", async () => {
+test("a write lost with its host lies within the reported loss window", async () => {
   const { cluster, last } = await start(POSTGRES);
   const ask = (sql: string) => queryAsAdmin(POSTGRES, cluster.member("db1"), sql);
   for (const { pid } of await ask("SELECT pid FROM pg_stat_replication")) process.kill(Number(pid), "SIGSTOP");
@@ -67,7 +67,7 @@ test("a write that is lost with its host lies in the window", async () => {
   expect((await last()).loss.text).toMatch(/db1 was rebuilt by .*1 commit.* is kept in .* acknowledged by admin\.$/);
 });
 
-test("replicas that receive nothing do not prove that asynchronous writes have stopped", async () => {
+test("idle replication streams are not taken as proof that asynchronous writes had stopped", async () => {
   const { cluster, last } = await start(POSTGRES);
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
   onTestFinished(() => clients.abandon());
@@ -87,7 +87,7 @@ test("replicas that receive nothing do not prove that asynchronous writes have s
   expect((await rexAt(cluster.coordinator, "incidents", "last")).stdout).toMatch(/cut: [1-9]\d* through connectors/);
 });
 
-test("the report is corrected when the host returns with nothing of its own", async () => {
+test("the incident is corrected to no loss when the host returns without unreplicated writes", async () => {
   const { cluster, last, printed } = await start(MARIADB);
   await cluster.host("db1").crash();
   await cluster.untilPrimary({ afterEpoch: 1 });

@@ -27,7 +27,10 @@ function exampleFor(cluster: RealCluster, { writers, readers }: { writers: numbe
 
 // Spec: CHECK-1, CHECK-2
 describe.skipIf(!existsSync(HAPROXY))("HAProxy (skipped where it is not installed)", () => {
-  test("follows a failover: writers reach the primary, and readers replicas", async ({ ownStage, onTestFinished }) => {
+  test("follows a failover: writers reach the primary, and readers reach replicas", async ({
+    ownStage,
+    onTestFinished,
+  }) => {
     const cluster = await ownStage.cluster({ isMonitored: true });
     const { primary: first, epoch } = await cluster.untilOnline();
     const [writers = 0, readers = 0] = await fixedPorts(2);

@@ -54,7 +54,7 @@ const ENGINES = [
 
 describe.skipIf(!existsSync(PROMETHEUS))("Prometheus (skipped where it is not installed)", () => {
   test.for(ENGINES)(
-    "understands the metrics of $database.title, and answers the dashboard",
+    "parses the metrics of $database.title, and answers the dashboard's queries",
     async (engine, { onTestFinished }) => {
       const stage = await Stage.open(() => {}, engine.database);
       onTestFinished(async () => expect(await stage.end()).toEqual([]));

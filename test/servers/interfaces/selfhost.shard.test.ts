@@ -123,7 +123,7 @@ function snapshot(): Record<string, number> {
 
 describe("a self-hosted coordinator", () => {
   // Spec: ID-8
-  it("keeps what it answered through a SIGKILL of workerd, and comes back as the next generation", async () => {
+  it("keeps acknowledged changes through a SIGKILL of workerd, and restarts with the next generation number", async () => {
     const first = await start();
     const created = await create(first.url);
     expect(created.tokens).toHaveLength(2);
@@ -161,7 +161,7 @@ describe("a self-hosted coordinator", () => {
     expect(words).toContain(`process ${holder().pid}, which serves ${first.url}`);
   });
 
-  it("ends with workerd at SIGTERM and leaves the folder free", async () => {
+  it("exits together with workerd on SIGTERM, and unlocks the folder", async () => {
     const first = await start();
     const { pid } = holder();
     expect(await end(first.child, "SIGTERM")).toBe(0);
@@ -170,7 +170,7 @@ describe("a self-hosted coordinator", () => {
     expect(await end(second.child, "SIGINT")).toBe(0);
   });
 
-  it("says so when the port is in use, and leaves the folder free", async () => {
+  it("reports a port in use, and unlocks the folder", async () => {
     const taken = createServer().listen(0, "127.0.0.1");
     await once(taken, "listening");
     const { port } = taken.address() as AddressInfo;
@@ -184,7 +184,7 @@ describe("a self-hosted coordinator", () => {
 
 describe("a self-hosted coordinator that cannot write into its folder", () => {
   // Spec: ID-8
-  it("says so, ends its workerd and leaves the folder free", async () => {
+  it("reports that, stops its workerd and unlocks the folder", async () => {
     const path = join(data(), "coordinator.json");
     mkdirSync(path, { recursive: true });
     const { status, words } = await refusal();
@@ -215,7 +215,7 @@ describe("the webhooks of a self-hosted coordinator", () => {
   }
 
   // Spec: HOOK-1
-  it("are told of an event although workerd was killed between its commit and its delivery", async () => {
+  it("receive an event although workerd was killed between its commit and its delivery", async () => {
     const env = { REX_ALLOW_INSECURE_WEBHOOKS: "true" };
     const first = await start({ env });
     await create(first.url);
@@ -286,7 +286,7 @@ describe("the webhooks of a self-hosted coordinator", () => {
 });
 
 describe("the secrets of a self-hosted coordinator", () => {
-  it("are made at the first start, for the owner's eyes, and are shown nowhere", async () => {
+  it("are generated at the first start, readable only by the owner, and never printed", async () => {
     const first = await start();
     expect(statSync(join(data(), "secrets.json")).mode & 0o777).toBe(0o600);
     expect(first.said()).toContain(join(data(), "secrets.json"));
@@ -296,7 +296,7 @@ describe("the secrets of a self-hosted coordinator", () => {
     expect(commandLine).not.toContain(adminToken());
   });
 
-  it("are taken from the environment and then not kept", async () => {
+  it("are not stored if they come from the environment", async () => {
     const env = { REX_ADMIN_TOKEN: "administrator-by-environment", REX_SECRET: "root-secret-by-environment" };
     const first = await start({ env });
     const kept = readFileSync(join(data(), "secrets.json"), "utf8");
@@ -322,7 +322,7 @@ describe("the secrets of a self-hosted coordinator", () => {
     expect(words).toContain("REX_SECRET has 5 characters");
   });
 
-  it("are not made again beside dataservices whose tokens they would void", async () => {
+  it("are not regenerated if that would invalidate the tokens of existing dataservices", async () => {
     const first = await start();
     await create(first.url);
     await end(first.child, "SIGTERM");

@@ -108,7 +108,9 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
   });
 
-  test("tells a phone what to do about a dead primary in MAINTENANCE, and both ways work", async ({ cluster }) => {
+  test("on a phone, explains what to do about a dead primary in MAINTENANCE, and both options work", async ({
+    cluster,
+  }) => {
     const phone = { viewport: { width: 390, height: 664 }, timezoneId: "Asia/Tokyo" };
     const visitor = await Visitor.open(browser, cluster.coordinator.url, phone);
     const { page } = visitor;
@@ -191,7 +193,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(visitor.troubles).toEqual([]);
   });
 
-  test("lets a viewer look, and forgets a token that was revoked", async ({ cluster }) => {
+  test("gives a viewer read access, and forgets a token that was revoked", async ({ cluster }) => {
     const visitor = await Visitor.open(browser, cluster.coordinator.url);
     await visitor.signIn("no-token-of-ours");
     await visitor.page.getByText(/does not know that token/).waitFor();
@@ -208,7 +210,9 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await visitor.page.evaluate("sessionStorage.length")).toBe(0);
   });
 
-  test("leads to the standby when the coordinator is lost, and when it is back", async ({ cluster }) => {
+  test("links to the standby coordinator when the active one is lost, and after that one returns as standby", async ({
+    cluster,
+  }) => {
     const { coordinator: first } = cluster;
     const token = await cluster.createToken("operator");
     const file = join(cluster.directory, "backup.json");

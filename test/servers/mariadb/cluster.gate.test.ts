@@ -127,7 +127,7 @@ test("the primary continues through the bootstrap, and its clients notice nothin
 });
 
 // Spec: CHOOSE-10
-test("when it is killed, a replica takes over with all that was acknowledged, and it comes back as a replica", async () => {
+test("when the primary is killed, a replica takes over with every acknowledged write, and the old primary rejoins as a replica", async () => {
   await cluster.host(FIRST_PRIMARY).kill();
   const { primary } = await cluster.untilPrimary({ afterEpoch: 1 });
   expect(["db2", "db3"]).toContain(primary);
@@ -138,14 +138,14 @@ test("when it is killed, a replica takes over with all that was acknowledged, an
 });
 
 // Spec: SWITCH-4
-test("a switch makes it the primary again", async () => {
+test("a switch makes the former primary the primary again", async () => {
   expect(await cluster.rex(["switch", "to", FIRST_PRIMARY])).toMatchObject({ status: 0 });
   expect((await cluster.untilOnline()).primary).toBe(FIRST_PRIMARY);
   await untilWritten();
   await expectNothingLost();
 });
 
-test("`validate` finds it ready for a failover", async () => {
+test("`validate` finds the dataservice ready for a failover", async () => {
   const said = await until("nothing in the way", POLL_LIMITS, async () => {
     const { status, stdout } = await cluster.rex(["validate"]);
     return status === 0 ? stdout : notYet(stdout);
@@ -153,7 +153,7 @@ test("`validate` finds it ready for a failover", async () => {
   expect(said).toContain("alpha is ready for a failover");
 });
 
-test("the metrics of coordinator and agent count the log in transactions", async () => {
+test("the metrics of coordinator and agent measure the binary log in transactions", async () => {
   const headers = { authorization: `Bearer ${await cluster.createToken("viewer")}` };
   const agent = `http://127.0.0.1:${cluster.host("db2").plan.monitoringPort}`;
   for (const [whose, url] of Object.entries({ member: cluster.coordinator.url, agent })) {
@@ -181,7 +181,7 @@ test("a new member with an empty data directory is filled by a copy of another",
 });
 
 // Spec: PROVISION-1
-test("a replica whose data differs, though its log does not, stops at an error, and the remedy ends that", async () => {
+test("a replica with an unlogged change stops at a replication error, and the remedy fixes it", async () => {
   const { primary } = await cluster.status();
   const insert = `INSERT INTO ${CLIENT}.old VALUES (3)`;
   await run(cluster.member("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
@@ -234,7 +234,7 @@ test("a replica that somebody has written on is named, and rebuilt when an opera
 });
 
 // Spec: CHOOSE-8, CHOOSE-10
-test("it is killed while its replicas still apply a transaction that takes longer than a promotion may", async () => {
+test("a failover succeeds while the replicas still apply a transaction that takes longer than promote_ms", async () => {
   expect(await cluster.rex(["set", "promote_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["set", "salvage_ms", String(OUTLASTED_MS)])).toMatchObject({ status: 0 });
   const { epoch, primary } = await cluster.status();
@@ -259,7 +259,7 @@ test("it is killed while its replicas still apply a transaction that takes longe
 });
 
 // Spec: SYNC-8
-test("made synchronous, it loses no acknowledged write with the primary's whole host", async () => {
+test("with synchronous replication, losing the primary's host loses no acknowledged write", async () => {
   expect(await cluster.rex(["set", "promote_ms", String(DEFAULT_SETTINGS.promoteMs)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["set", "salvage_ms", String(DEFAULT_SETTINGS.salvageMs)])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
@@ -288,7 +288,7 @@ test.runIf(firewall.ok)("the lease firewall closes the port of a primary without
 });
 
 // Spec: SYNC-3
-test("a synchronous primary whose log has stopped stays the primary, and writes wait", async () => {
+test("a synchronous primary whose binary logging has stopped stays the primary, and writes wait", async () => {
   const { epoch, primary } = await cluster.untilSettled();
   const member = cluster.member(primary);
   chmodSync(member.dataDirectory, 0o500);

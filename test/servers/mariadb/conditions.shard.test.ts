@@ -70,7 +70,7 @@ async function freeze(): Promise<void> {
   await untilStatus("clients", "0");
 }
 
-test("servers that nobody has touched have no trouble, and pass `--check`", async () => {
+test("unmodified servers report no problem, and pass `--check`", async () => {
   expect(await (await write()).end).toBe("acknowledged");
   for (const server of [primary, replica]) await server.untilTroubles();
   expect([await primary.complaints(), await replica.complaints()]).toEqual([[], []]);
@@ -109,7 +109,7 @@ test("a commit whose wait was ended by KILL QUERY is reported until a replica ha
   await untilValue(replica.member, `SELECT COUNT(*) FROM ${CLIENT}.kept WHERE id = ${lastId}`, "1");
 });
 
-test("the wait point of the primary, and how a replica acknowledges, are restored", async () => {
+test("the agent restores the primary's wait point and the replica's semi-sync settings", async () => {
   const point = primary.untilRepaired(["semi-sync-changed"], () =>
     primary.run("SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC"),
   );
@@ -124,7 +124,7 @@ test("the wait point of the primary, and how a replica acknowledges, are restore
   expect(await (await write()).end).toBe("acknowledged");
 });
 
-test("what is the operator's is reported, `--check` has the same rows, and each remedy ends its problem", async () => {
+test("settings that the operator owns are reported, also by `--check`, and each remedy fixes its problem", async () => {
   const changes = {
     "sync-binlog": "sync_binlog = 0",
     "innodb-flush-log-at-trx-commit": "innodb_flush_log_at_trx_commit = 2",
@@ -163,7 +163,7 @@ test("what is the operator's is reported, `--check` has the same rows, and each 
 });
 
 // Spec: SYNC-1
-test("a copy of a member acknowledges nothing by itself, and is named when it is made to", async () => {
+test("a copy of a member acknowledges no commits by default, and is reported when it is configured to", async () => {
   const [copy] = stage.spares as [RealMember];
   const { orders } = replica;
   replica.orders = null;
@@ -223,7 +223,7 @@ test("XA PREPARE waits for no replica, and `--check` says so where XA is in use"
   await client.query("XA COMMIT 'x'");
 });
 
-test("what a restart brings is reported: a filter of the binary log, skipped errors, a relay log in memory", async () => {
+test("settings that take effect at a restart are reported: a binary log filter, skipped errors, a relay log in memory", async () => {
   const memory = mkdtempSync("/dev/shm/interrex-relay-");
   onTestFinished(() => rmSync(memory, { recursive: true, force: true }));
   const { account } = stage.software;

@@ -128,9 +128,12 @@ function ask(password: string, signal = AbortSignal.timeout(STEP_MS)): Promise<v
 const copiesOf = ({ member }: Host) =>
   readdirSync(dirname(member.dataDirectory)).filter((name) => /\.clone-/.test(name));
 
-test.each(["", "a guess"])("the peer key and the password '%s' get no copy", async (password) => {
-  await expect(ask(password)).rejects.toThrow("gives no copy: the replication account's password differs");
-});
+test.each(["", "a guess"])(
+  "a copy is refused to a caller with the peer key and the password '%s'",
+  async (password) => {
+    await expect(ask(password)).rejects.toThrow("gives no copy: the replication account's password differs");
+  },
+);
 
 test("a missing mariadb-backup is named with its host, by a copy and by the check", async () => {
   const copies = async () => (await db2.engine.check()).find(({ name }) => name === "copies");
@@ -171,7 +174,7 @@ test("a copy that is cancelled leaves nothing behind", async () => {
   expect([...copiesOf(db2), ...readdirSync(db2.member.dataDirectory)]).toEqual([]);
 });
 
-test("a backup that fails on its way is no copy, and its error is told", async () => {
+test("a copy fails with the error of mariadb-backup if that fails midway", async () => {
   const stream = new PassThrough();
   const peer = { from: "db2", to: "db1", endpoint: channel.endpoint, key: KEY };
   const begun = new Promise((resolve) => stream.once("readable", resolve));
@@ -187,7 +190,7 @@ test("a backup that fails on its way is no copy, and its error is told", async (
   expect(stream.writableEnded).toBe(false);
 });
 
-test("two empty hosts ask at once, and both become replicas, whatever `rebuild` says", async () => {
+test("two empty hosts request a copy at the same time, and both become replicas, whatever `rebuild` is set to", async () => {
   const progress: CopyProgress[] = [];
   const copying = { ...UNWATCHED_COPY, onProgress: (each: CopyProgress) => progress.push(each) };
   const copies = [db2, db3].map(({ engine }) => engine.provision(db1.engine.endpoint, STEP_MS, copying));

@@ -49,7 +49,7 @@ test("with autocommit = 0 the agent leaves no transaction open, and can still ch
 });
 
 // Spec: LOGIN-1
-test("neither the server's defaults nor init_connect change an answer, also for an account without privileges", async () => {
+test("neither server defaults nor init_connect change the results of the agent's queries, even for an unprivileged account", async () => {
   const question = `SELECT 'é€' AS text, 1 / 3 AS third, FROM_UNIXTIME(0) AS time, @@in_transaction AS open
     FROM information_schema.engines a, information_schema.engines b LIMIT 2`;
   const answers = async () => [
@@ -65,7 +65,7 @@ test("neither the server's defaults nor init_connect change an answer, also for 
 });
 
 // Spec: FOUND-5
-test("a default that breaks the replicas' own sessions is named by the check, until its remedy is typed", async () => {
+test("a default that breaks the replicas' sessions is reported by --check, until its remedy is applied", async () => {
   const named = async () => (await engine.check()).find(({ name }) => name === "sql_select_limit");
   await ask("SET GLOBAL sql_select_limit = 0");
   const check = await named();

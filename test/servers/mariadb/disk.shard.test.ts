@@ -76,7 +76,7 @@ const untilWell = () =>
     return (report.state === "running" && health.commitWaitMs === null) || notYet(report.state);
   });
 
-test.runIf(isRoot)("a disk that hangs is seen by commits that do not come back", async () => {
+test.runIf(isRoot)("a hanging disk is detected by commits that do not return", async () => {
   await untilWell();
   const client = await connect();
   run("fsfreeze", "-f", disk);
@@ -97,7 +97,7 @@ test.runIf(isRoot)("a disk that hangs is seen by commits that do not come back",
   await client.end();
 });
 
-test.runIf(isRoot)("the long flush of a large commit is no disk that hangs", async ({ skip }) => {
+test.runIf(isRoot)("the long flush of a large commit is not mistaken for a hanging disk", async ({ skip }) => {
   const client = await connect();
   // The rows are small, and the binary log has each of them several times.
   await client.query(`CREATE TABLE ${CLIENT}.long_flush AS SELECT 0 AS n, REPEAT('x', 1 << 20) AS filler`);
@@ -120,7 +120,7 @@ test.runIf(isRoot)("the long flush of a large commit is no disk that hangs", asy
   await client.end();
 });
 
-test("commits that a backup's lock holds up are no fault of the disk", async () => {
+test("commits blocked by a backup's lock are not mistaken for a hanging disk", async () => {
   const [backup, client] = [await connect(), await connect()];
   await client.query("BEGIN");
   await client.query(`INSERT INTO ${CLIENT}.kept VALUES (2)`);
@@ -135,7 +135,7 @@ test("commits that a backup's lock holds up are no fault of the disk", async () 
   await Promise.all([backup.end(), client.end()]);
 });
 
-test("a server that says nothing lets its commits wait for as long", async () => {
+test("an unresponsive server is reported as stalling its commits for as long as it hangs", async () => {
   const pids = serverProcesses(member.dataDirectory);
   expect(pids).toHaveLength(1);
   for (const pid of pids) signal(pid, "SIGSTOP");
@@ -147,7 +147,7 @@ test("a server that says nothing lets its commits wait for as long", async () =>
   await untilWell();
 });
 
-test.runIf(isRoot)("a disk that is full of binary logs is named, and the remedy ends that", async () => {
+test.runIf(isRoot)("a disk that is full of binary logs is reported, and the remedy frees it", async () => {
   const untilFull = (isFull: boolean, first: () => Promise<unknown> = async () => {}) =>
     until(isFull ? "a full disk" : "room", POLL_LIMITS, async () => {
       await first();

@@ -154,7 +154,7 @@ async function fill(index: number): Promise<Connection[]> {
 }
 
 // Spec: SWITCH-4
-test("the stop of a switch first sends the replica the rest of the log", async () => {
+test("stopping the primary for a switch first sends the replica the rest of the log", async () => {
   const signalReplica = (name: string) => {
     for (const pid of serverProcesses(members[1]?.dataDirectory ?? "")) process.kill(pid, name);
   };
@@ -178,7 +178,7 @@ test("the stop of a switch first sends the replica the rest of the log", async (
   expect(received).toBe(lsn);
 });
 
-test("a statement ends when its connection is given up, and leaves the next connection alone", async () => {
+test("a statement is killed when its connection is abandoned, without affecting the next connection", async () => {
   const at = { socketPath: getSocketPath(members[0] as RealMember) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   await connection.connect();
@@ -239,7 +239,7 @@ async function changeNothing(index: number): Promise<void> {
   await sql(index, `SET STATEMENT binlog_format = MIXED FOR UPDATE ${CLIENT}.kept SET said = '' WHERE id < 0`);
 }
 
-test("a reign that ends with a statement that changes no row ends at the same place on its replica", async () => {
+test("primary and replica agree on the position if an epoch ends with a statement that changes no row", async () => {
   await changeNothing(0);
   expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
   expect(await engineOf(0).start(STEP_MS)).toEqual({ ok: true });
@@ -249,7 +249,7 @@ test("a reign that ends with a statement that changes no row ends at the same pl
   expect(await sql(1, "SELECT @@global.binlog_format AS value")).toEqual([{ value: "ROW" }]);
 });
 
-test("the last transaction is a statement that changes no row, of which the replica has logged nothing", async () => {
+test("a failover keeps the right position if the last transaction changed no row and the replica logged nothing for it", async () => {
   // Started by hand, it logs rows alone.
   for (const step of ["STOP SLAVE", "START SLAVE"]) await sql(1, step);
   await changeNothing(0);
@@ -272,7 +272,7 @@ test("the last transaction is a statement that changes no row, of which the repl
   await comeBack(1);
 });
 
-test("a backup holds the global lock of the replica that is promoted: everything received is applied", async () => {
+test("a promotion applies everything received although a backup holds the replica's global lock", async () => {
   const backup = await connect(1);
   await backup.query("FLUSH TABLES WITH READ LOCK");
   const idle = await connect(1);
@@ -285,7 +285,7 @@ test("a backup holds the global lock of the replica that is promoted: everything
   await comeBack(0);
 });
 
-test("a reader holds up the DDL that is still to be applied", async () => {
+test("a promotion terminates a reader that blocks DDL which is still to be applied", async () => {
   const reader = await connect(0);
   const reading = reader.query(`SELECT SLEEP(60) FROM ${CLIENT}.kept LIMIT 1`).then(
     () => "read on",
@@ -301,7 +301,7 @@ test("a reader holds up the DDL that is still to be applied", async () => {
 });
 
 // Spec: CHOOSE-8
-test("a transaction that was received takes longer to apply than the promotion may take", async () => {
+test("a promotion succeeds although a received transaction takes longer to apply than the promotion's timeout", async () => {
   await writeSlow();
   await untilReceived(1);
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
@@ -328,7 +328,7 @@ test.each([
     before: async () => (await connect(1)).query("FLUSH TABLES WITH READ LOCK"),
     applyMs: 0,
   },
-])("a write that was sent to nobody is taken behind $what", async ({ before, applyMs }) => {
+])("an unreplicated write is fetched from the dead primary after $what", async ({ before, applyMs }) => {
   await before();
   await writeSlow(applyMs);
   await untilReceived(1);
@@ -348,7 +348,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("a fetch and a follow are called off behind a long transaction, and a backup that comes back holds nothing up", async () => {
+test("a tail fetch and a follow can be cancelled behind a long transaction, and a backup that locks again does not block them", async () => {
   await writeLarge(300_000);
   await write(0, 1);
   await untilReceived(1);
@@ -381,7 +381,7 @@ test("a fetch and a follow are called off behind a long transaction, and a backu
   await comeBack(1);
 });
 
-test("an administrator's event runs on the primary alone, and is named where it does not run", async () => {
+test("an administrator's scheduled event runs only on the primary, and is reported if it does not run there", async () => {
   await sql(0, "SET GLOBAL event_scheduler = ON");
   // It is due when the failover is over: a row that only the dead primary has would keep that from coming back.
   const schedule = "EVERY 1 SECOND STARTS CURRENT_TIMESTAMP + INTERVAL 4 SECOND";
@@ -410,7 +410,7 @@ test("an administrator's event runs on the primary alone, and is named where it 
   await sql(1, `DROP EVENT ${CLIENT}.e`);
 });
 
-test("a promotion starts the scheduler that the option files ask for, and their reader is not taken for the server", async () => {
+test("a promotion starts the event scheduler if the option files enable it, and the process that reads them is not mistaken for the server", async () => {
   const member = members[0] as RealMember;
   const options = readFileSync(optionFilePath(member));
   appendFileSync(optionFilePath(member), "event_scheduler = ON\n");
@@ -446,7 +446,7 @@ test("a trigger with another account's rights runs once for each row, whichever 
   await comeBack(0);
 });
 
-test("a replica whose crash left its file about the upstream empty follows again, and lacks nothing", async () => {
+test("a replica whose crash left master.info empty follows again, and lacks no rows", async () => {
   expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
   truncateSync(join(members[0]?.dataDirectory ?? "", "master.info"));
   await write(1, 3);
@@ -454,7 +454,7 @@ test("a replica whose crash left its file about the upstream empty follows again
   expect(await countOn(0)).toBe(await countOn(1));
 });
 
-test("a replica that is full of readers is promoted", async () => {
+test("a replica is promoted although readers use all its connections", async () => {
   const reserved = await connect(0);
   await reserved.query("SET GLOBAL max_connections = 12");
   const taken = await fill(0);
@@ -470,7 +470,7 @@ test("a replica that is full of readers is promoted", async () => {
 });
 
 // Spec: FENCE-2, SWITCH-1
-test("a server that is full is observed, and its sessions can be blocked", async () => {
+test("a server without free connections is still observed, and its sessions can be blocked", async () => {
   await sql(1, "SET GLOBAL max_connections = 12");
   const taken = await fill(1);
   expect(taken.length).toBeGreaterThan(5);
@@ -558,7 +558,7 @@ test("a switch ends a long transaction, a global lock, and writers who may write
   await expectEqual();
 });
 
-test("a replica learns that the log it needs was removed", async () => {
+test("a replica reports that the binary log it needs was purged", async () => {
   expect(await engineOf(0).freeze(STEP_MS)).toEqual({ ok: true });
   const held = parseLsn((await positionOf(0)).lsn);
   for (let file = 0; file < 3; file += 1) {
@@ -579,7 +579,7 @@ test("a replica learns that the log it needs was removed", async () => {
 });
 
 // Spec: RECOVER-1
-test("a replica that somebody wrote on, and that lacks removed log, is rebuilt from the primary while that serves", async () => {
+test("a replica with a local write that needs purged log is rebuilt from the primary, which keeps serving", async () => {
   await sql(0, `INSERT INTO ${CLIENT}.kept (said) VALUES ('mine')`);
   expect((await positionOf(0)).own).toMatch(/^0-\d+-\d+$/);
   const writing = write(1, 50);
@@ -626,7 +626,7 @@ function moveLogOut(member: RealMember): string {
   return outside;
 }
 
-test("a binary log outside the data directory is kept apart when the server is rebuilt", async () => {
+test("a binary log outside the data directory is set aside when the server is rebuilt", async () => {
   expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
   const outside = moveLogOut(members[0] as RealMember);
   await comeBack(0);
@@ -654,7 +654,7 @@ test("a replica whose relay log is in a folder of its data directory follows aga
   await until("it has them", async () => (await countOn(0)) === (await countOn(1)));
 });
 
-test("a server that does not start says why, also where it has a log of its own", async () => {
+test("a server that fails to start reports why, even if it has its own error log file", async () => {
   expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
   const options = optionFilePath(members[0] as RealMember);
   const before = readFileSync(options, "utf8");
@@ -673,7 +673,7 @@ test("a rebuild that fails leaves the server as it was", async () => {
 });
 
 // Spec: FOUND-2
-test("a former primary that was restarted and opened by hand is named, and promoted its replica follows it", async () => {
+test("a former primary that was restarted and made writable by hand is reported, and its replica follows it after a promotion", async () => {
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   await launchMariadb(members[1] as RealMember, { binDirectory: mariadbDirectory(), account: await demoAccount() });
   await sql(1, "SET GLOBAL read_only = 0");
@@ -699,7 +699,7 @@ async function stopLog(index: number): Promise<void> {
   chmodSync(logs, 0o700);
 }
 
-test("a replica whose log had stopped does not claim what it applied meanwhile", async () => {
+test("a replica whose binary logging had stopped does not count what it applied meanwhile in its position", async () => {
   const { report } = await engineOf(0).observe();
   const [primary, replica] = report.state === "running" && report.writable ? [0, 1] : [1, 0];
   await sql(primary, `INSERT INTO ${CLIENT}.kept (id, said) VALUES (-1, 'before')`);
@@ -721,7 +721,7 @@ test("a replica whose log had stopped does not claim what it applied meanwhile",
   await follow(replica);
 });
 
-test("a primary that cannot begin a new file of its log is named, not switched, and not taken for whole", async () => {
+test("a primary that cannot rotate its binary log is reported, refuses a switch, and its log is not treated as complete", async () => {
   const { report } = await engineOf(0).observe();
   const primary = report.state === "running" && report.writable ? 0 : 1;
   const logOf = async () => (await sql(primary, "SHOW MASTER STATUS"))[0]?.["File"];
@@ -745,7 +745,7 @@ test("a primary that cannot begin a new file of its log is named, not switched, 
   await follow(1 - primary);
 });
 
-test("the checks pass, and name what is missing", async () => {
+test("--check passes on a sound server, and reports each setting that is wrong", async () => {
   // Earlier tests have left tables without a key.
   const complaints = async () =>
     (await engineOf(1).check()).filter(({ level, code }) => level !== "ok" && code !== "tables-without-keys");

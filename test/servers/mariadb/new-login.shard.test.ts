@@ -34,7 +34,7 @@ async function linkTo({ host, port }: Endpoint, loginMs: number): Promise<Endpoi
 
 // A switch to a replica that is seen not to stream is rolled back. And one that never changes its login lets commits wait for ever.
 test.each([0, 1_200])(
-  "a replica changes its login, which takes %i ms, and is not seen without its stream",
+  "a replica is reported as streaming throughout a change of its login that takes %i ms",
   async (ms) => {
     const software = await createServers(MARIADB, { count: 2 });
     const { directory, members } = software;

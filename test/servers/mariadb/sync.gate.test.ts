@@ -109,7 +109,7 @@ async function untilThere(index: number, id: number): Promise<void> {
   await until(`row ${id}`, POLL_LIMITS, async () => (await rowsOn(index)).includes(id));
 }
 
-test("a commit waits for the members of the set, whoever else has it", async () => {
+test("a commit waits for the members of the sync set, even if other replicas have it", async () => {
   expect(await (await write()).end).toBe("acknowledged");
   await sync(engines[0], ["db2"]);
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
@@ -121,7 +121,7 @@ test("a commit waits for the members of the set, whoever else has it", async () 
   expect(await written.end).toBe("acknowledged");
 });
 
-test("a commit that waits continues with the next set, though its members have had it before", async () => {
+test("a waiting commit completes under a new sync set whose members had already received it", async () => {
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
   const written = [];
   // Each is in the log by itself.
@@ -142,7 +142,7 @@ test("a commit that waits continues with the next set, though its members have h
 });
 
 // Spec: SYNC-11
-test("a dump thread that hangs is freed, and that acknowledges no commit", async () => {
+test("a hanging dump thread is freed without acknowledging any commit", async () => {
   const [primary, db3] = [sessionOn(0), sessionOn(2)];
   const serverId = Number((await db3.queryOne("SELECT @@server_id AS id"))["id"]);
   db3.discard();
@@ -180,7 +180,7 @@ test("a dump thread that hangs is freed, and that acknowledges no commit", async
 });
 
 // Spec: SWITCH-10
-test("a switch terminates no commit that a replica is still to acknowledge", async () => {
+test("a switch does not terminate a commit that waits for a replica's acknowledgement", async () => {
   const [pid = 0] = serverProcesses((members[2] as RealMember).dataDirectory);
   process.kill(pid, "SIGSTOP");
   onTestFinished(() => void process.kill(pid, "SIGCONT"));
@@ -193,7 +193,7 @@ test("a switch terminates no commit that a replica is still to acknowledge", asy
 });
 
 // Spec: FENCE-1
-test("a commit that waits is not acknowledged when its server is stopped, and is in its log", async () => {
+test("a waiting commit is not acknowledged when its server is stopped, but stays in the log", async () => {
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
   const written = await Promise.all([write(), write(), write()]);
   for (const { id } of written) await untilThere(1, id);
@@ -205,7 +205,7 @@ test("a commit that waits is not acknowledged when its server is stopped, and is
 });
 
 // Spec: SYNC-3
-test("a server that is opened acknowledges nothing before a member follows it", async () => {
+test("a promoted server acknowledges no commit until a member follows it", async () => {
   expect(await engines[0].promote(3, STEP_MS)).toEqual({ ok: true });
   const written = await write();
   await pause(WAIT_MS);
@@ -226,7 +226,7 @@ test("replicas acknowledge again after their password was changed", async () => 
 });
 
 // Spec: FENCE-1
-test("accounts with READ ONLY ADMIN or SUPER write into a fence, and a replica has all that was acknowledged", async () => {
+test("a replica has every write that was acknowledged to accounts with READ ONLY ADMIN or SUPER during a fence", async () => {
   const member = members[0] as RealMember;
   const accounts = { exempt: "READ_ONLY ADMIN", mighty: "SUPER" };
   for (const [user, right] of Object.entries(accounts))
@@ -302,7 +302,7 @@ async function stopLog(): ReturnType<typeof write> {
 }
 
 // Spec: SYNC-3
-test("a primary whose log has stopped serves readers and acknowledges nothing, not even when it is fenced", async () => {
+test("a primary whose binary logging has stopped serves reads and acknowledges no write, even when it is fenced", async () => {
   // The last commit then stays in memory, as it does for up to a second on any server.
   await runAsAgent(members[0] as RealMember, "SET GLOBAL innodb_flush_log_at_timeout = 2700");
   const last = await write();
@@ -318,7 +318,7 @@ test("a primary whose log has stopped serves readers and acknowledges nothing, n
   expect(await (await write()).end).toBe("acknowledged");
 });
 
-test("more than one acknowledgement is refused, and none frees those that wait", async () => {
+test("k = 2 is refused, and k = 0 releases the waiting commits", async () => {
   const two = { version: 99, k: 2, members: ["db2", "db3"] };
   expect(await engines[0].sync(two, STEP_MS)).toMatchObject({ ok: false, code: "not-supported" });
   for (const replica of engines.slice(1)) expect(await replica.freeze(STEP_MS)).toEqual({ ok: true });
@@ -330,7 +330,7 @@ test("more than one acknowledgement is refused, and none frees those that wait",
 });
 
 // Spec: SYNC-9
-test("writes that wait because the log has stopped continue when no replica is asked for any more", async () => {
+test("writes that wait because binary logging has stopped complete when k is set to 0", async () => {
   await follow(engines[2]);
   await sync(engines[0], ["db3"]);
   const written = await stopLog();
@@ -347,7 +347,7 @@ test("writes that wait because the log has stopped continue when no replica is a
   expect(await written.end).toBe("acknowledged");
 });
 
-test("an operator's own semi-synchronous replication lets no write wait for the stopped log", async () => {
+test("semi-synchronous replication that an operator enabled does not make writes wait after binary logging has stopped", async () => {
   await runAsAgent(members[0] as RealMember, "SET GLOBAL rpl_semi_sync_master_enabled = 1");
   await engines[0].observe();
   await pause(WAIT_MS);

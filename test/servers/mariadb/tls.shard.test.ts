@@ -100,7 +100,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
       return receiver.streaming || notYet(JSON.stringify(health.troubles));
     });
 
-  test("a replica whose words the agent does not know is named, with the lines to write", async () => {
+  test("a replica whose TLS options the agent does not know is reported, with the lines to add", async () => {
     const find = async () => (await engine(1).check()).find(({ name }) => name === "TLS between the servers");
     expect(await find()).toMatchObject({ ok: false });
     const [, lines = ""] = /\[replicator\] .* a line each: (.*)/.exec((await find())?.remedy ?? "") ?? [];
@@ -108,7 +108,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
     expect(await find()).toMatchObject({ ok: true });
   });
 
-  test("the old primary, which never had such words, follows the new one with them", async () => {
+  test("the old primary, which never had TLS options, uses them to follow the new primary", async () => {
     expect(await engine(0).fence(FENCE)).toEqual({ ok: true });
     expect(await engine(1).promote(2, STEP_MS)).toEqual({ ok: true });
     expect(await engine(0).start(STEP_MS)).toEqual({ ok: true });

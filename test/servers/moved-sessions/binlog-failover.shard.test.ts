@@ -92,11 +92,14 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     }
   });
 
-  describe.each(Object.entries(FAILOVERS))("%s", (outcome, histories) => {
-    test.each(Object.entries(histories))("%s", async (_, history) => {
-      expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
-    });
-  });
+  describe.each(Object.entries(FAILOVERS))(
+    "a session's outcome in a failover is: %s, in the case:",
+    (outcome, histories) => {
+      test.each(Object.entries(histories))("%s", async (_, history) => {
+        expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
+      });
+    },
+  );
 
   test.each<[string, Step[]]>([
     ["has a warning", ["insert ignore into t values (1, 'again')", "show warnings"]],
@@ -115,16 +118,19 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     ["has not set it up yet", [RESET], false],
     ["sets it up otherwise", [RESET, "set names utf8mb4"], false],
     ["has used another database", ["use other", RESET, "set names latin1"], false],
-  ])("whether a session needs no new snapshot if its pool resets it and %s", async (title, later, survives) => {
-    const { rig } = subject;
-    const session = await subject.open(rig.port, []);
-    onTestFinished(() => session.end().then(() => rig.untilEmpty()));
-    await session.take(RESET);
-    if (title !== "does nothing else") await session.take("set names latin1");
-    await rig.takeSnapshots();
-    for (const step of later) await session.take(step);
-    expect((await rig.losePrimary()).kind).toBe(survives ? "moved" : "ended");
-  });
+  ])(
+    "decides whether the last snapshot is still valid for a session that its pool resets and that %s",
+    async (title, later, survives) => {
+      const { rig } = subject;
+      const session = await subject.open(rig.port, []);
+      onTestFinished(() => session.end().then(() => rig.untilEmpty()));
+      await session.take(RESET);
+      if (title !== "does nothing else") await session.take("set names latin1");
+      await rig.takeSnapshots();
+      for (const step of later) await session.take(step);
+      expect((await rig.losePrimary()).kind).toBe(survives ? "moved" : "ended");
+    },
+  );
 
   test("a session that was killed is closed as soon as its server is known to be running", async () => {
     const { rig } = subject;
@@ -147,7 +153,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   // Spec: DOOR-8
   describe.each(["wait_timeout", "KILL"])(
-    "a session that its server ends by %s looks as without a connector",
+    "a session that its server ends by %s gets the same error as without a connector",
     (how) => {
       /** Returns the answer to the first request after the end. */
       async function askAfterEnd(port: number, { first = START, isLate = false } = {}): Promise<Answer> {
@@ -184,9 +190,13 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test("no generated history differs, and not by cutting every session", { timeout: 600_000 }, async () => {
-    const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);
-    expect(differences).toEqual([]);
-    expect(tally.moves).toBeGreaterThan(50);
-  });
+  test(
+    "generated sessions behave as on a direct connection, and enough of them are moved",
+    { timeout: 600_000 },
+    async () => {
+      const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);
+      expect(differences).toEqual([]);
+      expect(tally.moves).toBeGreaterThan(50);
+    },
+  );
 });

@@ -164,11 +164,14 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
   },
 };
 
-describe.each(Object.entries(FAILOVERS))("%s", (outcome, histories) => {
-  test.each(Object.entries(histories))("%s", async (_, history) => {
-    expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
-  });
-});
+describe.each(Object.entries(FAILOVERS))(
+  "a session's outcome in a failover is: %s, in the case:",
+  (outcome, histories) => {
+    test.each(Object.entries(histories))("%s", async (_, history) => {
+      expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
+    });
+  },
+);
 
 test.each<[string, Step[]]>([
   ["has a role and settings", [{ ...send("set role clerk; set app.n# = 'a'; set timezone = 'Asia/Tokyo'"), names }]],
@@ -204,7 +207,7 @@ test("a session in a transaction is cut", async () => {
   expect(await rig.losePrimary()).toEqual({ kind: "ended", reason: "busy" });
 });
 
-test("no generated history differs, and not by cutting every session", async () => {
+test("generated sessions behave as on a direct connection, and enough of them are moved", async () => {
   const { tally, differences } = await sample(subject, 60, DISTURBANCES.failover);
   expect(differences).toEqual([]);
   expect(tally.moves).toBeGreaterThan(20);

@@ -204,13 +204,13 @@ test.each(
   Object.entries(HISTORIES).flatMap(([outcome, histories]) =>
     Object.entries(histories).map(([title, history]) => [title, outcome, history] as const),
   ),
-)("%s: %s", async (_, outcome, history) => {
+)('in the case "%s", a session\'s outcome in a switch is: %s', async (_, outcome, history) => {
   const verdict = await compare(subject, history);
   const found = verdict.kind === "different" ? differenceText(subject, { history, verdict }) : verdict.kind;
   expect("reason" in verdict ? `${found} ${verdict.reason}` : found).toBe(outcome);
 });
 
-test("no generated history differs, and not by cutting every session", async () => {
+test("generated sessions behave as on a direct connection, and enough of them are moved", async () => {
   const { tally, differences } = await sample(subject, 60);
   expect(differences).toEqual([]);
   expect(tally.counts.same).toBeGreaterThan(15);

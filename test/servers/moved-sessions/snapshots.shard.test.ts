@@ -30,7 +30,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     }
   });
 
-  test("snapshots change no answer, end no session and fill no log", { timeout: 600_000 }, async () => {
+  test("snapshots change no query result, end no session and do not flood the log", { timeout: 600_000 }, async () => {
     const { differences } = await sample(subject, 80, DISTURBANCES.snapshots);
     expect(differences).toEqual([]);
     expect(subject.rig.snapshots).toBeGreaterThan(80);
@@ -49,19 +49,22 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
           ["an hourly quota", [WORKLOAD, limitTo("max_queries_per_hour", 1_000)]],
         ];
 
-  test.each(limited)("the forecast gives the reason if the account has %s, until that ends", async (_, history) => {
-    // A new connector has read no catalog yet.
-    const rig = await subject.rig.startAnother();
-    const session = await subject.open(rig.port, history);
-    onTestFinished(() => session.end().then(() => rig.close()));
-    await rig.takeSnapshots();
-    await expect
-      .poll(() => JSON.stringify(rig.connector.report()), { timeout: 30_000 })
-      .toContain('"reason":"no-login"');
-    expect(rig.snapshots).toBe(0);
-    const { undo } = history.at(-1) as { undo: string };
-    await session.take(database === POSTGRES ? { other: undo } : { observe: undo });
-    await rig.takeSnapshots();
-    expect(rig.expectsSurvival).toBe(true);
-  });
+  test.each(limited)(
+    "the failover forecast explains why a session would be cut while its account has %s",
+    async (_, history) => {
+      // A new connector has read no catalog yet.
+      const rig = await subject.rig.startAnother();
+      const session = await subject.open(rig.port, history);
+      onTestFinished(() => session.end().then(() => rig.close()));
+      await rig.takeSnapshots();
+      await expect
+        .poll(() => JSON.stringify(rig.connector.report()), { timeout: 30_000 })
+        .toContain('"reason":"no-login"');
+      expect(rig.snapshots).toBe(0);
+      const { undo } = history.at(-1) as { undo: string };
+      await session.take(database === POSTGRES ? { other: undo } : { observe: undo });
+      await rig.takeSnapshots();
+      expect(rig.expectsSurvival).toBe(true);
+    },
+  );
 });

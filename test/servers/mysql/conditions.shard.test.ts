@@ -19,12 +19,12 @@ beforeAll(async () => {
 
 afterAll(() => stage.close());
 
-test("servers that nobody has touched have no trouble, and pass `--check`", async () => {
+test("unmodified servers report no problem, and pass `--check`", async () => {
   for (const server of [primary, replica]) await server.untilTroubles();
   expect([await primary.complaints(), await replica.complaints()]).toEqual([[], []]);
 });
 
-test("a replica refuses administrators again, and starts read-only whoever starts it", async () => {
+test("the agent restores super_read_only on a replica, and the persisted settings that make it start read-only", async () => {
   const found = await replica.untilRepaired(["super-read-only", "persisted-variables"], () =>
     replica.runAtOnce(
       "SET PERSIST super_read_only = OFF",
@@ -37,7 +37,7 @@ test("a replica refuses administrators again, and starts read-only whoever start
   expect(comparePersisted(replica.member.dataDirectory)).toEqual({ contrary: {}, missing: [] });
 });
 
-test("what is the operator's is reported, `--check` has the same rows, and each remedy ends its problem", async () => {
+test("settings that the operator owns are reported, also by `--check`, and each remedy fixes its problem", async () => {
   const changes = {
     "sync-binlog": "sync_binlog = 0",
     "innodb-flush-log-at-trx-commit": "innodb_flush_log_at_trx_commit = 2",
@@ -89,7 +89,7 @@ test("a damaged mysqld-auto.cnf is named, and its remedy writes it again", async
   expect(await replica.complaints()).toEqual([]);
 });
 
-test("limits that are persisted end with their remedies, and one restart for all", async () => {
+test("the remedies for persisted restrictive settings work with a single restart", async () => {
   replica.orders = null;
   await replica.run("SET PERSIST offline_mode = ON, require_secure_transport = ON, replica_max_allowed_packet = 1024");
   await replica.run("SET PERSIST max_allowed_packet = 1048576");

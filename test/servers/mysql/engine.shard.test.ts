@@ -31,7 +31,7 @@ beforeAll(async () => {
 afterAll(() => servers.close());
 
 // Spec: SWITCH-4, SWITCH-5
-test("is stopped in good order for a switch, also while administrators connect without a pause", async () => {
+test("the server stops cleanly for a switch, even while administrators keep connecting", async () => {
   const ending = new AbortController();
   let sessions = 0;
   const stay = async () => {

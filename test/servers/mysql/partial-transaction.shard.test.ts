@@ -55,7 +55,7 @@ async function receiveHalf(to: WatchedServer, from: WatchedServer): Promise<void
   await untilValue(to, "SELECT @@global.gtid_owned <> ''", 1);
 }
 
-test("when it follows again, and then gets all of it", async () => {
+test("a replica with half a transaction follows again, and then receives all of it", async () => {
   const before = await replica.engine.observe();
   await receiveHalf(replica, primary);
   // Its position does not show that it receives. Spec: STATE-3
@@ -69,7 +69,7 @@ test("when it follows again, and then gets all of it", async () => {
   await replica.untilTroubles();
 });
 
-test("when it is stopped, which needs no SIGKILL", async () => {
+test("a replica with half a transaction stops without SIGKILL", async () => {
   await receiveHalf(replica, primary);
   expect(await replica.engine.fence({ fastMs: SOON_MS, killMs: SOON_MS, deadlineMs: STEP_MS })).toEqual(OK);
   const stopped = await until("the end of its log", POLL_LIMITS, async () => {
@@ -83,7 +83,7 @@ test("when it is stopped, which needs no SIGKILL", async () => {
   await untilValue(replica, COUNT, 2 * ROWS);
 });
 
-test("when it takes the end of a dead primary's log, which has all of it", async () => {
+test("a replica with half a transaction gets all of it from the dead primary's log", async () => {
   await receiveHalf(replica, primary);
   expect(await primary.engine.fence(KILL)).toEqual(OK);
   expect(await replica.engine.freeze(STEP_MS)).toEqual(OK);
@@ -100,7 +100,7 @@ test("when it takes the end of a dead primary's log, which has all of it", async
   await untilValue(primary, "SELECT timeline FROM interrex.service", 3);
 });
 
-test("when it is promoted, and then has none of it", async () => {
+test("a replica with half a transaction is promoted without any of it", async () => {
   await receiveHalf(primary, replica);
   expect(await primary.engine.promote(4, SOON_MS)).toEqual(OK);
   expect(await valueOn(primary, COUNT)).toBe(3 * ROWS);
@@ -123,7 +123,7 @@ function addLoneGtid(dataDirectory: string): void {
   writeFileSync(path, Buffer.concat([log.subarray(0, 4), ...events.toSpliced(-1, 0, gtid)]));
 }
 
-test("when it starts with a backlog that ends in the first event of a transaction", async () => {
+test("a replica starts with a relay log that ends in the first event of a transaction", async () => {
   const pair = await watched(MYSQL, { isSync: false, spares: 0 });
   onTestFinished(() => pair.close());
   const { primary: source, replica: target } = pair;

@@ -95,7 +95,7 @@ async function write({ member: { host, port } } = db1) {
   return { id: lastId, session: client.threadId, end, soon: () => Promise.race([end, pause(WAIT_MS, "waits")]) };
 }
 
-test("plugins and accounts are made outside the log, and replicas refuse administrators again", async () => {
+test("plugins and accounts are created without binary logging, and replicas get super_read_only back", async () => {
   expect(await (await write()).end).toBe("acknowledged");
   await untilValue(db1, status("clients"), "2");
   for (const replica of [db2, db3]) {
@@ -107,7 +107,7 @@ test("plugins and accounts are made outside the log, and replicas refuse adminis
   }
 });
 
-test("a commit waits for the members of the set, whoever else has it, and nobody reads it on the primary", async () => {
+test("a commit waits for the members of the sync set even if other replicas have it, and is not visible on the primary meanwhile", async () => {
   await sync(db1, ["db2"]);
   await freeze(db2);
   const written = await write();
@@ -132,7 +132,7 @@ test("a commit waits for the members of the set, whoever else has it, and nobody
   expect(await behind.end).toBe("acknowledged");
 });
 
-test("with `sync 2` one replica is not enough, and its acknowledgement does not count with that of a newcomer", async () => {
+test("with `sync 2` one replica is not enough, and its acknowledgement is not added to that of a new member of the set", async () => {
   await sync(db1, ["db2", DB3, "db4"]);
   await follow(db3);
   await sync(db1, ["db2", DB3, "db4"], 2);
@@ -150,7 +150,7 @@ test("with `sync 2` one replica is not enough, and its acknowledgement does not 
   await sync(db1, ["db2", DB3, "db5"], 2);
 });
 
-test("a commit that waits continues when fewer are asked for", async () => {
+test("a waiting commit completes when fewer acknowledgements are required", async () => {
   await freeze(db3);
   const written = await write();
   expect(await written.soon()).toBe("waits");
@@ -159,7 +159,7 @@ test("a commit that waits continues when fewer are asked for", async () => {
 });
 
 // Spec: WATCH-1
-test("what somebody changes is restored, and too few acknowledgements or a stranger's are named", async () => {
+test("changed semi-sync settings are restored, and too few acknowledgements or those of a non-member are reported", async () => {
   const set = setOf(["db2"], 1);
   db1.orders = { ...BEFORE_BOOTSTRAP, role: "primary", sync: set };
   db2.orders = { ...BEFORE_BOOTSTRAP, role: "replica", sync: set, upstream: db1.engine.endpoint };
@@ -189,7 +189,7 @@ test("what somebody changes is restored, and too few acknowledgements or a stran
   await db1.untilTroubles();
 });
 
-test("a member's account takes on the password of the common one", async () => {
+test("a member's replication account gets the password of the shared account", async () => {
   const own = `SELECT HEX(authentication_string) FROM mysql.user WHERE user = '${REPLICATOR}.db2'`;
   await db1.run("SET sql_log_bin = 0", `ALTER USER ${REPLICATOR} IDENTIFIED BY 'it''s new'`);
   await sync(db1, ["db2"]);
@@ -199,7 +199,7 @@ test("a member's account takes on the password of the common one", async () => {
 });
 
 // Spec: SYNC-11
-test("a change of accounts that waits for a replica does not keep that replica out, and is not told success", async () => {
+test("an account change that waits for a replica fails instead of blocking that replica's login", async () => {
   await freeze(db2);
   const before = positionNumber((await db1.engine.observe()).position!);
   const changed = db1.run("CREATE USER blocking").then(
@@ -220,7 +220,7 @@ test("a change of accounts that waits for a replica does not keep that replica o
 });
 
 // Spec: FENCE-1, SYNC-3, SYNC-11
-test("a commit that waits is not acknowledged by a stop, nor one on the successor before a member follows it", async () => {
+test("a waiting commit is not acknowledged when the server stops, nor on the new primary until a member follows it", async () => {
   await freeze(db2, db3);
   const written = await write();
   await untilValue(db1, status("wait_sessions"), "1");
@@ -236,7 +236,7 @@ test("a commit that waits is not acknowledged by a stop, nor one on the successo
 });
 
 // Spec: SYNC-9
-test("a set that asks for nobody frees what waits", async () => {
+test("an empty sync set releases the waiting commits", async () => {
   await freeze(db3);
   const written = await write(db2);
   expect(await written.soon()).toBe("waits");

@@ -45,7 +45,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 
   afterAll(() => cluster.remove());
 
-  test("the archive has no hole", async () => {
+  test("the new primary archives the dead primary's backlog, so that the archive has no gap", async () => {
     const [primary, successor] = [cluster.node(0), cluster.node(1)];
     const written: string[] = [];
     for (let segment = 0; segment < SEGMENTS; segment += 1) {
@@ -73,7 +73,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 });
 
 // Spec: SLOT-2
-describe("an archive that has the older segments", () => {
+describe("with the older segments already archived,", () => {
   let cluster: Replicated;
   let primary: Node;
   let successor: Node;
@@ -119,7 +119,7 @@ describe("an archive that has the older segments", () => {
 
   afterEach(() => cluster.remove());
 
-  test("gets the newer ones from a successor that has deleted the older", async () => {
+  test("a new primary that has deleted them archives the newer ones", async () => {
     await cluster.sql(primary, "CHECKPOINT");
     await cluster.untilSame(primary, successor);
     await cluster.sql(successor, "CHECKPOINT");
@@ -130,7 +130,7 @@ describe("an archive that has the older segments", () => {
   });
 
   // Spec: OPEN-10
-  test("and a timeline that does not continue a standby's WAL lets it start", async () => {
+  test("a standby starts although it has the history of a timeline that does not continue its WAL", async () => {
     await cluster.sql(primary, "CHECKPOINT");
     await cluster.untilSame(primary, successor);
     mustBeOk(await cluster.fence(successor));
@@ -143,7 +143,7 @@ describe("an archive that has the older segments", () => {
     await cluster.untilSame(primary, successor);
   });
 
-  test("and refuses the newer ones gets them from a spool, and nothing from beyond the fork", async () => {
+  test("segments that the archive refused are archived later from a spool, but none from after the timeline fork", async () => {
     const file = await endSegment(primary);
     await cluster.untilSame(primary, successor);
     const [row] = await cluster.sql(primary, "SELECT pg_current_wal_lsn()::text AS lsn");
@@ -163,7 +163,7 @@ describe("an archive that has the older segments", () => {
     expect([listSpooled(options), existsSync(inArchive(lost))]).toEqual([[], false]);
   });
 
-  test("and a full disk is waited for: no segment is given up without a copy", async () => {
+  test("a full disk delays archiving, and no segment is dropped without a copy", async () => {
     const files: string[] = [];
     for (let segment = 0; segment < 4; segment += 1) files.push(await endSegment(primary));
     for (const file of files) writeFileSync(inArchive(file), "", { mode: 0o666 });
@@ -182,7 +182,7 @@ describe("an archive that has the older segments", () => {
     );
   });
 
-  test("and pieces of newer ones stops nobody's archiving, and the whole segments are kept", async () => {
+  test("partial segments in the archive do not stop archiving, and the complete segments are kept", async () => {
     const whole = new Map<string, Buffer>();
     const endWithPiece = async () => {
       const file = await endSegment(primary);

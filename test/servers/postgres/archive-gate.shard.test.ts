@@ -43,7 +43,7 @@ async function cutOffPrimary(startedBy: string): Promise<[Node, Node]> {
 
 // Spec: CHOOSE-8
 test.each(server.major < 14 ? ["its agent"] : ["its agent", "hand"])(
-  "a standby that was started by %s follows the successor, and has its archive again afterwards",
+  "a standby started by %s follows the new primary, and gets its restore_command back afterwards",
   async (startedBy) => {
     const [successor, other] = await cutOffPrimary(startedBy);
     mustBeOk(await other.engine.follow(successor.engine.endpoint, STEP_MS));
@@ -59,7 +59,7 @@ test.each(server.major < 14 ? ["its agent"] : ["its agent", "hand"])(
   },
 );
 
-test("a standby gets from the archive what the successor has removed", async () => {
+test("a standby fetches from the archive the WAL that the new primary has removed", async () => {
   const [successor, other] = await cutOffPrimary("its agent");
   mustBeOk(await successor.engine.promote(3, STEP_MS));
   const file = await currentSegment(successor);

@@ -67,7 +67,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     });
   }
 
-  test("a piece of a segment in the archive keeps nobody from being promoted", async () => {
+  test("a partial segment in the archive does not prevent a promotion", async () => {
     const [primary, successor, other] = [cluster.node(0), cluster.node(1), cluster.node(2)];
     await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 1000)");
     await lose(primary, [successor, other]);
@@ -75,7 +75,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     expect(await cluster.count(successor)).toBe(1000);
   });
 
-  test("and a server that follows afterwards fetches from there what no stream has any more", async () => {
+  test("a server that follows afterwards fetches from the archive the WAL that can no longer be streamed", async () => {
     const [successor, other] = [cluster.node(1), cluster.node(2)];
     for (const file of readdirSync(archive)) rmSync(join(archive, file));
     mustBeOk(await cluster.fence(other));
@@ -95,7 +95,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     await cluster.untilSame(successor, other);
   });
 
-  test("a command that hangs holds neither a start up nor a promotion, and nothing of it is left", async () => {
+  test("a hanging restore_command delays neither a start nor a promotion, and leaves no process behind", async () => {
     const [primary, successor] = [cluster.node(1), cluster.node(2)];
     mustBeOk(await cluster.fence(successor));
     cluster.configure(successor, [`restore_command = '${HANGING}'`]);
@@ -108,7 +108,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: FREEZE-2
-  test("a standby whose command is too slow for it ever to pause still reports where its WAL ends", async () => {
+  test("a standby with a slow restore_command still reports where its WAL ends", async () => {
     const node = cluster.node(0);
     mustBeOk(await cluster.fence(node));
     // As on a primary that was taken over, and never promoted.
@@ -126,13 +126,16 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
   });
 
   // Version 13 reads the setting at a start alone: the agent's next start keeps it from the archive.
-  test.skipIf(server.major < 14)("a standby that somebody else has started does without it, too", async () => {
-    const [primary, successor] = [cluster.node(2), cluster.node(1)];
-    mustBeOk(await cluster.fence(successor));
-    await launchServer(successor.member, cluster);
-    mustBeOk(await successor.engine.follow(primary.engine.endpoint, STEP_MS));
-    await lose(primary, [successor]);
-    expect(await successor.engine.promote(5, STEP_MS)).toEqual({ ok: true });
-    expect(await cluster.count(successor)).toBe(2000);
-  });
+  test.skipIf(server.major < 14)(
+    "a standby that was started by hand is also promoted without its restore_command",
+    async () => {
+      const [primary, successor] = [cluster.node(2), cluster.node(1)];
+      mustBeOk(await cluster.fence(successor));
+      await launchServer(successor.member, cluster);
+      mustBeOk(await successor.engine.follow(primary.engine.endpoint, STEP_MS));
+      await lose(primary, [successor]);
+      expect(await successor.engine.promote(5, STEP_MS)).toEqual({ ok: true });
+      expect(await cluster.count(successor)).toBe(2000);
+    },
+  );
 });

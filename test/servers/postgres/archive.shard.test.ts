@@ -36,7 +36,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   afterAll(() => stage.close());
 
   // Spec: FREEZE-1
-  test("names no final position before it has asked its archive", async () => {
+  test("a standby reports no final position until it has tried its archive", async () => {
     // Its stream ends and does not come back, and the primary writes on.
     setLogins(primary.member, ["local all all trust", "host all all 127.0.0.1/32 trust"]);
     reload(primary.member);

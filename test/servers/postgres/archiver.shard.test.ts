@@ -81,7 +81,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: OPEN-9
-  test("a timeline number that was left out has its file in the archive, too", async () => {
+  test("a skipped timeline number also gets a history file in the archive", async () => {
     mustBeOk(await cluster.fence(primary));
     mustBeOk(await primary.engine.start(STEP_MS));
     mustBeOk(await primary.engine.promote(6, STEP_MS));
@@ -91,7 +91,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(archived()).toEqual(expect.arrayContaining(histories));
   });
 
-  test("a stop neither waits for a copy nor cuts it, and the next life archives the rest", async () => {
+  test("a stop neither waits for nor truncates an archive copy, and the next start archives the rest", async () => {
     blockArchiving();
     for (let segment = 0; segment < 3; segment += 1) {
       await cluster.sql(primary, "INSERT INTO kept VALUES (1)");
@@ -123,7 +123,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(segments.filter((name) => statSync(join(archive, name)).size !== SEGMENT_BYTES)).toEqual([]);
   });
 
-  test("nor does it wait for a logical consumer that is far behind", async () => {
+  test("a stop does not wait for a logical consumer that is far behind", async () => {
     const reigning = replica;
     await cluster.sql(reigning, "CREATE PUBLICATION everything FOR ALL TABLES");
     await cluster.sql(reigning, "SELECT pg_create_logical_replication_slot('slow', 'pgoutput')");

@@ -34,7 +34,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await cluster.kill(node);
   }
 
-  test("can be opened again, with every acknowledged row", async () => {
+  test("a primary that crashed in a bulk load can be made writable again, with every acknowledged row", async () => {
     const primary = cluster.node(0);
     await load(primary);
     await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 1000)");
@@ -47,7 +47,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(await cluster.count(primary)).toBe(1_000);
   });
 
-  test("is frozen, and told whom its commits wait for, as any other", async () => {
+  test("a primary that crashed in a bulk load can be frozen and given a sync set", async () => {
     const primary = cluster.node(0);
     await load(primary);
     await crash(primary);
@@ -71,7 +71,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     mustBeOk(await primary.engine.sync({ version: 3, k: 0, members: [] }, STEP_MS));
   });
 
-  test("follows its successor without being rebuilt", async () => {
+  test("a primary that crashed in a bulk load follows its successor without a rebuild", async () => {
     const [primary, successor] = [cluster.node(0), cluster.node(1)];
     await load(primary);
     await cluster.untilSame(primary, successor);

@@ -80,7 +80,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   }
 
   // Spec: FOUND-5
-  test("a replica with less room than its primary", async () => {
+  test("reports a replica with lower limits than its primary, such as max_connections", async () => {
     const checks = await found(replica, among(asMember(primary, "primary")));
     expect(checks.get("max_connections among members")).toMatchObject({
       ok: false,
@@ -94,7 +94,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(reverse.get("settings among members")).toMatchObject({ level: "ok" });
   });
 
-  test("what a replica has been given that hurts its readers, or would stop every commit", async () => {
+  test("reports replica settings that hurt its readers, or would block every commit", async () => {
     const checks = await found(replica, among(asMember(primary, "primary")));
     expect(checks.get("max_standby_streaming_delay")).toMatchObject({ level: "warning" });
     expect(checks.get("synchronous_standby_names")).toMatchObject({
@@ -105,7 +105,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(unknown.get("synchronous_standby_names")).toMatchObject({ ok: true });
   });
 
-  test("an archive that takes nothing, and what a restore needs", async () => {
+  test("reports a failing archive_command, and says what a restore needs", async () => {
     await stage.sql(primary, "SELECT pg_switch_wal()");
     await until("the archiver fails", async () => {
       const [row] = await stage.sql(primary, "SELECT failed_count::int AS failed FROM pg_stat_archiver");
@@ -148,7 +148,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await timeout(primary, {})).toBeUndefined();
   });
 
-  test("a logical slot that does not move along, and replicas that copy none", async () => {
+  test("reports a logical slot that a failover would lose, and replicas that do not synchronize slots", async () => {
     const survives = tested.major >= 17;
     const make = (more: string) => `SELECT pg_create_logical_replication_slot('reports', 'pgoutput'${more})`;
     const drop = "SELECT pg_drop_replication_slot('reports')";
@@ -162,7 +162,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await stage.sql(primary, drop);
   });
 
-  test("a stop that does not wait for the replicas, which version 19 allows", async () => {
+  test("warns of a wal_sender_shutdown_timeout that does not wait for the replicas, in version 19", async () => {
     const name = "wal_sender_shutdown_timeout";
     const hasIt = tested.major >= 19;
     if (hasIt) await stage.sql(primary, `ALTER SYSTEM SET ${name} = 0`);
@@ -175,7 +175,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: FOUND-5
-  test("what the server's next start will read", async () => {
+  test("reports pending changes and errors in the configuration that the next start will read", async () => {
     stage.configure(primary, ["max_connections = 130"]);
     await reread(primary);
     expect((await found(primary, null)).get("configuration of the server")?.level).toBe("warning");
@@ -201,7 +201,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     writeFileSync(path, whole);
   });
 
-  test("a primary that nobody but the replica's own configuration names", async () => {
+  test("warns if the primary in the replica's own primary_conninfo is unreachable", async () => {
     await stage.sql(replica, "ALTER SYSTEM SET primary_conninfo = 'host=127.0.0.1 port=1'");
     await reread(replica);
     expect((await found(replica, null)).get("streaming from its primary")).toMatchObject({
@@ -212,7 +212,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await reread(replica);
   });
 
-  test("a server that listens to its own host alone, or elsewhere than the others are told", async () => {
+  test("reports a server that does not listen on the address that the other members use", async () => {
     const reached = async (changes: Partial<PostgresOptions>) => {
       return (await found(replica, among(asMember(primary, "primary")), changes)).get("reached by the others");
     };
@@ -224,7 +224,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(checks.get("other members")?.detail).toContain("db3: no report yet");
   });
 
-  test("rules that keep the other members out, and the line that lets them in", async () => {
+  test("reports pg_hba.conf rules that reject other members, with the line that admits them", async () => {
     setLogins(primary.member, ["local all all trust", BACKDOOR]);
     await reread(primary);
     const there = (await found(replica, among(asMember(primary, "primary")))).get("streaming from db1");
@@ -240,7 +240,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect((await found(primary, among(asMember(replica, "replica")))).get("db2 may stream from here")?.ok).toBe(true);
   });
 
-  test("a primary that wants a password, or another role", async () => {
+  test("reports a missing replication password or role", async () => {
     const hba = join(primary.member.dataDirectory, "pg_hba.conf");
     const before = readFileSync(hba, "utf8");
     const passwordFile = join(stage.directory, "replication");
@@ -286,7 +286,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await reread(primary);
   });
 
-  describe("the agent's next login, by rules that the server has not read yet", () => {
+  describe("with pg_hba.conf changes that the server has not loaded, the check of the agent's next login", () => {
     const login = async (rules: string[], changes: Partial<PostgresOptions> = {}) => {
       const hba = join(primary.member.dataDirectory, "pg_hba.conf");
       const before = readFileSync(hba, "utf8");
@@ -299,7 +299,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       }
     };
 
-    test("that reject it", async () => {
+    test("fails if the rules reject the agent", async () => {
       expect((await login(["local all all reject"])).login).toMatchObject({
         ok: false,
         remedy: expect.stringContaining("local postgres postgres peer"),
@@ -307,7 +307,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       expect((await login([BACKDOOR])).login).toMatchObject({ ok: false });
     });
 
-    test("that want a password", async () => {
+    test("fails if the rules require a password that the agent lacks", async () => {
       const rules = ["local all all scram-sha-256"];
       expect((await login(rules)).login).toMatchObject({ ok: false, detail: expect.stringContaining("there is none") });
       const passwordFile = join(stage.directory, "passwords");
@@ -317,7 +317,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       expect(JSON.stringify(known)).not.toContain("secret");
     });
 
-    test("that look at the account", async () => {
+    test("fails if peer authentication does not map the agent's account", async () => {
       expect((await login(["local all all peer map=agents"])).login).toMatchObject({ ok: true });
       const account = accountName(stage.account);
       await stage.sql(primary, `CREATE ROLE "stranger" SUPERUSER LOGIN; CREATE ROLE "${account}" SUPERUSER LOGIN`);
@@ -328,13 +328,13 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       });
     });
 
-    test("that are no rules", async () => {
+    test("fails if a rule is invalid", async () => {
       const { file } = await login(["local all all trust", "local all all peerr"]);
       expect(file).toMatchObject({ ok: false, detail: expect.stringMatching(/:2: invalid authentication method/) });
     });
   });
 
-  test("a server that is down, listens elsewhere, or does not let the agent in", async () => {
+  test("gives a remedy if the server is down, listens elsewhere, or rejects the agent", async () => {
     const answer = async (changes: Partial<PostgresOptions>) => {
       return (await found(primary, null, changes)).get("server answers")?.remedy;
     };
@@ -359,7 +359,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await answer({})).toBeUndefined();
   });
 
-  test("a key that the server could not read at its next start", async () => {
+  test("reports a TLS key that the server could not read at its next start", async () => {
     giveCertificate(replica.member, stage.account);
     await stage.sql(replica, "ALTER SYSTEM SET ssl = 'on'");
     await reread(replica);
@@ -375,7 +375,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await reread(replica);
   });
 
-  test("a password file that the server's own libpq ignores, or finds nothing in", async () => {
+  test("reports a password file that libpq would ignore, or that has an incomplete line", async () => {
     const passwordFile = join(stage.directory, "ignored");
     const { runAs } = stage.controlOf(replica).options;
     const check = async () => (await found(replica, null, { passwordFile })).get("password file");
@@ -387,7 +387,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await check()).toMatchObject({ ok: false, remedy: `chmod 600 ${passwordFile}` });
   });
 
-  test("rebuild by means that are not there", async () => {
+  test("reports a rebuild method whose program or space is missing", async () => {
     const keepDirectory = stage.directory;
     const binDirectory = stage.directory;
     const rewind = await found(replica, null, { rebuild: { kind: "rewind", keepDirectory }, binDirectory });

@@ -97,7 +97,7 @@ test.each([
   ["restarts-after-crash", `ALTER SYSTEM SET restart_after_crash = on; ${RELOAD}`],
   ["settings-file-changed", `ALTER SYSTEM RESET ${NAMES};`],
   ["primary-has-upstream", "ALTER SYSTEM SET primary_conninfo = 'host=127.0.0.1 port=1';"],
-])("%s: a primary is put right after %s", async (code, statements) => {
+])("%s: the agent restores a primary's settings after %s", async (code, statements) => {
   await repaired(primary, PRIMARY, code, () => type(primary, statements));
   const { dataDirectory } = primary.member;
   expect([await shown(primary, NAMES), configuredSetting(dataDirectory, NAMES)]).toEqual(
@@ -108,7 +108,7 @@ test.each([
 });
 
 // Spec: WATCH-2
-test("in MAINTENANCE only the sync set is restored; standby.signal when that is over", async () => {
+test("in MAINTENANCE only the sync set is restored, and standby.signal only after MAINTENANCE ends", async () => {
   const signal = join(primary.member.dataDirectory, "standby.signal");
   const maintained = { ...PRIMARY, isMaintenance: true };
   await repaired(primary, maintained, "standby-names-changed", () =>
@@ -135,7 +135,7 @@ test.each([
     `ALTER ROLE postgres SET synchronous_commit = on; ALTER SYSTEM SET synchronous_commit = off; ${RELOAD} SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'interrex-probe';`,
   ],
   ["fsync is off", `ALTER SYSTEM SET fsync = off; ${RELOAD}`],
-])("'%s' is named, also by --check, and its remedy ends it", async (words, statements) => {
+])("'%s' is reported, also by --check, and its remedy fixes it", async (words, statements) => {
   const code = words.startsWith("fsync") ? "fsync-off" : "commits-do-not-wait";
   await type(primary, statements);
   const trouble = await problemReport(primary, PRIMARY, code);
@@ -146,7 +146,7 @@ test.each([
 });
 
 // Spec: WATCH-1
-test("sessions that have kept a default are named after its reset, and the remedy ends only them", async () => {
+test("sessions that still have a former synchronous_commit default are reported, and the remedy terminates only those", async () => {
   const open = async () => {
     const client = await connect(primary.member);
     client.on("error", () => {});
@@ -167,7 +167,7 @@ test("sessions that have kept a default are named after its reset, and the remed
 });
 
 // Spec: WATCH-1
-test("a subscription with the defaults is named; after the remedy its publisher hears only of rows that the replica has", async () => {
+test("a subscription with default settings is reported, and after the remedy it confirms only rows that the replica has", async () => {
   const { socketDirectory, port } = primary.member;
   await query(primary.member, "CREATE DATABASE source");
   const source = await connect(primary.member, { database: "source", options: "-c synchronous_commit=local" });
@@ -223,7 +223,7 @@ test("a replica that is given another member's name or slot gets its own back", 
 });
 
 // Spec: SYNC-10
-test("a member's own sender that hangs is not outnumbered for long", async () => {
+test("a member's hanging WAL sender is mistaken for a foreign stream only briefly, and commits continue", async () => {
   const slotted = await query(primary.member, "SELECT pg_create_physical_replication_slot('interrex_db2', true)");
   expect(slotted).toHaveLength(1);
   await type(replica, `ALTER SYSTEM SET primary_slot_name = 'interrex_db2'; ${RELOAD}`);

@@ -124,7 +124,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     return timeline;
   }
 
-  test("a replica follows the next primary with them, and so does the first primary with its agent's", async () => {
+  test("a replica and the first primary follow the next primary with the operator's connection options", async () => {
     const [first, second, third] = nodes;
     await mustSucceed(first.engine.adopt(STEP_MS));
     newest = await switchOver(first, second, newest);
@@ -138,7 +138,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await query(second.member, "INSERT INTO kept VALUES (1)");
   });
 
-  test("the words outlive a reign", async () => {
+  test("the connection options survive further switches", async () => {
     const [first, second, third] = nodes;
     newest = await switchOver(second, third, newest);
     newest = await switchOver(third, second, newest);
@@ -147,7 +147,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await third.engine.probeUpstream(second.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
   });
 
-  test("the agents' own connections to the primary come with TLS", async () => {
+  test("the agents' own connections to the primary use TLS", async () => {
     const [, second] = nodes;
     const watches = await until("both watch", async () => {
       const rows = await query(
@@ -163,7 +163,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     ]);
   });
 
-  test("no password stands in a setting", async () => {
+  test("no setting contains a password", async () => {
     const [, , third] = nodes;
     const { dataDirectory } = third.member;
     expect(JSON.stringify(readSettings(dataDirectory))).not.toContain("secret");

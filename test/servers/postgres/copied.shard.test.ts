@@ -65,7 +65,7 @@ describe("a data directory", () => {
   });
 
   // Spec: RESTART-1
-  test("a restart applies settings that wait for it, and the replica streams on", async () => {
+  test("a restart applies pending settings, and the replica resumes streaming", async () => {
     cluster.configure(replica, ["max_worker_processes = 11"]);
     await cluster.sql(replica, "SELECT pg_reload_conf()");
     const pending = async () => {

@@ -33,7 +33,7 @@ const SEVENTEEN_MIB = 17 * 1_024 * 1_024;
 const WHOLE = Number.MAX_SAFE_INTEGER;
 
 // Spec: CHOOSE-10
-describe.each(servers)("the log of a killed server of version $major", (server) => {
+describe.each(servers)("the WAL of a killed server of version $major", (server) => {
   let account: Account;
   let directory: string;
   let binDirectory: string;
@@ -106,7 +106,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     }
   }
 
-  test("has one end, whatever place in it the walk begins from", () => {
+  test("has the same end, wherever the scan starts", () => {
     const end = endFrom(marks.at(-1) ?? "");
     expect(end).not.toBeNull();
     expect(parseLsn(end ?? "0/0")).toBeGreaterThanOrEqual(parseLsn(marks.at(-1) ?? ""));
@@ -118,7 +118,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     expect(endFrom(control?.checkpoint.lsn ?? "")).toBe(end);
   });
 
-  test("is walked in pieces as in one", () => {
+  test("has the same end whether it is scanned in pieces or at once", () => {
     const pages = LogPages.open(member.dataDirectory, 1);
     const first = pages && findWalkStart(pages, marks[0] ?? "");
     if (!pages || !first) throw new Error("no log");
@@ -130,7 +130,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     expect(walkedLsn(walked)).toBe(endFrom(marks[0] ?? ""));
   });
 
-  test("ends before a record of which one byte is another", () => {
+  test("ends before a record with a corrupted byte", () => {
     const end = endFrom(marks[0] ?? "");
     const [place] = marks.slice(-2);
     const target = Number(parseLsn(place ?? "")) + 40;

@@ -37,11 +37,11 @@ const untilWell = () =>
     return report.state === "running" && health.commitWaitMs === null;
   });
 
-describe("a server that says nothing", () => {
+describe("an unresponsive server", () => {
   beforeAll(() => begin());
   afterAll(() => stage.close());
 
-  test("lets a commit wait for as long as it does", async () => {
+  test("is reported as stalling its commits for as long as it hangs", async () => {
     await untilWell();
     const pids = serverProcesses(node.member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");
@@ -51,7 +51,7 @@ describe("a server that says nothing", () => {
     await untilWell();
   });
 
-  test("writes nothing for its agent's sake while it is at rest", async () => {
+  test("writes no WAL for the agent's probes while it is idle", async () => {
     await query(node.member, "CHECKPOINT");
     await untilWell();
     const [before] = await query(node.member, "SELECT pg_current_wal_insert_lsn()::text AS lsn");
@@ -62,7 +62,7 @@ describe("a server that says nothing", () => {
 });
 
 // A disk hangs by the kernel's own command on a file system of its own, which takes root and a loop device.
-describe.runIf(process.getuid?.() === 0)("a disk that hangs", () => {
+describe.runIf(process.getuid?.() === 0)("a faulty disk", () => {
   let disk: string;
 
   beforeAll(() =>
@@ -85,7 +85,7 @@ describe.runIf(process.getuid?.() === 0)("a disk that hangs", () => {
     await stage.close();
   });
 
-  test("is seen by a commit that does not come back, while every question is answered", async () => {
+  test("that hangs is detected by a commit that does not return, although the server answers queries", async () => {
     await untilWell();
     const client = await connect(node.member);
     run("fsfreeze", "-f", disk);
@@ -104,7 +104,7 @@ describe.runIf(process.getuid?.() === 0)("a disk that hangs", () => {
     await client.end();
   });
 
-  test("that is full is told by its path", async () => {
+  test("that is full is reported with its path", async () => {
     const filler = join(disk, "filler");
     run("fallocate", "-l", `${DISK_MIB - 100}M`, filler);
     const seen = await untilSeen(node.engine, "a full disk", ({ health }) => health.troubles.length > 0);

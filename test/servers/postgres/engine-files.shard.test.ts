@@ -31,7 +31,7 @@ describe("postgresql.auto.conf", () => {
   const path = () => join(directory, "postgresql.auto.conf");
 
   // Spec: OPEN-5
-  test("keeps the operator's settings, and ours win", () => {
+  test("keeps the operator's settings, but the agent's settings take precedence", () => {
     writeFileSync(
       path(),
       "# a comment\nwork_mem = '4MB'\nrestart_after_crash = 'on'\narchive_command = 'cp ''%p'' x'\n",
@@ -43,7 +43,7 @@ describe("postgresql.auto.conf", () => {
     expect(readdirSync(directory)).toEqual([MEMBER_FILE, "postgresql.auto.conf"]);
   });
 
-  test("leads where it was told, and nowhere when frozen", () => {
+  test("has the given upstream in primary_conninfo, and none when the replica is frozen", () => {
     const conninfo = primaryConninfo(
       { host: "10.0.0.2", port: 5433 },
       {
@@ -63,7 +63,7 @@ describe("postgresql.auto.conf", () => {
   });
 
   // Spec: FREEZE-2
-  test("a freeze puts the operator's restore_command aside, a follow brings it back", () => {
+  test("has the operator's restore_command disabled by a freeze, and restored by a follow", () => {
     const before = [{ name: "restore_command", value: "fetch %f %p" }];
     const frozen = applyManagedSettings(applyManagedSettings(before, { kind: "frozen" }), { kind: "frozen" });
     expect(frozen).toContainEqual({ name: "restore_command", value: "" });
@@ -82,7 +82,7 @@ describe("postgresql.auto.conf", () => {
     { own: "1h", meanwhile: null, after: "1h" },
     { own: "1h", meanwhile: "2h", after: "2h" },
   ])(
-    "a delay of $own in this file is ended for a tail, and is $after at the next start",
+    "has a replay delay of $own suspended while a tail is applied, and set to $after at the next start",
     ({ own, meanwhile, after }) => {
       const name = "recovery_min_apply_delay";
       if (own) writeSetting(directory, { name, value: own });
@@ -104,7 +104,7 @@ describe("timeline histories", () => {
     ]);
   });
 
-  test("that only reserve a number are deleted, real ones and the log stay", () => {
+  test("that only reserve a number are deleted, while real ones and the WAL stay", () => {
     const wal = join(directory, "pg_wal");
     mkdirSync(wal);
     writeFileSync(join(wal, "00000002.history"), "1\t0/174B2C8\tno recovery target specified\n");
@@ -115,7 +115,7 @@ describe("timeline histories", () => {
   });
 
   // Spec: OPEN-9
-  test("reserved numbers keep a gap that a real timeline has passed: followers ask for each in between", () => {
+  test("that reserve a number below a real timeline are kept, because standbys request every number in between", () => {
     const wal = join(directory, "pg_wal");
     mkdirSync(wal);
     writeFileSync(join(wal, "00000002.history"), "1\t0/3000000\tno recovery target specified\n");
@@ -140,7 +140,7 @@ describe("the password file", () => {
   });
 });
 
-describe("the end of the log", () => {
+describe("the end of the WAL", () => {
   const standby: LogFacts = {
     inRecovery: true,
     identified: { timeline: 2, lsn: "0/5000000" },
@@ -154,39 +154,43 @@ describe("the end of the log", () => {
   const silent = { ...standby, identified: null };
 
   test.each<[string, LogFacts, { timeline: number; lsn: string } | null]>([
-    ["a standby's is what the server identifies", standby, { timeline: 2, lsn: "0/5000000" }],
+    ["of a standby is the position from IDENTIFY_SYSTEM", standby, { timeline: 2, lsn: "0/5000000" }],
     [
-      "a new timeline's stream counts once it is past the local log",
+      "is on a new timeline once its stream has passed the local WAL",
       { ...standby, stream: { timeline: 3, lsn: "0/6000000" } },
       { timeline: 3, lsn: "0/6000000" },
     ],
     [
-      "a stream that has brought nothing yet does not",
+      "ignores a stream that has delivered nothing yet",
       { ...standby, stream: { timeline: 3, lsn: "0/4000000" } },
       { timeline: 2, lsn: "0/5000000" },
     ],
-    ["without identification the greater of received and replayed", silent, { timeline: 2, lsn: "0/5000000" }],
+    ["is the greater of received and replayed, without IDENTIFY_SYSTEM", silent, { timeline: 2, lsn: "0/5000000" }],
     [
-      "also where nothing was received since the start",
+      "is found even if nothing was received since the start",
       { ...silent, received: null, stream: null },
       { timeline: 1, lsn: "0/4000000" },
     ],
     [
-      "also where the receiver began at the start of a segment",
+      "is found even if the receiver began at the start of a segment",
       { ...silent, received: "0/3000000", stream: null },
       { timeline: 1, lsn: "0/4000000" },
     ],
     [
-      "halves are compared as numbers",
+      "is found by comparing the halves of LSNs as numbers",
       { ...silent, received: "A/0", replayed: "9/FFFFFFFF", stream: null },
       { timeline: 1, lsn: "A/0" },
     ],
     [
-      "a primary's is its flushed log",
+      "of a primary is its flushed position",
       { ...standby, inRecovery: false, current: { timeline: 4, lsn: "0/7000000" } },
       { timeline: 4, lsn: "0/7000000" },
     ],
-    ["a server that says nothing has none", { ...silent, received: null, replayed: null, stream: null }, null],
+    [
+      "is unknown for a server that reports no position",
+      { ...silent, received: null, replayed: null, stream: null },
+      null,
+    ],
   ])("%s", (_, facts, expected) => {
     expect(computeWalEnd(facts)).toEqual(expected);
   });
@@ -195,19 +199,31 @@ describe("the end of the log", () => {
   const unread = { ...atRest, received: null };
   // Spec: ID-14
   test.each<[string, LogFacts, boolean]>([
-    ["of a standby that streams", standby, true],
-    ["of one whose stream has ended", atRest, true],
-    ["of one that was restarted, and waits at the end", { ...unread, startupWaitsFor: "RecoveryWalStream" }, true],
-    ["not of one whose replay was paused before that", { ...unread, startupWaitsFor: "RecoveryPause" }, false],
+    ["final for a standby that streams", standby, true],
+    ["final for a standby whose stream has ended", atRest, true],
     [
-      "not while what was received is of a timeline that is not replayed yet",
+      "final for a restarted standby that waits for more WAL",
+      { ...unread, startupWaitsFor: "RecoveryWalStream" },
+      true,
+    ],
+    [
+      "not final for a standby whose replay was paused before the end",
+      { ...unread, startupWaitsFor: "RecoveryPause" },
+      false,
+    ],
+    [
+      "not final while the received WAL is of a timeline that is not replayed yet",
       { ...atRest, identified: { timeline: 1, lsn: "0/4000000" } },
       false,
     ],
-    ["not where the server does not identify itself", { ...atRest, identified: null }, false],
-    ["of a primary", { ...unread, inRecovery: false, current: { timeline: 4, lsn: "0/7000000" } }, true],
-    ["not of a server that says nothing", { ...silent, received: null, replayed: null, stream: null }, false],
-  ])("is all there is %s", (_, facts, expected) => {
+    ["not final if IDENTIFY_SYSTEM gave no answer", { ...atRest, identified: null }, false],
+    ["final for a primary", { ...unread, inRecovery: false, current: { timeline: 4, lsn: "0/7000000" } }, true],
+    [
+      "not final for a server that reports no position",
+      { ...silent, received: null, replayed: null, stream: null },
+      false,
+    ],
+  ])("is %s", (_, facts, expected) => {
     expect(isWalEndCertain(facts, computeWalEnd(facts))).toBe(expected);
   });
 });

@@ -122,9 +122,9 @@ function startByHand({ member }: Node): { gone: Promise<unknown> } {
   return { gone: once(child, "exit") };
 }
 
-describe("a fence divides its time", () => {
+describe("the time limit of a fence", () => {
   // Spec: SWITCH-5, FENCE-1
-  test("in thirds, of which the orderly stop gets the patience", () => {
+  test("is split in thirds, and extra patience extends only the clean shutdown", () => {
     const thirds = { fastMs: 500, killMs: 1_000, deadlineMs: 1_500 };
     expect(fenceLimits({ patienceMs: 0, deadlineMs: 1_500 })).toEqual(thirds);
     expect(fenceLimits({ patienceMs: 300, deadlineMs: 1_500 })).toEqual(thirds);
@@ -137,7 +137,7 @@ describe("a fence divides its time", () => {
 });
 
 describe("a cluster of two", () => {
-  test("comes up, one of them writable and the other streaming from it", async () => {
+  test("starts with one server writable and the other streaming from it", async () => {
     for (const { engine } of [primary, replica]) expect(await engine.start(STEP_MS)).toEqual({ ok: true });
     await open(primary);
     expect(await replica.engine.follow(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true });
@@ -147,7 +147,7 @@ describe("a cluster of two", () => {
 
 describe("the control file", () => {
   // Spec: SWITCH-4
-  test("of a torn write, another format or another size says nothing", () => {
+  test("is rejected if it is torn, or has another format or size", () => {
     const bytes = readFileSync(join(primary.member.dataDirectory, "global", "pg_control"));
     expect(readControlFile(primary.member.dataDirectory)).toMatchObject({
       state: "other",
@@ -171,7 +171,7 @@ describe("the session block", () => {
   // What fails in one test must not shut the next one out.
   afterEach(async () => void (await primary.engine.unblockSessions(STEP_MS)));
 
-  test("of a server without clients is shut at once, and opens again", async () => {
+  test("takes effect at once on a server without clients, and can be lifted", async () => {
     expect(await primary.engine.prepareStop(STEP_MS)).toEqual({ ok: true });
     expect(await timed("shut, idle", () => primary.engine.blockSessions(DRAIN))).toEqual({ ok: true, value: "0" });
     expect(figures["shut, idle"]).toBeLessThan(BEFORE_DRAIN_MS);
@@ -182,7 +182,7 @@ describe("the session block", () => {
     await client.end();
   });
 
-  test("ends idle sessions at once and lets the replica continue streaming, which confirms all that there is", async () => {
+  test("terminates idle sessions at once, while the replica keeps streaming and confirms all WAL", async () => {
     const clients = await Promise.all(Array.from({ length: 20 }, () => connect(primary)));
     const shut = () => primary.engine.blockSessions({ ...DRAIN, successor: replica.member.name });
     expect(await timed("shut, 20 idle sessions", shut)).toEqual({ ok: true, value: "20 heir-has-all" });
@@ -203,7 +203,7 @@ describe("the session block", () => {
     await welcome.end();
   });
 
-  test("waits for a transaction, whose commit counts", async () => {
+  test("waits for an open transaction, whose commit is kept", async () => {
     const client = await connect(primary);
     await client.query("CREATE TABLE IF NOT EXISTS drained (id int)");
     await client.query("BEGIN");
@@ -223,7 +223,7 @@ describe("the session block", () => {
     await other.end();
   });
 
-  test("ends a transaction that outlasts the drain, and says so to nobody as a success", async () => {
+  test("terminates a transaction that outlasts the drain, without reporting success to its client", async () => {
     const [idle, busy] = [await connect(primary), await connect(primary)];
     await idle.query("BEGIN");
     await idle.query("INSERT INTO drained VALUES (3)");
@@ -245,7 +245,7 @@ describe("the session block", () => {
     await other.end();
   });
 
-  test("a wait for a synchronous replica is ended, not cancelled into a success", async () => {
+  test("terminates a commit that waits for a synchronous replica, instead of cancelling it into a success", async () => {
     const admin = await connect(primary);
     await admin.query("ALTER SYSTEM SET synchronous_standby_names = 'nobody'");
     await admin.query("SELECT pg_reload_conf()");
@@ -279,7 +279,7 @@ describe("the session block", () => {
     await other.end();
   });
 
-  test("is shut against a storm of clients that come back at once", async () => {
+  test("takes effect despite clients that reconnect at once", async () => {
     const calm = new AbortController();
     let came = 0;
     const storm = Array.from({ length: 4 }, async () => {
@@ -301,7 +301,7 @@ describe("the session block", () => {
     expect(outcome).toMatchObject({ ok: true });
   });
 
-  test("opens by itself at its deadline", async () => {
+  test("is lifted automatically at its deadline", async () => {
     const deadlineMs = 4_000;
     expect(await primary.engine.blockSessions({ drainMs: 100, successor: "nobody", deadlineMs })).toMatchObject({
       ok: true,
@@ -317,7 +317,7 @@ describe("the session block", () => {
     });
   });
 
-  test("that cannot be shut in time is open again", async () => {
+  test("is lifted if it cannot take effect in time", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
     expect(
@@ -346,7 +346,7 @@ describe("the session block", () => {
     await client.end().catch(() => {});
   });
 
-  test("ends with its server", async () => {
+  test("ends when its server stops", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
     const fenced = primary.engine.blockSessions(DRAIN);
@@ -369,7 +369,7 @@ describe("the session block", () => {
     for (const each of [client, other, welcome]) await each.end().catch(() => {});
   });
 
-  test("lets the agent itself come and go", async () => {
+  test("still lets the agent connect", async () => {
     expect(await primary.engine.blockSessions({ drainMs: 0, successor: "nobody", deadlineMs: STEP_MS })).toMatchObject({
       ok: true,
     });
@@ -380,7 +380,7 @@ describe("the session block", () => {
     expect(await primary.engine.unblockSessions(STEP_MS)).toEqual({ ok: true });
   });
 
-  test("continues after somebody has ended its own connection", async () => {
+  test("continues after its own connection was terminated", async () => {
     expect(await primary.engine.blockSessions(DRAIN)).toMatchObject({ ok: true });
     const admin = await connect(primary).catch(() => null);
     // From the replica's side nobody can reach in: the signal comes from the host.
@@ -399,15 +399,15 @@ describe("the session block", () => {
 });
 
 // Spec: UPSTREAM-1
-describe("an upstream is asked", () => {
-  test("whether it accepts writes", async () => {
+describe("the probe of an upstream", () => {
+  test("reports whether that server accepts writes", async () => {
     const { engine } = replica;
     const writable = await timed("ask upstream", () => engine.probeUpstream(primary.engine.endpoint, STEP_MS));
     expect(writable).toEqual({ ok: true, value: "writable" });
     expect(await engine.probeUpstream(replica.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "read-only" });
   });
 
-  test("and one that hangs, is not there, or only takes connections gives no answer in time", async () => {
+  test("reports no answer if the server hangs, is down, or only accepts the connection", async () => {
     const pids = serverProcesses(primary.member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");
     try {
@@ -431,7 +431,7 @@ describe("an upstream is asked", () => {
 
 // Spec: SWITCH-4
 describe("the shutdown checkpoint of a stopped server", () => {
-  test("is its shutdown checkpoint, which the replica has", async () => {
+  test("is reported as the end of its WAL, and the replica has it", async () => {
     await until("the primary answers", async () => (await primary.engine.observe()).report.state === "running");
     expect((await primary.engine.observe()).shutdownLsn).toBeNull();
     expect(await timed("prepare the stop", () => primary.engine.prepareStop(STEP_MS))).toEqual({ ok: true });
@@ -452,7 +452,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     expect(comparePositions(successor.position, stopped.position)).toBe("covers");
   });
 
-  test("is seen by an agent that comes later, and is gone when the server runs", async () => {
+  test("is also found by a restarted agent, and is no longer reported once the server runs", async () => {
     const known = await primary.engine.observe();
     const later = makeNode(primary.member).engine;
     const { position, systemId, shutdownLsn } = await later.observe();
@@ -466,7 +466,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     expect((await primary.engine.observe()).shutdownLsn).toBeNull();
   });
 
-  test("is not claimed of a standby that was stopped, nor of a crash", async () => {
+  test("is not reported for a stopped standby, or after a crash", async () => {
     await until("its position", async () => (await primary.engine.observe()).position);
     const before = await primary.engine.observe();
     expect(await primary.engine.fence(fenceLimits({ patienceMs: STEP_MS, deadlineMs: STEP_MS }))).toEqual({ ok: true });
@@ -483,15 +483,15 @@ describe("the shutdown checkpoint of a stopped server", () => {
 });
 
 // Spec: POLICY-5
-describe("the gentle end", () => {
-  test("of a server whose processes are all gone is nothing to wait for", async () => {
+describe("waiting for a server's old processes", () => {
+  test("returns at once if they are all gone", async () => {
     leftovers.push(listSharedMemory(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);
     expect(await timed("settle, all dead", () => primary.engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
     expect(serverProcesses(primary.member.dataDirectory)).toEqual([]);
   });
 
-  test("ends the orphans of a dead postmaster", async () => {
+  test("terminates the orphans of a dead postmaster", async () => {
     await reopened();
     const { member, engine } = primary;
     const client = await connect(primary);
@@ -516,7 +516,7 @@ describe("the gentle end", () => {
     expect(await busy).toBe("cut off");
   });
 
-  test("leaves a server alone that was started again, read-only", async () => {
+  test("does not touch a server that was restarted read-only", async () => {
     const { member, engine } = primary;
     // As an operator's restart leaves no time between.
     const byHand = startByHand(primary);
@@ -533,7 +533,7 @@ describe("the gentle end", () => {
     await byHand.gone;
   });
 
-  test("does not vouch for one that was started writable, and does not touch it", async () => {
+  test("fails for a server that was started writable, and does not touch it", async () => {
     const { member, engine } = primary;
     rmSync(join(member.dataDirectory, "standby.signal"), { force: true });
     const byHand = startByHand(primary);
@@ -552,7 +552,7 @@ describe("the gentle end", () => {
     await reopened();
   });
 
-  test("does not touch a living tree whose lock file is lost", async () => {
+  test("does not touch a running server whose postmaster.pid is lost", async () => {
     const { member, engine } = primary;
     const path = join(member.dataDirectory, "postmaster.pid");
     const lock = readFileSync(path);
@@ -573,7 +573,7 @@ describe("the gentle end", () => {
     await client.end();
   });
 
-  test("waits no longer than its deadline for one that hangs", async () => {
+  test("gives up at its deadline if the server hangs", async () => {
     const { member, engine } = primary;
     const pids = serverProcesses(member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");

@@ -165,7 +165,7 @@ function hintAfter({ hints }: Node, hint: EngineHint, sinceMs: number): number |
 
 describe("a cluster of three", () => {
   // Spec: OPEN-4
-  test("starts read-only, everybody at the same position", async () => {
+  test("starts read-only, with all servers at the same position", async () => {
     for (const { engine } of nodes) expect(await timed("start", () => engine.start(STEP_MS))).toEqual({ ok: true });
     const seen = await Promise.all(nodes.map(({ engine }) => engine.observe()));
     for (const { report } of seen) expect(report).toEqual({ state: "running", inRecovery: true, writable: false });
@@ -178,7 +178,7 @@ describe("a cluster of three", () => {
   });
 
   // Spec: OPEN-4, OPEN-6, OPEN-9
-  test("promotes one, on the timeline it is given, which would start read-only again", async () => {
+  test("promotes one server on the given timeline, whose next start would be read-only again", async () => {
     const { engine, member } = node(0);
     const client = await connect(node(0));
     const beganMs = performance.now();
@@ -205,7 +205,7 @@ describe("a cluster of three", () => {
     await withClient(node(0), (other) => other.query("CHECKPOINT"));
   });
 
-  test("the others follow onto the new timeline and hold the same", async () => {
+  test("lets the other servers follow onto the new timeline, with the same rows", async () => {
     const primary = node(0);
     expect(comparePositions(await positionOf(primary), await positionOf(node(1)))).toBe("covers");
     for (const replica of [node(1), node(2)]) {
@@ -223,7 +223,7 @@ describe("a cluster of three", () => {
     }
   });
 
-  test("a new agent sees the same where no replication connection is free", async () => {
+  test("gives a new agent the same observations when no replication connection is free", async () => {
     for (const { member, engine } of [node(0), node(1)]) {
       const taken = await takeWalSenders(member);
       const other = makeNode(member).engine;
@@ -239,7 +239,7 @@ describe("a cluster of three", () => {
     }
   });
 
-  test("nor does that agent forget the timeline when the stream ends", async () => {
+  test("lets that new agent keep the timeline when the stream ends", async () => {
     const [primary, { member, engine }] = [node(0), node(1)];
     const taken = await takeWalSenders(member);
     const other = makeNode(member).engine;
@@ -273,7 +273,7 @@ describe("a cluster of three", () => {
   });
 
   // Spec: FENCE-2
-  test("a primary that hangs is unresponsive, and is asked only once", async () => {
+  test("a hanging primary is reported as unresponsive, and gets only one probe", async () => {
     const { member } = node(0);
     const engine = createPostgresEngine(member, { binDirectory, account }, SHORT_PROBE_MS);
     onTestFinished(() => engine.close());
@@ -292,7 +292,7 @@ describe("a cluster of three", () => {
     }
     await until("the thawed server answers", async () => (await engine.observe()).report.state === "running");
   });
-  test("a replica that starts names no position before it has read its own log to the end", async () => {
+  test("a starting replica reports no position until it has replayed its local WAL", async () => {
     const [primary, replica] = [node(0), node(1)];
     const { engine, member } = replica;
     await untilCaughtUp(replica, primary);
@@ -327,7 +327,7 @@ describe("a cluster of three", () => {
 
 describe("a killed primary", () => {
   // Spec: OPEN-4, FREEZE-1
-  test("is noticed by its own agent and by its replicas', at once", async () => {
+  test("is detected at once by its own agent and by the replicas' agents", async () => {
     const [primary, ...replicas] = nodes as [Node, Node, Node];
     for (const replica of replicas) await untilCaughtUp(replica, primary);
     // The watches on the upstream are back since the freeze and the hang: they are what is measured.
@@ -363,7 +363,7 @@ describe("a killed primary", () => {
     }
   });
 
-  test("whose postmaster alone is dead starts again once its orphans are gone", async () => {
+  test("starts again once the orphans of its dead postmaster are gone", async () => {
     const { engine, member } = node(0);
     const client = await connect(node(0));
     // A backend that is computing does not notice the death of its postmaster.
@@ -410,7 +410,7 @@ describe("a fence", () => {
     expect(writers.flatMap(({ acknowledged }) => acknowledged).filter((id) => !kept.has(id))).toEqual([]);
   });
 
-  test("succeeds although the postmaster is stopped", async () => {
+  test("succeeds although the postmaster is suspended", async () => {
     const { engine, member } = node(0);
     leftovers.push(listSharedMemory(member.dataDirectory));
     process.kill(postmasterOf(member), "SIGSTOP");
@@ -419,7 +419,7 @@ describe("a fence", () => {
   });
 
   // Spec: OPEN-7
-  test("calls off a start that is under way", async () => {
+  test("cancels a start that is in progress", async () => {
     const { engine, member } = node(0);
     const start = engine.start(STEP_MS);
     expect(await engine.fence(FENCE)).toEqual({ ok: true });

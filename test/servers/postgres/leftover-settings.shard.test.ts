@@ -18,7 +18,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 
   // Spec: OPEN-4
   test.each(["= 'immediate'", "_lsn = '0/1'", "_name = 'here'", "_time = '2000-01-01'", "_xid = '3'"])(
-    "a standby does not open itself at recovery_target%s",
+    "a standby does not promote itself at recovery_target%s",
     async (target) => {
       const [primary, replica] = [cluster.node(0), cluster.node(1)];
       mustBeOk(await cluster.fence(replica));
@@ -37,7 +37,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   );
 
   // Spec: SYNC-3
-  test("a cleanup command that hangs keeps no standby from using a sync set", async () => {
+  test("a hanging archive_cleanup_command does not keep a standby from getting a sync set", async () => {
     const [primary, replica] = [cluster.node(0), cluster.node(1)];
     const { dataDirectory } = replica.member;
     mustBeOk(await cluster.fence(replica));
@@ -49,7 +49,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(existsSync(join(dataDirectory, "cleaning"))).toBe(true);
   });
 
-  test("a delayed standby opens at once, with all it has, and beside an end command that hangs", async () => {
+  test("a delayed standby is promoted at once with all its WAL, even if recovery_end_command hangs", async () => {
     const [primary, replica] = [cluster.node(0), cluster.node(1)];
     mustBeOk(await cluster.fence(replica));
     const hangs = "until test -e may-end; do sleep 0.1; done; touch ended";

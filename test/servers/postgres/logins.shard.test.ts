@@ -55,7 +55,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await client.end();
   }
 
-  test("who must come as the server's account does", async () => {
+  test("the agent connects as the server's OS account if peer authentication requires it", async () => {
     const map = `agent ${accountName(stage.account)} postgres\n`;
     appendFileSync(join(primary.member.dataDirectory, "pg_ident.conf"), map);
     await letIn(primary, ["local all all peer map=agent"]);
@@ -64,7 +64,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(process.geteuid?.()).toBe(userInfo().uid);
   });
 
-  test("also where Node refuses to change its account, as Debian's does", async () => {
+  test("peer authentication also works if Node refuses seteuid(), as Debian's Node does", async () => {
     const refused = vi.spyOn(process, "seteuid").mockImplementation(() => {
       throw new Error("seteuid() disabled: io_uring may be enabled");
     });
@@ -75,7 +75,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     refused.mockRestore();
   });
 
-  test("a refused login is told in the server's words, with the file to change", async () => {
+  test("a refused login is reported with the server's message and the file to change", async () => {
     await letIn(primary, ["local all all reject"]);
     const seen = await untilSeen(primary.engine, "the refusal", ({ health }) => health.troubles.length > 0);
     expect(seen.report).toEqual({ state: "unresponsive" });
@@ -89,7 +89,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     });
   });
 
-  test("a time limit for everybody is none for the agent", async () => {
+  test("timeouts and defaults set for the agent's role do not affect its sessions", async () => {
     const settings = {
       statement_timeout: "1",
       lock_timeout: "1",
@@ -116,7 +116,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await untilSeen(replica.engine, "it has everything", ({ applied }) => (applied ?? 0) >= end);
   });
 
-  test("with every connection taken a server is seen, and opened, all the same", async () => {
+  test("a server without a free connection is still observed and promoted", async () => {
     const taken = await takeConnections(replica.member);
     const [first] = taken;
     await first?.query(END_AGENT);

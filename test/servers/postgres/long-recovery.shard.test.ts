@@ -40,7 +40,7 @@ function reader(): { pid: number; title: string } | undefined {
     .find(({ title }) => / recovering [0-9A-F]{24}$/.test(title));
 }
 
-test("a start waits for a server that reads on, and tells of one that hangs", async () => {
+test("a start waits for a recovery that makes progress, and reports one that hangs", async () => {
   await crash();
   const beganMs = performance.now();
   const starting = node.engine.start(START_MS);

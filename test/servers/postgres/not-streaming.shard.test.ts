@@ -28,7 +28,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   afterAll(() => stage.close());
 
-  test("a setting lower than the primary's stops the replay", async () => {
+  test("a replica reports that its replay has stopped because a setting is lower than the primary's", async () => {
     await stopServer(primary.member, "fast");
     appendFileSync(join(primary.member.dataDirectory, "postgresql.conf"), "max_connections = 120\n");
     await mustSucceed(primary.engine.start(STEP_MS));
@@ -56,7 +56,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     });
   });
 
-  test("log that the primary has deleted", async () => {
+  test("a replica reports that the primary has removed the WAL that it needs", async () => {
     await stopServer(replica.member, "fast");
     for (let count = 0; count < 4; count += 1) {
       await query(primary.member, "INSERT INTO kept VALUES (1)");

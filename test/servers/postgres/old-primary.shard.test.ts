@@ -59,38 +59,38 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await query(primary.member, "SELECT 1");
   }
 
-  test("a server without TLS is asked without", async () => {
+  test("an old primary without TLS is probed without TLS", async () => {
     expect(await ask()).toEqual({ ok: true, value: "writable" });
     expect(await ask(replica)).toEqual({ ok: true, value: "read-only" });
   });
 
-  test("one whose rules want TLS is asked with it", async () => {
+  test("an old primary that requires TLS is probed with TLS", async () => {
     giveCertificate(primary.member, stage.account);
     await query(primary.member, "ALTER SYSTEM SET ssl = on");
     await rule(...TLS_ALONE);
     expect(await ask()).toEqual({ ok: true, value: "writable" });
   });
 
-  test("one whose rules want none is asked again without", async () => {
+  test("an old primary that rejects TLS is probed again without TLS", async () => {
     await rule("hostnossl replication all 127.0.0.1/32 trust");
     expect(await ask()).toEqual({ ok: true, value: "writable" });
   });
 
-  test("one that refuses the login lives, and counts as writable", async () => {
+  test("an old primary that refuses the login counts as writable", async () => {
     await rule("host replication all 127.0.0.1/32 reject");
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringContaining("pg_hba.conf") });
     await rule("host replication all 127.0.0.1/32 scram-sha-256");
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringMatching(/password/) });
   });
 
-  test("one without a free connection lives, too", async () => {
+  test("an old primary without a free WAL sender counts as writable", async () => {
     await rule("host replication all 127.0.0.1/32 trust");
     const taken = await takeWalSenders(primary.member);
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringContaining("max_wal_senders") });
     for (const client of taken) await client.end();
   });
 
-  test("a default for clients makes no primary read-only", async () => {
+  test("default_transaction_read_only does not make a primary count as read-only", async () => {
     const operator = await connect(primary.member);
     await operator.query("ALTER ROLE postgres SET default_transaction_read_only = on");
     expect(await ask()).toEqual({ ok: true, value: "writable" });
@@ -98,7 +98,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await operator.end();
   });
 
-  test("a role that may only replicate asks, too, and its watch hears of the end over TLS", async () => {
+  test("a replication-only role can probe the primary, and detects its death over TLS", async () => {
     await query(primary.member, "CREATE ROLE replicator REPLICATION LOGIN");
     await rule("hostssl replication all 127.0.0.1/32 trust");
     const engine = postgresEngine({
@@ -146,7 +146,7 @@ const startWithTlsAlone: StartServers = (members, pristine) => {
 };
 
 // Spec: UPSTREAM-1
-test("where only TLS is let in, nobody succeeds a server that writes without its agent; after its end one does, and it comes back", async ({
+test("with TLS-only rules, a primary that writes without its agent is replaced only after it stops, and then rejoins", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster({ startServers: startWithTlsAlone, leaseFirewall: "off" });

@@ -16,7 +16,7 @@ beforeAll(async () => {
 afterAll(() => stage.close());
 
 // Spec: FOUND-10
-test("they are said, and the dataservice's own take their place", async () => {
+test("an operator's synchronous_standby_names is reported, and replaced by the dataservice's sync set", async () => {
   const [primary] = stage.nodes as [Node, Node];
   await query(primary.member, "ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (replica1, replica2)'");
   await query(primary.member, "SELECT pg_reload_conf()");

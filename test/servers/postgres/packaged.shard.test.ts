@@ -13,7 +13,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
   let server: PackagedServer;
   afterEach(() => server.remove());
 
-  test("starts with the configuration outside its data directory, and is started so again", async () => {
+  test("starts and restarts with the configuration outside its data directory", async () => {
     server = await PackagedServer.make(["work_mem = '7MB'"]);
     for (const prepare of [() => server.startAsPackaged(), () => {}]) {
       prepare();
@@ -41,7 +41,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     await until("the server answers", async () => (await line())?.ok === true);
   });
 
-  test("has its account's groups, home and environment, and nothing of the agent's", async () => {
+  test("runs with its account's groups, home and environment, and inherits nothing from the agent", async () => {
     const key = (of: PackagedServer) => join(of.directory, "server.key");
     server = await PackagedServer.make();
     writeFileSync(key(server), STRANGER.key, { mode: 0o640 });
@@ -78,7 +78,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     expect(Number(readFileSync(`/proc/${postmaster}/oom_score_adj`, "utf8"))).toBeLessThanOrEqual(0);
   });
 
-  test("listens in all its directories and in the agent's, which are made again when they are gone", async () => {
+  test("listens in its own socket directories and the agent's, which are recreated if missing", async () => {
     server = await PackagedServer.make();
     const [shared, own] = [makeShared(join(server.directory, "shared")), join(server.directory, "own")];
     chownSync(shared, statSync(server.dataDirectory).uid, 0);
@@ -90,7 +90,7 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     expect((statSync(own).mode & 0o7777).toString(8)).toBe("700");
   });
 
-  test("keeps what its operator started it with, and not what the agent did", async () => {
+  test("keeps the operator's start options, and does not accumulate the agent's", async () => {
     server = await PackagedServer.make();
     server.startAsPackaged("-o", "-c work_mem=9MB -N 55");
     for (let times = 0; times < 2; times += 1) {

@@ -42,7 +42,7 @@ afterAll(async () => {
 });
 
 // Spec: SLOT-1
-test.runIf(isPossible)("a copied slot that fills the disk of the next primary is reported", async () => {
+test.runIf(isPossible)("a synchronized slot that fills the new primary's disk is reported", async () => {
   const [first, second] = stage.nodes as [Node, Node];
   const { dataDirectory } = second.member;
   moveToDisk(dataDirectory, { mib: DISK_MIB });

@@ -26,7 +26,7 @@ const PLAIN = `pg_basebackup -h "$INTERREX_SOURCE_HOST" -p "$INTERREX_SOURCE_POR
 
 const MAPPED = `-T "$INTERREX_TABLESPACE_MAPPING"`;
 
-describe("a former primary with a log and tablespaces elsewhere", () => {
+describe("a former primary with WAL and tablespaces outside its data directory", () => {
   let cluster: Replicated;
   afterEach(() => cluster.remove());
 
@@ -137,8 +137,8 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
   test.each([
     ["rewound", { kind: "rewind" }],
     ["cloned", { kind: "clone", command: CLONE_COMMAND }],
-    ["cloned by a command that knows of no log elsewhere", { kind: "clone", command: `${PLAIN} ${MAPPED}` }],
-  ] as const)("is %s, and has both on their disk and its own settings", async (_, allowed) => {
+    ["cloned by a command that ignores the separate WAL directory", { kind: "clone", command: `${PLAIN} ${MAPPED}` }],
+  ] as const)("is %s, and keeps both on their disk, as well as its own settings", async (_, allowed) => {
     const [old, next] = await make();
     await diverge(old, next);
     const before = readdirSync(places(old).disk).toSorted();
@@ -147,7 +147,7 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
     await expectJoined(old, next);
   });
 
-  test("is the source of a new host after its clone, also when the first attempts fail", async () => {
+  test("can provision a new host after it was cloned, even if the first attempts fail", async () => {
     const [old, next] = await make();
     await diverge(old, next);
     mustBeOk(await rebuild(old, next, { kind: "clone", command: CLONE_COMMAND } as RebuildOptions));
@@ -190,7 +190,7 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
     expect(await cluster.sql(next, location)).toEqual([{ path: space }]);
   });
 
-  test("is not rewound where the primary has a tablespace that has no place here", async () => {
+  test("is not rewound if the primary has a new tablespace with no location on this host", async () => {
     const [old, next] = await make();
     await diverge(old, next);
     const place = join(places(next).disk, "new");
@@ -201,7 +201,7 @@ describe("a former primary with a log and tablespaces elsewhere", () => {
     expect(told.detail).toContain(`a new tablespace in ${place}`);
   });
 
-  test("is left as it was by a command that does not map them, and told how", async () => {
+  test("is left unchanged by a clone command that does not map them, and the error says how to map them", async () => {
     const [old, next] = await make();
     await diverge(old, next);
     const before = readdirSync(places(old).disk).toSorted();

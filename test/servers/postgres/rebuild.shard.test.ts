@@ -286,7 +286,7 @@ async function clearScene(): Promise<void> {
   for (const memory of scene.memory) await removeSharedMemory(memory);
 }
 
-describe("which segments hold the log from a fork on", () => {
+describe("the WAL segments to save after a timeline fork", () => {
   const SEGMENT_BYTES = 16 * 1024 * 1024;
   const named = (...files: string[]) => files.map((file) => parseSegment(file, SEGMENT_BYTES) as Segment);
   const filesFrom = (files: string[], lsn: string, end: string | null = null) => {
@@ -300,33 +300,33 @@ describe("which segments hold the log from a fork on", () => {
   const [second, third, fourth] = ["000000020000000000000002", "000000020000000000000003", "000000020000000000000004"];
 
   // Spec: RECOVER-1
-  test("from the one that holds the fork to the last, and none of an earlier timeline", () => {
+  test("run from the segment of the fork to the last one, and exclude earlier timelines", () => {
     expect(filesFrom([fourth, third, second, "000000010000000000000003"], "0/3000060")).toEqual([third, fourth]);
   });
 
-  test("of every later timeline of its own, a timeline's last piece too", () => {
+  test("include every later timeline, and partial segments", () => {
     const later = ["000000020000000000000003.partial", "000000040000000000000003", "000000040000000000000004"];
     expect(filesFrom([...later, second], "0/2000028")).toEqual([second, ...later]);
   });
 
   test.each([
     ["the first", [fourth], "0/3000060", null, "0/3000000"],
-    ["one in between", [second, fourth], "0/2000028", null, "0/3000000"],
+    ["a middle one", [second, fourth], "0/2000028", null, "0/3000000"],
     ["the last", [second, third], "0/2000028", "0/4000028", "0/4000000"],
-  ])("%s that is missing is named", (_, files, fork, end, expected) => {
+  ])("are reported as incomplete if %s is missing", (_, files, fork, end, expected) => {
     expect(filesFrom(files, fork, end)).toBe(expected);
   });
 
-  test("a log that ends at a fork between two segments has nothing to be kept", () => {
+  test("are none if the WAL ends at a fork on a segment boundary", () => {
     expect(filesFrom([second, third], "0/4000000", "0/4000000")).toEqual([]);
     expect(filesFrom([second, third], "0/4000000", "0/4000028")).toBe("0/4000000");
   });
 
-  test("a log that ends with a segment has not begun the next", () => {
+  test("do not include the next segment if the WAL ends on a segment boundary", () => {
     expect(filesFrom([second, third], "0/2000028", "0/4000000")).toEqual([second, third]);
   });
 
-  test("numbers continue over four gigabytes, whatever the segment's size", () => {
+  test("are numbered consecutively across 4 GB boundaries, whatever the segment size", () => {
     const [before, after] = named("0000000200000000000000FF", "000000020000000100000000") as [Segment, Segment];
     expect(after.number - before.number).toBe(1n);
     expect(segmentStartLsn(after, SEGMENT_BYTES)).toBe("1/0");
@@ -334,7 +334,7 @@ describe("which segments hold the log from a fork on", () => {
     expect(parseSegment("00000002.history", SEGMENT_BYTES)).toBeNull();
   });
 
-  test("a segment that waits to be used again still says where it came from, and does not count", () => {
+  test("exclude a recycled segment, whose header still has its old address", () => {
     const page = Buffer.alloc(SEGMENT_HEADER_BYTES);
     expect(parseSegmentHeader(page)).toBeNull();
     page.writeUInt16LE(0xd110, 0);
@@ -365,36 +365,44 @@ describe("with pg_rewind and pg_basebackup", () => {
     command,
   });
 
-  test.each(["read-only", "crashed"] as const)("a %s former primary is rewound, its log kept aside", async (how) => {
-    await bringDown(how);
-    const engine = engineOfOld(rewinding());
-    const outcome = await rebuild(engine);
-    expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining("pg_rewind") as string });
-    const kept = expectKept();
-    expectTransactionsIn(kept);
-    expect(outcome.detail).toContain(kept);
-    // Spec: LOSS-2
-    const table = how === "crashed" ? /relation [\d/]+/ : /postgres\.public\.kept/;
-    expect(outcome.detail).toMatch(new RegExp(`\\(2 commits (at|from) 2.* UTC.*, with changes to ${table.source}\\)`));
-    expect(readdirSync(kept)).not.toContain("rewind-begun");
-    await expectJoined(engine);
-  });
+  test.each(["read-only", "crashed"] as const)(
+    "a %s former primary is rewound, and its diverged WAL is saved",
+    async (how) => {
+      await bringDown(how);
+      const engine = engineOfOld(rewinding());
+      const outcome = await rebuild(engine);
+      expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining("pg_rewind") as string });
+      const kept = expectKept();
+      expectTransactionsIn(kept);
+      expect(outcome.detail).toContain(kept);
+      // Spec: LOSS-2
+      const table = how === "crashed" ? /relation [\d/]+/ : /postgres\.public\.kept/;
+      expect(outcome.detail).toMatch(
+        new RegExp(`\\(2 commits (at|from) 2.* UTC.*, with changes to ${table.source}\\)`),
+      );
+      expect(readdirSync(kept)).not.toContain("rewind-begun");
+      await expectJoined(engine);
+    },
+  );
 
   // Spec: ID-7
-  test.each(["read-only", "crashed"] as const)("a %s former primary is cloned, and the old one kept", async (how) => {
-    await bringDown(how);
-    const engine = engineOfOld(cloning());
-    const outcome = await rebuild(engine);
-    const home = dirname(scene.old.dataDirectory);
-    const diverged = readdirSync(home).filter((name) => name.startsWith("data.diverged-"));
-    expect(diverged).toHaveLength(1);
-    expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining(diverged[0] ?? "-") as string });
-    expect(readdirSync(home).filter((name) => name.includes(".clone-"))).toEqual([]);
-    expectTransactionsIn(expectKept());
-    await expectJoined(engine);
-    // Whoever comes to it now finds it taken, as the old one was.
-    expect(lockData(scene.old.dataDirectory)).toBe(false);
-  });
+  test.each(["read-only", "crashed"] as const)(
+    "a %s former primary is cloned, and its old data directory is kept",
+    async (how) => {
+      await bringDown(how);
+      const engine = engineOfOld(cloning());
+      const outcome = await rebuild(engine);
+      const home = dirname(scene.old.dataDirectory);
+      const diverged = readdirSync(home).filter((name) => name.startsWith("data.diverged-"));
+      expect(diverged).toHaveLength(1);
+      expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining(diverged[0] ?? "-") as string });
+      expect(readdirSync(home).filter((name) => name.includes(".clone-"))).toEqual([]);
+      expectTransactionsIn(expectKept());
+      await expectJoined(engine);
+      // Whoever comes to it now finds it taken, as the old one was.
+      expect(lockData(scene.old.dataDirectory)).toBe(false);
+    },
+  );
 
   test.each(["rewind", "clone"] as const)("a %s succeeds while the primary is written to", async (kind) => {
     await bringDown("read-only");
@@ -410,7 +418,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     await expectJoined(engine);
   });
 
-  test("a rewind works where the primary lets its role in with TLS only, and sets a time limit and other rights for it", async () => {
+  test("a rewind works if the primary requires TLS for its role, and sets statement_timeout and role for it", async () => {
     await bringDown("stopped");
     const { reigning } = scene;
     giveCertificate(reigning, account);
@@ -426,7 +434,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   });
 
   // Spec: RECOVER-1
-  test("without the host's leave nothing is done, not even a stop", async () => {
+  test("without server.rebuild nothing is rebuilt, and the server is not even stopped", async () => {
     await bringDown("read-only");
     const pids = serverProcesses(scene.old.dataDirectory);
     const engine = engineOfOld(null);
@@ -437,7 +445,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     expect(await expectUntouched(engine, "rebuild-not-allowed")).toContain("server.rebuild");
   });
 
-  test.each(["rewind", "clone"] as const)("no %s where the log cannot be kept", async (kind) => {
+  test.each(["rewind", "clone"] as const)("a %s is refused if the diverged WAL cannot be saved", async (kind) => {
     await bringDown("stopped");
     const wal = join(scene.old.dataDirectory, "pg_wal");
     const segments = readdirSync(wal).filter((name) => /^00000002[0-9A-F]{16}$/.test(name));
@@ -449,7 +457,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   });
 
   // Spec: RECOVER-1
-  test("no rewind without checksums and hints, nor by a role that may not read files", async () => {
+  test("a rewind is refused without checksums or wal_log_hints, or if the role may not read files", async () => {
     await bringDown("stopped");
     await run(scene.reigning, "ALTER ROLE replicator NOSUPERUSER");
     const engine = engineOfOld(rewinding());
@@ -477,7 +485,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     await expectJoined(engine);
   });
 
-  test("a pg_rewind that is killed halfway has failed; only a clone helps then, with this host's configuration", async () => {
+  test("after pg_rewind is killed halfway, only a clone repairs the server, and it keeps this host's configuration", async () => {
     await bringDown("read-only");
     const { reigning, old } = scene;
     await run(reigning, "CREATE TABLE bulk AS SELECT g, repeat('x', 500) FROM generate_series(1, 100000) g");
@@ -501,7 +509,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   });
 
   test.each(["left as it is", "emptied"])(
-    "provision after an interrupted pg_rewind brings the host's configuration, if the directory is %s",
+    "provision after an interrupted pg_rewind restores the host's configuration, if the directory is %s",
     async (how) => {
       await bringDown("stopped");
       const { reigning, old } = scene;
@@ -522,7 +530,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   );
 
   // Spec: RECOVER-1
-  test("no rewind begins without the WAL behind the fork, which may come from the archive", async () => {
+  test("a rewind does not begin without the primary's WAL after the fork, which may come from the archive", async () => {
     await bringDown("stopped");
     const { reigning, old } = scene;
     const archive = join(directory, "archive");
@@ -578,7 +586,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     await expectJoined(engine);
   });
 
-  test("a clone command that fails, hangs or brings something else leaves everything as it was", async () => {
+  test("a clone command that fails, hangs or copies another cluster leaves everything as it was", async () => {
     await bringDown("stopped");
     const failing = engineOfOld(
       cloning('touch "$INTERREX_TARGET_DIRECTORY/half"; echo no route to the backup >&2; exit 3'),
@@ -600,7 +608,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     expect(await expectUntouched(foreign, "clone-failed")).toContain("system identifier");
   });
 
-  test("a clone in which the server does not start is taken out again", async () => {
+  test("a clone is rolled back if the server does not start with it", async () => {
     await bringDown("stopped");
     const engine = engineOfOld(cloning(`${BASEBACKUP} && rm -r "$INTERREX_TARGET_DIRECTORY/base"`));
     expect(await expectUntouched(engine, "clone-failed")).toContain("the server fails with the new data directory");
@@ -646,7 +654,7 @@ describe("on the newest PostgreSQL", () => {
   });
 });
 
-describe("a replica whose log is only too old", () => {
+describe("a replica that has only fallen too far behind", () => {
   let cluster: Replicated;
 
   beforeAll(async () => {
@@ -655,7 +663,7 @@ describe("a replica whose log is only too old", () => {
   });
   afterAll(() => cluster.remove());
 
-  test("is cloned though nothing of its log is to be kept, and no other way is named", async () => {
+  test("is cloned although it has no diverged WAL to save, and no other method is suggested", async () => {
     const [primary, replica] = [cluster.node(0), cluster.node(1)];
     await run(primary.member, "CREATE ROLE replicator REPLICATION SUPERUSER LOGIN");
     const end = await endWithSegment(primary, replica);

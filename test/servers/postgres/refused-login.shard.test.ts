@@ -74,7 +74,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     }
   }
 
-  test("is refused where its replay is paused, or may be, and where it may not open", async () => {
+  test("a standby that refuses the agent's login is not promoted if its replay may be paused, or if it may not open", async () => {
     expect(await tryTo({ mayOpen: true })).toBe("28000");
     expect(await tryTo({ mayOpen: true, isPaused: true })).toBe("replay-paused");
     expect(await tryTo({ mayOpen: false, isPaused: false })).toBe("no-door");
@@ -82,7 +82,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: SLOT-2
-  test("marks what it has received as archived, and is given up while its replay does not advance", async () => {
+  test("promoting a standby that refuses the agent's login marks received WAL as archived, and times out while replay stalls", async () => {
     // As if its receiver had been restarted after this segment.
     const mark = markOf(holds[0]?.segment ?? "");
     rmSync(mark);
@@ -90,7 +90,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(existsSync(mark)).toBe(true);
   });
 
-  test("opens after a long replay with every row, on the given timeline, and would start read-only again", async () => {
+  test("a standby that refuses the agent's login is promoted after a long replay, with every row and on the given timeline", async () => {
     const { report, health } = await replica.engine.observe();
     const troubles = health.troubles.map(({ code }) => code);
     expect({ state: report.state, troubles }).toEqual({ state: "unresponsive", troubles: ["login-refused"] });

@@ -54,7 +54,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   afterAll(() => stage.close());
 
   // Spec: OPEN-4
-  test("a restore is not replayed beyond its target, and its target does no harm once it is finished", async () => {
+  test("a restore is not replayed beyond its recovery target, and the target is harmless once the restore has finished", async () => {
     const restore = await takeBaseBackup(node.member, stage.binDirectory);
     const [at] = await query(
       node.member,
@@ -122,7 +122,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   }
 
   // Spec: OPEN-4
-  test("the label of a backup in which the server was killed is put aside", async () => {
+  test("the backup_label of a server that was killed during a backup is renamed", async () => {
     await beginBackup();
     await query(node.member, "INSERT INTO kept VALUES (2)");
     await node.engine.observe();
@@ -134,7 +134,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   });
 
   // Spec: OPEN-4
-  test("the same label in a copy of the directory is never put aside", async () => {
+  test("the backup_label in a copy of such a server's data directory is never renamed", async () => {
     await beginBackup();
     await node.engine.observe();
     await kill();

@@ -53,33 +53,39 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   ];
 
   // Spec: CHOOSE-8
-  test.each(CONFLICTS)("where %s", async (_, statements) => {
-    const inTheWay = await read("kept");
-    const idle = await cluster.connect(replica);
-    for (const statement of statements) await cluster.sql(primary, statement);
-    await untilItWaits();
-    const later = await read("other");
-    await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 10)");
-    mustBeOk(await cluster.fence(primary));
-    const { rows } = await inTheWay.query("SELECT pg_backend_pid() AS session");
-    const terminated: Transaction[] = [];
-    expect(await replica.engine.promote(3, STEP_MS, undefined, { terminated })).toEqual({ ok: true });
-    expect(terminated).toMatchObject(rows);
-    expect(await cluster.count(replica)).toBe(510);
-    expect(await Promise.all([inTheWay, idle, later].map(isAlive))).toEqual([false, true, true]);
-  });
+  test.each(CONFLICTS)(
+    "a promotion terminates only the reader that blocks the replay, where %s",
+    async (_, statements) => {
+      const inTheWay = await read("kept");
+      const idle = await cluster.connect(replica);
+      for (const statement of statements) await cluster.sql(primary, statement);
+      await untilItWaits();
+      const later = await read("other");
+      await cluster.sql(primary, "INSERT INTO kept SELECT generate_series(1, 10)");
+      mustBeOk(await cluster.fence(primary));
+      const { rows } = await inTheWay.query("SELECT pg_backend_pid() AS session");
+      const terminated: Transaction[] = [];
+      expect(await replica.engine.promote(3, STEP_MS, undefined, { terminated })).toEqual({ ok: true });
+      expect(terminated).toMatchObject(rows);
+      expect(await cluster.count(replica)).toBe(510);
+      expect(await Promise.all([inTheWay, idle, later].map(isAlive))).toEqual([false, true, true]);
+    },
+  );
 
   // Spec: CHOOSE-10
-  test.each(CONFLICTS)("it takes the tail of a dead primary's log, in which %s", async (_, statements) => {
-    const inTheWay = await read("kept");
-    const idle = await cluster.connect(replica);
-    await cluster.killWithTail({ primary, replica }, [...statements, "INSERT INTO kept VALUES (1)"]);
-    const { tail, position } = await primary.engine.observe();
-    if (!tail) throw new Error("no tail");
-    const outcome = await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), STEP_MS);
-    expect(outcome).toMatchObject({ ok: true });
-    expect((await replica.engine.observe()).position).toEqual(position);
-    expect(await cluster.count(replica)).toBe(501);
-    expect(await Promise.all([inTheWay, idle].map(isAlive))).toEqual([false, true]);
-  });
+  test.each(CONFLICTS)(
+    "a standby terminates a blocking reader to apply a dead primary's remaining WAL, in which %s",
+    async (_, statements) => {
+      const inTheWay = await read("kept");
+      const idle = await cluster.connect(replica);
+      await cluster.killWithTail({ primary, replica }, [...statements, "INSERT INTO kept VALUES (1)"]);
+      const { tail, position } = await primary.engine.observe();
+      if (!tail) throw new Error("no tail");
+      const outcome = await replica.engine.takeTail(tail, (range) => primary.engine.readTail(range), STEP_MS);
+      expect(outcome).toMatchObject({ ok: true });
+      expect((await replica.engine.observe()).position).toEqual(position);
+      expect(await cluster.count(replica)).toBe(501);
+      expect(await Promise.all([inTheWay, idle].map(isAlive))).toEqual([false, true]);
+    },
+  );
 });

@@ -33,7 +33,7 @@ async function isAccepted(): Promise<boolean> {
 const codeOf = (outcome: EngineOutcome) => (outcome.ok ? "ok" : outcome.code);
 
 // Spec: FREEZE-2
-test("a freeze takes it out of a running server, or refuses, and has it out from the next start on", async () => {
+test("a freeze disables restore_command in a running server or else fails, and always works after the agent's next start", async () => {
   await launchServer(node.member, cluster);
   expect(await isAccepted()).toBe(canReload);
   expect(codeOf(await node.engine.freeze(STEP_MS))).toBe(canReload ? "ok" : "restore-command-active");

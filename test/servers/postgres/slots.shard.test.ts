@@ -65,7 +65,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await query(member, "CHECKPOINT");
   }
 
-  test("there is a slot for each of the others, on replicas too", async () => {
+  test("every member, including the replicas, has a slot for each other member", async () => {
     const [first, second, third] = nodes;
     await keep();
     expect(await untilSlots(first, ["interrex_db2", "interrex_db3"])).toHaveLength(2);
@@ -74,7 +74,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: SLOT-1
-  test("who was away during a switch finds its log on the next primary", async () => {
+  test("a member that was down during a switch finds its WAL on the new primary", async () => {
     const [first, second, third] = nodes;
     await query(first.member, "SELECT pg_create_physical_replication_slot('backup', true)");
     await keep(third);
@@ -98,12 +98,12 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(active).toEqual(["interrex_db1", "interrex_db3"]);
   });
 
-  test("the backup's slot goes from the former primary, as its operator wants", async () => {
+  test("a backup's slot is dropped from the former primary if the operator has configured that", async () => {
     await keep();
     expect(await untilSlots(nodes[0], ["interrex_db2", "interrex_db3"])).not.toContain("backup");
   });
 
-  test("an operator's slot for a member is replaced, and goes", async () => {
+  test("an operator's slot for a member is replaced by the agent's slot, and dropped", async () => {
     const [first, second] = nodes;
     await query(second.member, "SELECT pg_create_physical_replication_slot('replica1', true)");
     await query(first.member, "ALTER SYSTEM SET primary_slot_name = 'replica1'");
@@ -121,7 +121,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: SLOT-1
-  test("without room for a slot a member streams all the same", async () => {
+  test("a member still streams if the primary has no free slot", async () => {
     const [first, second, third] = nodes;
     await stopServer(second.member, "fast");
     await query(first.member, "SELECT pg_drop_replication_slot('interrex_db3')");

@@ -19,7 +19,7 @@ beforeAll(async () => {
 
 afterAll(() => cluster.remove());
 
-test("a replica whose receiver hangs loses its stream, though the server's own setting waits for ever", async () => {
+test("a replica with a hanging WAL receiver loses its stream, even with wal_sender_timeout = 0", async () => {
   const [primary, replica] = [cluster.node(0), cluster.node(1)];
   expect(await cluster.sql(primary, "SHOW wal_sender_timeout")).toEqual([{ wal_sender_timeout: "0" }]);
   const receiver = serverProcesses(replica.member.dataDirectory).find((pid) =>
@@ -38,7 +38,7 @@ test("a replica whose receiver hangs loses its stream, though the server's own s
   await cluster.untilSame(primary, replica);
 });
 
-test("a copy whose disk hangs for a while has the operator's own patience", async () => {
+test("a copy uses the operator's wal_sender_timeout, not the short one of the members", async () => {
   const { options } = cluster.controlOf(cluster.node(1));
   const upstream = cluster.node(0).engine.endpoint;
   const order = { upstream, options, target: cluster.directory, parts: [], locations: new Map<string, string>() };
@@ -48,7 +48,7 @@ test("a copy whose disk hangs for a while has the operator's own patience", asyn
   expect(execFileSync(join(cluster.binDirectory, "psql"), words, { encoding: "utf8" })).toBe("0\n");
 });
 
-test("what an earlier version has set for everybody is taken back once", async () => {
+test("the server-wide wal_sender_timeout that an earlier version has set is removed, but only once", async () => {
   const { engine, member } = cluster.node(1);
   mustBeOk(await cluster.fence(cluster.node(1)));
   const file = join(member.dataDirectory, "postgresql.auto.conf");

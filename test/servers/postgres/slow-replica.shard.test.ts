@@ -63,7 +63,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
   }
 
   // Spec: SLOT-1
-  test("its slot goes when it holds back more log than there is room for, also while it streams", async () => {
+  test("a slow replica's slot is dropped when it retains more WAL than the disk has room for, even while it streams", async () => {
     const { member } = primary;
     // db3 streams from elsewhere, so its slot here is not in use.
     const members = ["db2", "db3"];
@@ -89,7 +89,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
     expect(await slots()).toEqual([]);
   });
 
-  test("it streams on without a slot, and has one again once it has caught up", async () => {
+  test("the replica keeps streaming without a slot, and gets one again once it has caught up", async () => {
     signal(receiver, "SIGCONT");
     run("rm", join(primary.member.dataDirectory, "filler"));
     const last = await end();
@@ -109,7 +109,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
   });
 
   // Spec: SLOT-1
-  test("it then streams by that slot again", async () => {
+  test("the replica then streams through that slot again", async () => {
     expect(await query(replica.member, "SHOW primary_slot_name")).toEqual([{ primary_slot_name: "" }]);
     const upstream = primary.engine.endpoint;
     const getDesired = () =>

@@ -72,7 +72,7 @@ async function hasAllOf(replica: Node, stopped: Node): Promise<boolean> {
 }
 
 // Spec: FENCE-1, SWITCH-5
-test("the successor of a switch gets the padded segment over 100 Mbit/s, and a slower replica is not waited for", async () => {
+test("the target of a switch gets the padded segment over 100 Mbit/s, and a slower replica is not waited for", async () => {
   const [primary, successor, remote] = cluster.nodes as [Node, Node, Node];
   // A new segment, so that the stop pads nearly all of it.
   await cluster.sql(primary, "SELECT pg_switch_wal()");
@@ -88,7 +88,7 @@ test("the successor of a switch gets the padded segment over 100 Mbit/s, and a s
 });
 
 // Spec: FENCE-1
-test("a stream that makes progress does not extend the bound of a fence", async () => {
+test("a stream that makes progress does not extend the time limit of a fence", async () => {
   const [replica, primary] = cluster.nodes as [Node, Node];
   mustBeOk(await primary.engine.promote(3, STEP_MS));
   mustBeOk(await replica.engine.start(STEP_MS));

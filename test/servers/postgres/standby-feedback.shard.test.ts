@@ -57,7 +57,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   }
 
   // Spec: SLOT-1
-  test("a replica streams by its slot although the primary was slow to answer", async () => {
+  test("a replica streams through its slot although the primary was slow to answer", async () => {
     const { pid } = findRunningPostmaster(first.member.dataDirectory)!;
     await mustSucceed(second.engine.freeze(STEP_MS));
     await until("the end of the stream", POLL_LIMITS, async () => {
@@ -94,7 +94,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: SLOT-3
-  test("a replica that is away holds back VACUUM for a while, not for ever", async () => {
+  test("a replica that is down holds back VACUUM only for a limited time", async () => {
     await untilXmin(second);
     await stopServer(first.member, "fast");
     await leaveDeadRows(second);

@@ -37,7 +37,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     return startup?.["stands_still"] === true;
   }
 
-  test("a standby that cannot apply its log is restarted with as much as the primary has", async () => {
+  test("a standby whose limits are too low to replay is restarted with the primary's values", async () => {
     const [primary, first, second] = [cluster.node(0), cluster.node(1), cluster.node(2)];
     cluster.configure(
       primary,
@@ -66,7 +66,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: OPEN-4
-  test("and one that was not yet is not promoted, but is after its next start, with every row", async () => {
+  test("a standby whose limits are still too low is promoted only after its next start, and then has every row", async () => {
     const [primary, , second] = [cluster.node(0), cluster.node(1), cluster.node(2)];
     mustBeOk(await cluster.fence(primary));
     // Up to version 13 the server has ended.

@@ -15,7 +15,7 @@ beforeAll(async () => {
 afterAll(() => cluster.remove());
 
 // Spec: DOOR-1
-test("is reported as being stopped", async () => {
+test("a server in a slow shutdown is reported as stopping", async () => {
   const node = cluster.node(0);
   const [row] = await cluster.sql(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'");
   const checkpointer = Number(row?.["pid"]);

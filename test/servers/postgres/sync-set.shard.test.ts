@@ -27,7 +27,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     query(primary.member, "SELECT application_name AS name, pid FROM pg_stat_replication ORDER BY 1");
   const pidOf = (rows: Record<string, unknown>[], name: string) => rows.find((row) => row["name"] === name)?.["pid"];
 
-  test("another number ends the members' streams, and nobody else's", async () => {
+  test("changing the number of acknowledgements restarts the members' streams, and no others", async () => {
     await mustSucceed(primary.engine.sync({ version: 1, k: 1, members: MEMBERS }, STEP_MS));
     const backup = await connect(primary.member, { replication: "true", application_name: "backup" });
     const before = await streams();
@@ -41,7 +41,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: SYNC-3
-  test("a set comes into force beside a WAL sender that hangs, which acknowledges nothing afterwards", async () => {
+  test("a new sync set takes effect despite a hanging WAL sender, which acknowledges nothing afterwards", async () => {
     await query(primary.member, "INSERT INTO kept VALUES (1)");
     const sender = Number(pidOf(await streams(), "db2"));
     process.kill(sender, "SIGSTOP");
@@ -55,7 +55,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await query(primary.member, sql)).toEqual([{ priority: 0 }]);
   });
 
-  test("writers are freed, though all of them wait and no connection is free", async () => {
+  test("an empty sync set releases waiting writers, even if they use every connection", async () => {
     await stopServer(replica.member, "fast");
     const writers = await takeConnections(primary.member);
     const written = writers.map((writer) => writer.query("INSERT INTO kept VALUES (1)"));

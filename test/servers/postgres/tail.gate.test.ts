@@ -12,7 +12,7 @@ import { newestOnly } from "../../support/servers/servers.ts";
 import { OUTLASTED_MS, withSlowReplay } from "./slow-replay.ts";
 
 // Spec: CHOOSE-10
-describe.each(newestOnly)("the tail of a killed primary of version $major", (server) => {
+describe.each(newestOnly)("the unsent WAL of a killed primary of version $major", (server) => {
   let cluster: Replicated;
   let pair: { primary: Node; replica: Node };
 
@@ -41,7 +41,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
   const killWithTail = (...statements: string[]) => cluster.killWithTail(pair, statements);
   const fetch = (range: TailRange) => pair.primary.engine.readTail(range);
 
-  test("is refused while the replica streams, and when it is another log's", async () => {
+  test("is refused by a replica that still streams, and by a primary", async () => {
     const { primary, replica } = pair;
     const at = (await primary.engine.observe()).position as Position;
     const beyond = { timeline: at.timeline, lsn: "F/0" };
@@ -49,7 +49,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     expect(await primary.engine.takeTail(beyond, fetch, STEP_MS)).toMatchObject({ code: "not-in-recovery" });
   });
 
-  test("is known, taken, and all that was acknowledged is on the successor", async () => {
+  test("is found and fetched, so that the successor has every acknowledged row", async () => {
     const { primary, replica } = pair;
     await killWithTail(
       "INSERT INTO kept SELECT generate_series(1, 1000)",
@@ -84,7 +84,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     expect(await cluster.sql(replica, "SELECT count(*)::int AS count FROM bulk")).toEqual([{ count: 50_000 }]);
   });
 
-  test("leaves the old primary a replica like any other: it follows without being rewound", async () => {
+  test("once fetched, lets the old primary follow without a rewind", async () => {
     const { primary, replica } = pair;
     mustBeOk(await primary.engine.start(STEP_MS));
     mustBeOk(await primary.engine.follow(replica.engine.endpoint, STEP_MS));
@@ -94,7 +94,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     expect(await cluster.count(primary)).toBe(2_001);
   });
 
-  test("is taken again after the replica died in the middle of it, and started read-only", async () => {
+  test("is fetched again after the replica died during the fetch and restarted read-only", async () => {
     const { primary, replica } = pair;
     await killWithTail("INSERT INTO kept SELECT generate_series(3001, 4000)");
     const { tail } = await primary.engine.observe();
@@ -124,7 +124,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     return pair;
   }
 
-  test("is taken also if its replay takes longer than the fetch may", async () => {
+  test("is applied even if its replay takes longer than the fetch timeout", async () => {
     const { primary, replica } = await comeBack();
     await killWithTail("INSERT INTO bulk SELECT '' FROM generate_series(1, 100000)", "INSERT INTO kept VALUES (4001)");
     const { tail } = await primary.engine.observe();
@@ -134,7 +134,7 @@ describe.each(newestOnly)("the tail of a killed primary of version $major", (ser
     expect(await cluster.count(replica)).toBe(3_002);
   });
 
-  test("is taken also if it comes slowly, for as long as it keeps coming", async () => {
+  test("is fetched even over a slow link, as long as data keeps arriving", async () => {
     const { primary, replica } = await comeBack();
     await killWithTail(
       "SELECT pg_logical_emit_message(true, '', repeat('x', 17000000))",

@@ -56,7 +56,7 @@ class ThinLine {
 }
 
 // Spec: OPEN-10
-describe.each(newestOnly)("a standby of version $major that is cut off near a fork", (server) => {
+describe.each(newestOnly)("a standby of version $major that is cut off near a timeline fork", (server) => {
   let cluster: Replicated;
   let first: Node;
   let second: Node;
@@ -135,7 +135,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     expect(ends).toEqual(ends.toSorted((a, b) => (a < b ? -1 : 1)));
   }
 
-  test("is promoted with all that it has, though the new timeline's segment lacks a part of it", async () => {
+  test("is promoted with all its WAL, although the new timeline's segment is incomplete", async () => {
     await loseInTheMiddle();
     expect(await first.engine.freeze(STEP_MS)).toEqual({ ok: true });
     await opens(first);
@@ -149,7 +149,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     await opens(first);
   });
 
-  test("is not promoted before it has reached a fork that it knows of, but after it has forgotten that", async () => {
+  test("that it has not reached is promoted only after that timeline's history file is set aside", async () => {
     await cluster.sql(first, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);
     await untilLevel(second, first);
     mustBeOk(await second.engine.freeze(STEP_MS));
@@ -171,7 +171,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     expect(historyOf(second, 7)).not.toMatch(/^4\t/m);
   });
 
-  test("knows a fork behind which its own log has the beginning of a record", async () => {
+  test("recognizes the fork although its own WAL has the start of a record after it", async () => {
     const { member } = first;
     const senders =
       "SELECT max(pid) AS count FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'db2'";
@@ -210,7 +210,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     expect(repairFork(dataDirectory, known)).toEqual({ unreached: 3 });
   });
 
-  test("tells by its control file how far its log has reached", async () => {
+  test("reports from its control file how far its WAL has reached", async () => {
     mustBeOk(await cluster.fence(second));
     const file = readControlFile(second.member.dataDirectory);
     expect(file?.minRecovery?.timeline).toBe(2);

@@ -47,7 +47,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   /** With so many records in a segment, the padding of those before it does not count. */
   const writeMuch = () => query(primary.member, "INSERT INTO kept SELECT generate_series(1, 5000)");
 
-  test("the rest of a segment that was ended early is padding, here and on a replica", async () => {
+  test("the rest of a segment after a WAL switch counts as padding, on the primary and on a replica", async () => {
     await writeMuch();
     const padding = await endSegment();
     expect(padding).toBeGreaterThan(0);
@@ -62,7 +62,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: CHOOSE-6
-  test("that of nearly empty segments adds up, and the records between them count as coming after it", async () => {
+  test("the padding of several nearly empty segments adds up, and the records between them count as following it", async () => {
     await writeMuch();
     let paddingBytes = await endSegment();
     const firstBegins =
@@ -77,7 +77,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect((await primary.engine.observe()).health).toMatchObject(expected);
   });
 
-  test("the log begins with the oldest segment that is left", async () => {
+  test("the reported start of the WAL is the oldest remaining segment", async () => {
     const before = await primary.engine.observe();
     expect(Number(parseLsn(before.health.logStart ?? "0/0")) % SEGMENT_BYTES).toBe(0);
     for (let count = 0; count < 3; count += 1) {
@@ -100,7 +100,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect(oldest).toEqual({ file: segmentFile(2, number, SEGMENT_BYTES) });
   });
 
-  test("an orderly stop ends a segment, too", async () => {
+  test("a clean shutdown also ends a segment with padding", async () => {
     await writeMuch();
     const before = endOf(await primary.engine.observe());
     await stopServer(primary.member, "fast");
@@ -114,7 +114,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect(seen.health.logStart).not.toBeNull();
   });
 
-  test("a crash right after the end of a segment leaves the same", async () => {
+  test("the padding is still reported after a crash right after a WAL switch", async () => {
     await mustSucceed(primary.engine.start(STEP_MS));
     await mustSucceed(primary.engine.promote(3, STEP_MS));
     // Those of the promotion would write into the next segment.

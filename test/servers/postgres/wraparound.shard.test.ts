@@ -80,7 +80,7 @@ test("the oldest session or prepared transaction is named, and its remedy ends i
   await prepared.end();
 });
 
-test("transaction ids: a warning first, then the refusal, with the slot that holds VACUUM back", async () => {
+test("exhausted transaction ids cause a warning and then a problem, both naming the slot that holds VACUUM back", async () => {
   await sql("SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')");
   const jumpTo = (xid: number) => jump(`-x ${xid}`, "pg_xact", Math.floor(xid / 2 ** 20));
   jumpTo(2 ** 30);
@@ -97,7 +97,7 @@ test("transaction ids: a warning first, then the refusal, with the slot that hol
   expect(await sql("SELECT n FROM kept ORDER BY n")).toEqual([{ n: 1 }, { n: 4 }, { n: 5 }]);
 });
 
-test("multixact ids", async () => {
+test("exhausted multixact ids are reported, and the remedy restores writes", async () => {
   // This lock keeps autovacuum from repairing the database at once.
   await sql("BEGIN; LOCK kept IN SHARE UPDATE EXCLUSIVE MODE; PREPARE TRANSACTION 'lock'");
   const next = WRAP_AGE - 50;

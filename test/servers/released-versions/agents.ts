@@ -86,7 +86,7 @@ export function testAgentsOf(versions: readonly string[]): void {
       );
     });
 
-    test("so do a released primary and two replicas whose agents were upgraded", async () => {
+    test("a released primary and two replicas with upgraded agents also fail over, recover and switch back", async () => {
       await upgrade("db2");
       await upgrade("db3");
       await untilOnline();

@@ -99,37 +99,41 @@ export function testBackupsOf(tool: Tool): void {
 
   const MEMORY_WARNING = expect.stringMatching(/app\.brief_memory.*MEMORY/);
 
-  test.each(VERSIONS)("what version %s stored opens", { timeout: 3 * STEP_MS }, async (version) => {
-    if (version === VERSIONS[0]) await createTables();
-    else await upgrade(rexOf(version));
-    await write("writes", "changes", "atRest");
-    await commentMemoryTable(version === NEEDS_COMMENT ? "interrex: may be empty" : "");
-    // Version 3 cannot apply the redo log of an encrypted table, to which InnoDB's purge writes too.
-    if (single.engine === "mariadb" && version === "3") {
-      await single.ask("app", "SET GLOBAL innodb_max_purge_lag_wait = 0");
-      await checkpoint(single.member("db1"));
-      // A checkpoint's record can still name the files that were changed before it, and then those need their keys.
-      await single.ask("app", "CREATE TABLE unencrypted (n int); DROP TABLE unencrypted;");
-      await checkpoint(single.member("db1"));
-    }
-    await single.rex("backup");
-    const inBackup = await checksums();
-    const hasArchive = isPostgres() || Number(version) >= FIRST_WITH_ARCHIVE;
-    const warnings = isPostgres() || version === NEEDS_COMMENT ? [] : [MEMORY_WARNING];
+  test.each(VERSIONS)(
+    "a backup and archive made by version %s can be recovered, verified and restored",
+    { timeout: 3 * STEP_MS },
+    async (version) => {
+      if (version === VERSIONS[0]) await createTables();
+      else await upgrade(rexOf(version));
+      await write("writes", "changes", "atRest");
+      await commentMemoryTable(version === NEEDS_COMMENT ? "interrex: may be empty" : "");
+      // Version 3 cannot apply the redo log of an encrypted table, to which InnoDB's purge writes too.
+      if (single.engine === "mariadb" && version === "3") {
+        await single.ask("app", "SET GLOBAL innodb_max_purge_lag_wait = 0");
+        await checkpoint(single.member("db1"));
+        // A checkpoint's record can still name the files that were changed before it, and then those need their keys.
+        await single.ask("app", "CREATE TABLE unencrypted (n int); DROP TABLE unencrypted;");
+        await checkpoint(single.member("db1"));
+      }
+      await single.rex("backup");
+      const inBackup = await checksums();
+      const hasArchive = isPostgres() || Number(version) >= FIRST_WITH_ARCHIVE;
+      const warnings = isPostgres() || version === NEEDS_COMMENT ? [] : [MEMORY_WARNING];
 
-    await write("writes", "changes");
-    const [atTime, time] = [await checksums(), await single.moment()];
-    await write("writes");
-    if (hasArchive) await single.untilArchived();
-    await single.restore(["--to", hasArchive ? time : "latest"], async (restored) => {
-      expect(await checksums(restored.advice.connect[0])).toEqual(hasArchive ? atTime : inBackup);
-      expect(restored.warnings).toEqual(expect.arrayContaining(warnings));
-    });
-    expect((await single.verify([])).warnings).toEqual(expect.arrayContaining(warnings));
-    // On one machine a PostgreSQL replica would take the primary's tablespace.
-    if (isPostgres()) return;
-    expect(await restoreReplica(`of-${version}`)).toEqual([inBackup, warnings]);
-  });
+      await write("writes", "changes");
+      const [atTime, time] = [await checksums(), await single.moment()];
+      await write("writes");
+      if (hasArchive) await single.untilArchived();
+      await single.restore(["--to", hasArchive ? time : "latest"], async (restored) => {
+        expect(await checksums(restored.advice.connect[0])).toEqual(hasArchive ? atTime : inBackup);
+        expect(restored.warnings).toEqual(expect.arrayContaining(warnings));
+      });
+      expect((await single.verify([])).warnings).toEqual(expect.arrayContaining(warnings));
+      // On one machine a PostgreSQL replica would take the primary's tablespace.
+      if (isPostgres()) return;
+      expect(await restoreReplica(`of-${version}`)).toEqual([inBackup, warnings]);
+    },
+  );
 
   test("backups continue after the upgrade", async () => {
     await commentMemoryTable("");

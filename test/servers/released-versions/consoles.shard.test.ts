@@ -72,7 +72,7 @@ test.beforeAll(async ({ stage }) => {
 afterAll(() => receiver.close());
 
 describe.each(RELEASED)("version %s", (version) => {
-  test("runs every reading command", async ({ stage }) => {
+  test("its console runs every read-only command", async ({ stage }) => {
     const rex = checkOutAgent(commitOf(version), join(stage.tempdir, `released-${version}`));
     const stdin = `${ADDED.slice(0, Number(version)).flat().join("\n").replace("WEBHOOK", webhook)}\n`;
     const options = { ...RUN, environment: cluster.rexEnvironment() };

@@ -18,23 +18,26 @@ interface Recorded {
   events: EventLine[];
 }
 
-test.each(VERSIONS)("the folder of workerd %s is opened with all that it holds, and written to", async (version) => {
-  const was = JSON.parse(readFileSync(join(RECORDINGS, `${version}.json`), "utf8")) as Recorded;
-  const tempdir = makeTempdir();
-  let coordinator: RealCoordinator | null = null;
-  try {
-    execFileSync("tar", ["-xzf", join(RECORDINGS, `${version}.tar.gz`), "-C", tempdir]);
-    coordinator = await RealCoordinator.start(tempdir);
-    const viewer = clientFor(coordinator.url, was.viewer, AbortSignal.timeout(RUN_MS));
-    expect(await viewer.settings("alpha")).toMatchObject(was.settings);
-    expect(await viewer.tokens("alpha")).toMatchObject(was.tokens);
-    const admin = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(RUN_MS));
-    await admin.changeSettings("alpha", { silentMs: 11_111 });
-    const { events } = await viewer.events("alpha", 0);
-    expect(events.slice(0, was.events.length)).toMatchObject(was.events);
-    expect(events.at(-1)).toMatchObject({ kind: "setting-changed" });
-  } finally {
-    await coordinator?.end();
-    await clearDirectory(tempdir, { files: [], segments: [] });
-  }
-});
+test.each(VERSIONS)(
+  "storage written by workerd %s is opened with all its data, and can be written to",
+  async (version) => {
+    const was = JSON.parse(readFileSync(join(RECORDINGS, `${version}.json`), "utf8")) as Recorded;
+    const tempdir = makeTempdir();
+    let coordinator: RealCoordinator | null = null;
+    try {
+      execFileSync("tar", ["-xzf", join(RECORDINGS, `${version}.tar.gz`), "-C", tempdir]);
+      coordinator = await RealCoordinator.start(tempdir);
+      const viewer = clientFor(coordinator.url, was.viewer, AbortSignal.timeout(RUN_MS));
+      expect(await viewer.settings("alpha")).toMatchObject(was.settings);
+      expect(await viewer.tokens("alpha")).toMatchObject(was.tokens);
+      const admin = clientFor(coordinator.url, coordinator.adminToken, AbortSignal.timeout(RUN_MS));
+      await admin.changeSettings("alpha", { silentMs: 11_111 });
+      const { events } = await viewer.events("alpha", 0);
+      expect(events.slice(0, was.events.length)).toMatchObject(was.events);
+      expect(events.at(-1)).toMatchObject({ kind: "setting-changed" });
+    } finally {
+      await coordinator?.end();
+      await clearDirectory(tempdir, { files: [], segments: [] });
+    }
+  },
+);

@@ -55,7 +55,7 @@ describe.each(RELEASED)("version %s", (version) => {
   test.each([
     ["today", "released"],
     ["released", "today"],
-  ])("%s gets the tail, a promise, a route, a tunnel and a nudge through to %s", async (from, to) => {
+  ])("peer requests for tail, promise, route, tunnel and nudge work from version '%s' to '%s'", async (from, to) => {
     const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
     expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
     expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
@@ -67,7 +67,7 @@ describe.each(RELEASED)("version %s", (version) => {
     await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
   });
 
-  test("a copy is asked of it only where it encrypts", async () => {
+  test("a copy is requested from it only if its peer channel is encrypted", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
     const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";

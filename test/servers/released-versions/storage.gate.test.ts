@@ -84,7 +84,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
   );
 
   // Spec: SETTING-5
-  test("keeps its timing, and is told if the default is another now", async () => {
+  test("keeps its timeouts, and suggests the new default if that has changed", async () => {
     const isFormer = Number(version) < 5;
     const former = { ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000, promoteMs: 10_000, takeoverMs: 10_000 };
     expect(await client.settings("steady")).toMatchObject(isFormer ? former : { ttlMs: 12_000, silentMs: 15_000 });
@@ -93,7 +93,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     );
   });
 
-  test("still has the event that a webhook was not told of", async () => {
+  test("still has the event that was not delivered to a webhook", async () => {
     const webhook = dataservices.flatMap(({ webhooks }) => webhooks).find(({ events }) => events !== null);
     const path = `steady/webhooks/${webhook?.id}/deliveries`;
     const { pending, dead } = await ask<Deliveries>(path, coordinator.adminToken);
@@ -132,7 +132,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     expect((await client.tolerance("steady")).observedMs).toBeGreaterThan(0);
   });
 
-  test("knows the tokens of people, and which one was revoked", async () => {
+  test("still accepts the users' tokens, and refuses the revoked one", async () => {
     await expect(as(people.viewer).status("steady")).resolves.toMatchObject({ dataservice: "steady" });
     await expect(as(people.revoked).status("steady")).rejects.toThrow(/token/);
     const command = { command: "set-policy", policy: "automatic" } as const;

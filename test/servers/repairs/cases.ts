@@ -15,7 +15,7 @@ export function testCases(
   shape: Partial<Shape> = { isPair: false },
 ): void {
   const { engine, title } = database;
-  describe(`${title}: an operator who types what ls prints repairs`, () => {
+  describe(`${title}: the remedies that ls prints repair`, () => {
     const checker = new Checker(database, SEED, shape);
 
     afterAll(async () => {

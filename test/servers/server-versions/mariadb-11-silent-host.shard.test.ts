@@ -19,7 +19,7 @@ let pair: Pair;
 sharePair("mariadb", (shared) => (pair = shared));
 
 test(
-  "a replica that connects to a host without power is frozen, and follows another, at once",
+  "a replica that is connecting to a powered-off host can be frozen or repointed at once",
   { skip: !hasNft },
   async () => {
     const { db1, db2 } = pair;

@@ -71,14 +71,14 @@ test("with its default TLS, a synchronous primary is replaced and nothing is los
 });
 
 // Spec: FOUND-10
-test("commits are acknowledged after a failover, too, where the password file asks to verify such a server", async () => {
+test("commits are acknowledged after a failover, even if the password file asks to verify the server's certificate", async () => {
   appendFileSync(passwords, "ssl-verify-server-cert = 1\n");
   expect(await cluster.rex(["recover"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   expect(await rowsOn(await failOver(), "SHOW SLAVE STATUS")).toMatchObject(VERIFIED);
 });
 
-test("a replica, which nobody follows, purges binary logs that have expired", async () => {
+test("a replica without replicas of its own purges expired binary logs", async () => {
   const { primary, datasources } = await cluster.status();
   const replica = datasources.find(({ member, state }) => member !== primary && state === "online")?.member ?? "";
   const oldest = async () => String((await rowsOn(replica, "SHOW BINARY LOGS"))[0]?.["Log_name"]);

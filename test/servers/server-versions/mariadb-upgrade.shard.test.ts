@@ -95,7 +95,7 @@ test("after a switch, `ls` warns of the older replica, on which a new table gets
   expect(await createTable("from_newer")).toEqual([GENERAL, UCA]);
 });
 
-test("the manual's ways to avoid that and to repair it work", async () => {
+test("the manual's steps to avoid and to repair the differing collation work", async () => {
   expect(await createTable("named", { options: `COLLATE ${UCA}` })).toEqual([UCA, UCA]);
   await queryOn("db2", `ALTER TABLE from_newer CONVERT TO CHARACTER SET utf8mb4 COLLATE ${UCA}`);
   await expectRowsOn(cluster, clients, "db1");

@@ -76,7 +76,7 @@ function librariesOf(pid: number | null | undefined): string[] {
 }
 
 describe.skipIf(!CAN_RUN)("on glibc 2.28", () => {
-  test("a failover, a recovery, a switch and a change of settings", { timeout: 480_000 }, async ({ stage }) => {
+  test("a failover, a recovery, a switch and a change of settings succeed", { timeout: 480_000 }, async ({ stage }) => {
     const rex = join(await installPackage(stage.tempdir), "bin/rex");
     const binDirectory = installPostgres(join(stage.tempdir, "postgres"));
     // The harness starts agents with its own Node.

@@ -146,7 +146,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       await clearDirectory(directory, { files: [], segments: [] });
     });
 
-    test("the peer key alone gets nobody the configuration", async () => {
+    test("the primary's configuration is refused to a caller that has only the peer key", async () => {
       const { members, peerKey: key = "" } = await viewOf("db2");
       const endpoint = members.find(({ member }) => member === "db1")?.agent ?? { host: "127.0.0.1", port: 0 };
       const fetch = (user: string, password: string) =>
@@ -171,7 +171,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       expect(readFileSync(etc(db2, "postgresql.conf"), "utf8")).toBe(before);
     });
 
-    test("what the host cannot meet is said before anything is changed", async () => {
+    test("settings that the host cannot support are reported before anything is changed", async () => {
       const lower = await joining(db2, true, "all");
       expect(lower).toMatchObject({
         status: 1,
@@ -188,7 +188,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       expect([existsSync(db2.host.configuration), await db2.sql("SELECT pg_is_in_recovery()")]).toEqual([false, "f"]);
     });
 
-    test("an application finds the same on the copies, which keep what belongs to a host", async () => {
+    test("an application sees the same settings on the new replicas, which keep their host-specific ones", async () => {
       const wanted = await sessionOn(db1);
       expect(wanted).toMatchObject([{ zone: "Asia/Tokyo", isolation: "serializable", memory: "7MB", key: "hush" }]);
       const admin = { authorization: `Bearer ${coordinator.adminToken}`, "content-type": "application/json" };

@@ -133,7 +133,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       return others.length === 0 ? null : others.map(({ member, state }) => `${member} is ${state}`).join(", ");
     });
 
-  test("are not asked for a password when they hang", async () => {
+  test("that hang are reported as timing out, not as needing a password", async () => {
     const site = siteOf("db2");
     const tokenFile = join(directory, "any.token");
     writeFileSync(tokenFile, "rex_agent_shop_1_2\n");
@@ -148,7 +148,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     }
   });
 
-  test("are refused with every line that they need, and nothing is written", async () => {
+  test("that are not ready are refused with all the lines to add, and nothing is written", async () => {
     const { tokens } = await client.create({
       name: "shop",
       members: sites.map(({ name }) => ({ name })),
@@ -223,7 +223,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect(await run("systemd-analyze", ["verify", "--man=no", ...paths])).toEqual({ stdout: "", stderr: "" });
   });
 
-  test("start read-only, and by their agent alone, from then on", async () => {
+  test("from then on start read-only, and only through their agent", async () => {
     for (const site of sites) {
       const { host, server } = site;
       expect(await saying(site, () => setupMain({}, APPLY, host))).toMatchObject({ status: 0 });
@@ -254,7 +254,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     await write();
   });
 
-  test("fail over, and the old primary is started again as its package would", async () => {
+  test("fail over, and the old primary is restarted with its package's options", async () => {
     const { server } = siteOf("db1");
     process.kill(Number(server.pid), "SIGKILL");
     const { primary } = await untilStatus("a new primary", (status) =>
@@ -273,7 +273,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   // Spec: SERVICE-1, SERVICE-3
-  test("are stopped as by their service, the primary after a switch, and started again", async () => {
+  test("stop and start through their service commands, with a switch before the primary stops", async () => {
     const site = siteOf(String((await untilOnline()).primary));
     expect(await saying(site, () => serviceMain("stop", site.host))).toMatchObject({ status: 0 });
     expect(site.server.pid).toBeNull();
@@ -296,7 +296,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   // Spec: FOUND-12
-  test("are their package's again after the removal, continue, and keep their roles at the next start", async () => {
+  test("return to their package's control after the removal, keep running, and keep their roles at the next start", async () => {
     const primary = siteOf((await untilOnline()).primary ?? "");
     const replicas = sites.filter((site) => site !== primary);
     await client.command("shop", { command: "set-policy", policy: "maintenance" });
@@ -325,7 +325,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     }
   });
 
-  test("are asked over the socket that they have, and all that they need is named at once", async () => {
+  test("are queried over their actual socket, and all missing settings are reported at once", async () => {
     const site = siteOf("db3");
     const { server } = site;
     await server.stop();

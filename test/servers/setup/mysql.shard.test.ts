@@ -201,7 +201,7 @@ describe.skipIf(process.getuid?.() !== 0)(
           datasources.every(({ state, replicator }) => state === "online" && replicator.state === "online"),
       );
 
-    test("are refused until root's password is known and they use GTIDs, which the lines that are shown bring about", async () => {
+    test("are refused until root's password is known and GTIDs are on, which the printed statements achieve", async () => {
       expect(await joining(db2, 1)).toContain("MySQL does not let root in");
       mkdirSync(db2.host.configuration);
       writeFileSync(join(db2.host.configuration, "passwords"), `[root]\npassword = ${PASSWORD}\n`, { mode: 0o600 });
@@ -285,7 +285,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       await untilHas(db1);
     });
 
-    test("are their packages' again after the removal, and only the primary would start writable", async () => {
+    test("return to their packages' control after the removal, and only the primary would start writable", async () => {
       const { primary } = await untilOnline();
       await client.command("shop", { command: "set-durability", durability: "sync", sync: { k: 1, onLoss: "block" } });
       await untilStatus("synchronous commits", ({ durability, operation }) => durability.settled && !operation);

@@ -25,7 +25,7 @@ const run = promisify(execFile);
 
 // Spec: FOUND-9
 describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !== 0)(
-  "a cluster of Debian's, without systemd",
+  "a PostgreSQL cluster of Debian's package, without systemd,",
   () => {
     const directory = mkdtempSync(join(tmpdir(), "interrex-setup-test-"));
     const data = `/var/lib/postgresql/15/${NAME}`;
@@ -127,7 +127,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
     const POLL_LIMITS = { apply: false, json: false };
     const APPLY = { apply: true, json: false };
 
-    test("is found, and nothing is changed by looking", async () => {
+    test("is found by setup, which changes nothing without --apply", async () => {
       const created = await client.create({
         name: "alpha",
         members: [{ name: "db1" }],
@@ -153,7 +153,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       };
     }
 
-    test("gets an agent by the line that setup prints, and its package starts it until it is bootstrapped", async () => {
+    test("gets an agent from the command that setup prints, and its package starts it until the bootstrap", async () => {
       const { status, text } = await saying(() => setupMain(words(), APPLY, host));
       expect({ status, text }).toMatchObject({ status: 0 });
       await agent.start(text);
@@ -162,7 +162,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       expect(readFileSync(startFile, "utf8")).toBe(before.start);
     });
 
-    test("is started by its agent alone from then on", async () => {
+    test("is started only by its agent after the bootstrap", async () => {
       const { text } = await saying(() => setupMain({}, APPLY, host));
       expect(text).toContain(`'auto' becomes 'disabled' in ${startFile}`);
       const refused = await runProgram("pg_ctlcluster", ["15", NAME, "restart"]);
@@ -179,7 +179,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("asks for a restart of its agent when somebody has changed the file", async () => {
+    test("needs an agent restart, says setup, after agent.toml was changed", async () => {
       const path = join(host.configuration, "agent.toml");
       const [earlier, later] = [new Date(0), new Date(Date.now() + 10_000)];
       utimesSync(path, later, later);
@@ -193,14 +193,14 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("keeps its agent while it is the primary and others would take over", async () => {
+    test("refuses the removal of its agent while it is the primary and others would take over", async () => {
       const { status, text } = await saying(() => removeMain(APPLY, host));
       expect(text).toContain("db1 is the primary of alpha");
       expect(status).toBe(1);
       expect(agentPid(host.state)).toBe(agent.pid);
     });
 
-    test("keeps it, too, while the server lets nobody in who could say that it is the primary", async () => {
+    test("refuses the removal too while the primary rejects every login", async () => {
       const rules = readFileSync(hbaFile, "utf8");
       writeFileSync(hbaFile, "local all all reject\n");
       process.kill(postmaster(), "SIGHUP");
@@ -223,7 +223,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("is its package's again after the removal, and its sessions continue", async () => {
+    test("returns to its package's control after the removal, and its sessions continue", async () => {
       await client.command("alpha", { command: "set-policy", policy: "maintenance" });
       await until("the agent to hear of it", PATIENCE, () => {
         const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };

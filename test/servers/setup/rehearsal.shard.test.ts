@@ -12,7 +12,7 @@ const [oldest, newest] = [installed[0], installed.at(-1)];
 const isPossible = process.getuid?.() === 0 && (oldest?.major ?? 99) <= 15 && (newest?.major ?? 0) >= 17;
 
 describe.skipIf(!isPossible)(
-  "a rehearsal (skipped without root, and PostgreSQL 15 and 17)",
+  "the rehearsal of a major upgrade (skipped without root, and PostgreSQL 15 and 17)",
   { timeout: 240_000 },
   () => {
     const directory = makeTempdir();
@@ -50,7 +50,7 @@ describe.skipIf(!isPossible)(
       expect(status).toBe(1);
     });
 
-    test("succeeds once they are mended, and names the slot that would vanish", async () => {
+    test("succeeds once both are fixed, and names the slot that would be lost", async () => {
       await server.sql("DROP VIEW checkpoints", "ALTER SYSTEM RESET vacuum_defer_cleanup_age");
       const started = await server.sql("SELECT pg_postmaster_start_time()");
       const { status, text } = await rehearsing();

@@ -76,7 +76,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     for (const line of lines) await pair.rex(...line.split(" "));
   }
 
-  test("the application's databases are moved in, and need no repair", async () => {
+  test("loading a dump of the application's databases needs no repair", async () => {
     const [primary] = await pair.untilHealthy();
     await old().sql("CREATE DATABASE shop", "CREATE TABLE shop.orders (id INT PRIMARY KEY)");
     load(primary, old(), "--databases", "shop");
@@ -102,7 +102,9 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("MySQL's replica is recovered before the account that such a dump has removed", async ({ skip }) => {
+  test("recovering MySQL's replica fails until setup has restored the account that such a dump removed", async ({
+    skip,
+  }) => {
     const [primary, { name }] = await pair.untilHealthy();
     skip(!(primary.server instanceof PackagedMysql));
     await pair.rex("set", "durability", "async");
@@ -120,7 +122,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the account is locked, expired or deprived of its privilege", async () => {
+  test("setup repairs the replication account if it is locked, expired or lacks its privilege", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const namesake = "interrex@'10.9.%'";
     await primary.server.sql(`CREATE USER ${namesake} IDENTIFIED BY 'Mine-12345' ACCOUNT LOCK`);
@@ -171,7 +173,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the password file and the option files are lost", async () => {
+  test("setup restores a lost password file and lost option files", async () => {
     const [, replica] = await pair.untilHealthy();
     const { optionDirectory } = replica.server;
     const files = readdirSync(optionDirectory).filter((name) => /interrex(?:-replication)?\.cnf/.test(name));
@@ -185,7 +187,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the table of another dataservice is loaded, and the agents are restarted", async () => {
+  test("Interrex's table is repaired after another dataservice's table was loaded and the agents were restarted", async () => {
     const [primary] = await pair.untilHealthy();
     const id = await primary.server.sql(ID_SQL);
     load({ ...primary, server: old() }, primary.server, "--databases", "interrex");
@@ -198,7 +200,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the table has an earlier timeline, as after an old dump of this dataservice", async () => {
+  test("a switch works after Interrex's table got an earlier timeline, as from an old dump", async () => {
     const [primary] = await pair.untilHealthy();
     await primary.server.sql("UPDATE interrex.service SET timeline = 1");
     for (const { agent } of pair.sites) await agent.start();
@@ -208,7 +210,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the table is emptied, and later dropped just before the primary dies", async () => {
+  test("Interrex's table is repaired after it is emptied, and after it is dropped just before the primary dies", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const id = await primary.server.sql(ID_SQL);
     await primary.server.sql("TRUNCATE interrex.service");
@@ -225,7 +227,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     for (const { server } of pair.sites) expect(await server.sql(ID_SQL)).toEqual(id);
   });
 
-  test("root's new password and an account of the operator's are left alone", async () => {
+  test("setup does not change root's new password or an operator's own account", async () => {
     const [primary] = await pair.untilHealthy();
     await primary.server.sql("CREATE USER own@'%' IDENTIFIED BY 'Own-12345' ACCOUNT LOCK");
     const file = join(primary.host.configuration, "passwords");

@@ -50,7 +50,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await server.run("psql", "-X", ...login(server), "-d", "postgres", "-f", file);
   }
 
-  test("the data is moved in with pg_dumpall or pg_dump, and needs no repair", async () => {
+  test("loading data from pg_dumpall or pg_dump needs no repair", async () => {
     await old.sql(
       "CREATE ROLE app LOGIN",
       "CREATE DATABASE shop OWNER app",
@@ -63,7 +63,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("pg_dumpall --clean brings another dataservice's role", async () => {
+  test("the replication role can be reset after pg_dumpall --clean has brought another dataservice's role", async () => {
     const [primary] = await pair.untilHealthy();
     await old.sql("CREATE ROLE interrex LOGIN REPLICATION PASSWORD 'other'");
     await load("pg_dumpall", "--clean");
@@ -73,7 +73,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("the role is changed, and then dropped while commits wait for the replica", async () => {
+  test("setup repairs the replication role after it is changed, or dropped while commits wait for the replica", async () => {
     const [primary] = await pair.untilHealthy();
     const changes = ["NOLOGIN", "NOREPLICATION", "VALID UNTIL '2001-01-01'"].map(
       (each) => `ALTER ROLE interrex ${each}`,
@@ -92,7 +92,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("pg_hba.conf is replaced on both hosts", async () => {
+  test("setup restores its rules after pg_hba.conf is replaced on both hosts", async () => {
     const [primary, replica] = await pair.untilHealthy();
     replace(primary.server, "pg_hba.conf", "local all all peer\n");
     // This one locks out the agent and setup too, because pg_ident.conf has no such map.
@@ -105,7 +105,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("single lines of pg_hba.conf are deleted, or it is saved with CRLF", async () => {
+  test("setup restores single deleted lines of pg_hba.conf, and accepts the file with CRLF", async () => {
     const [primary] = await pair.untilHealthy();
     await pair.setup(primary, { hasFirewall: true, allow: [NETWORK, "127.0.1.0/24"] });
     const read = () => readFileSync(join(primary.server.data, "pg_hba.conf"), "utf8");
@@ -129,7 +129,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await pair.untilHealthy();
   });
 
-  test("the password file and a setting are lost", async () => {
+  test("setup restores a lost password file and a lost setting", async () => {
     const [, replica] = await pair.untilHealthy();
     const settings = join(replica.server.data, "postgresql.conf");
     writeFileSync(settings, readFileSync(settings, "utf8").replaceAll(/^(?:wal_log_hints|# Interrex: ).*\n/gm, ""));
@@ -139,7 +139,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("the agent's role is renamed, and later may not log in when the primary dies", async () => {
+  test("the dataservice is repaired after the agent's role is renamed, or cannot log in when the primary dies", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const role = await primary.server.sql("CREATE ROLE dba SUPERUSER LOGIN", "SELECT current_user");
     for (const { server } of pair.sites)
@@ -174,7 +174,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("a password that the operator has chosen stays, and so does a role of the operator's", async () => {
+  test("setup keeps a password that the operator has chosen, and an operator's own role", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const file = join(primary.server.home, "pgpass");
     const readVerifier = () => primary.server.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'interrex'");

@@ -212,4 +212,8 @@ async function trial(): Promise<void> {
 }
 
 // Spec: TRIAL-3, FOUND-13, FOUND-14
-test.skipIf(!CAN_RUN)("a trial beside repmgrd, and the takeover (skipped without root and repmgr)", trial, 400_000);
+test.skipIf(!CAN_RUN)(
+  "Interrex watches beside repmgrd, and then takes over (skipped without root and repmgr)",
+  trial,
+  400_000,
+);

@@ -169,6 +169,9 @@ const CASES = (Object.keys(SEEDS) as EngineName[]).flatMap((engine) =>
 );
 
 // Spec: FOUND-10, FOUND-14
-describe.skipIf(process.getuid?.() !== 0)("a takeover loses nothing that was there (skipped without root)", () => {
-  test.each(CASES)("%s, seed %i", takeOver, 400_000);
-});
+describe.skipIf(process.getuid?.() !== 0)(
+  "taking over existing servers preserves their data and settings (skipped without root)",
+  () => {
+    test.each(CASES)("%s, seed %i", takeOver, 400_000);
+  },
+);

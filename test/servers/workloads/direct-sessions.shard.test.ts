@@ -24,43 +24,49 @@ async function connectToSocket(database: Database, member: RealMember): Promise<
   if (client instanceof Client) await client.connect();
 }
 
-test.each([POSTGRES, MARIADB, MYSQL])("$title", TIMEOUT, async (database) => {
-  const cluster = await clusterOf(database, { count: 2 });
-  const type = async (line: string) => (await new OperatorsConsole(cluster.rexEnvironment()).type([line])).screen;
-  const db1 = cluster.member("db1");
-  if (database === POSTGRES) await run(cluster, "db1", "CREATE ROLE app LOGIN");
-  const open = (count: number, port: number) =>
-    Promise.all(Array.from({ length: count }, () => clientAt(database, port)));
-  const clients = await open(3, cluster.connectorPort);
-  await clients[0]?.query("CREATE TABLE t (n int)");
-  const work = async () => {
-    for (const client of clients) await client.query("SELECT 1");
-    return (await cluster.status()).directSessions;
-  };
+test.each([POSTGRES, MARIADB, MYSQL])(
+  "$title: only sessions that bypass the connector are listed before a switch",
+  TIMEOUT,
+  async (database) => {
+    const cluster = await clusterOf(database, { count: 2 });
+    const type = async (line: string) => (await new OperatorsConsole(cluster.rexEnvironment()).type([line])).screen;
+    const db1 = cluster.member("db1");
+    if (database === POSTGRES) await run(cluster, "db1", "CREATE ROLE app LOGIN");
+    const open = (count: number, port: number) =>
+      Promise.all(Array.from({ length: count }, () => clientAt(database, port)));
+    const clients = await open(3, cluster.connectorPort);
+    await clients[0]?.query("CREATE TABLE t (n int)");
+    const work = async () => {
+      for (const client of clients) await client.query("SELECT 1");
+      return (await cluster.status()).directSessions;
+    };
 
-  const endMs = performance.now() + 3 * LASTING.minAgeMs;
-  await until("three counts", { deadlineMs: 60_000, everyMs: 200 }, async () => {
-    expect(await work()).toBeUndefined();
-    return performance.now() > endMs;
-  });
+    const endMs = performance.now() + 3 * LASTING.minAgeMs;
+    await until("three counts", { deadlineMs: 60_000, everyMs: 200 }, async () => {
+      expect(await work()).toBeUndefined();
+      return performance.now() > endMs;
+    });
 
-  clients.push(...(await open(2, db1.port)));
-  await connectToSocket(database, db1);
-  const named = /1 session on the Unix socket \(user=app\);? at least 2 of 5 sessions from \S+ \(user=\w+\)/;
-  await until("the warning of ls", { deadlineMs: 60_000, everyMs: 200 }, async () => {
-    if ((await work())?.length !== 2) return false;
-    const screen = (await type("ls")).replaceAll(/\s+/g, " ");
-    return (screen.includes("SESSIONS: * A switch would leave clients of db1") && named.test(screen)) || notYet(screen);
-  });
+    clients.push(...(await open(2, db1.port)));
+    await connectToSocket(database, db1);
+    const named = /1 session on the Unix socket \(user=app\);? at least 2 of 5 sessions from \S+ \(user=\w+\)/;
+    await until("the warning of ls", { deadlineMs: 60_000, everyMs: 200 }, async () => {
+      if ((await work())?.length !== 2) return false;
+      const screen = (await type("ls")).replaceAll(/\s+/g, " ");
+      return (
+        (screen.includes("SESSIONS: * A switch would leave clients of db1") && named.test(screen)) || notYet(screen)
+      );
+    });
 
-  const screen = (await type("switch")).replaceAll(/\s+/g, " ");
-  expect(screen).toMatch(/CLIENTS OF 'db1@alpha' BYPASS THE CONNECTORS.* Savepoint .* WAS SUCCESSFUL/);
-  expect(screen).toMatch(named);
-  expect(screen).toContain(DIRECT_SESSIONS_REMEDY);
+    const screen = (await type("switch")).replaceAll(/\s+/g, " ");
+    expect(screen).toMatch(/CLIENTS OF 'db1@alpha' BYPASS THE CONNECTORS.* Savepoint .* WAS SUCCESSFUL/);
+    expect(screen).toMatch(named);
+    expect(screen).toContain(DIRECT_SESSIONS_REMEDY);
 
-  await cluster.untilOnline();
-  const write = async (port: number) => (await clientAt(database, port)).query("INSERT INTO t VALUES (1)");
-  await expect(write(db1.port)).rejects.toSatisfy(database.isNotWritable);
-  await write(cluster.connectorPort);
-  expect((await cluster.status()).directSessions).toBeUndefined();
-});
+    await cluster.untilOnline();
+    const write = async (port: number) => (await clientAt(database, port)).query("INSERT INTO t VALUES (1)");
+    await expect(write(db1.port)).rejects.toSatisfy(database.isNotWritable);
+    await write(cluster.connectorPort);
+    expect((await cluster.status()).directSessions).toBeUndefined();
+  },
+);

@@ -17,7 +17,7 @@ const SESSIONS = 300;
 const IDLE_MS = 1_100;
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a crowd survives a cancelled switch, and a complete one",
+  "$title: many idle sessions survive a cancelled switch, and a completed one",
   { timeout: 300_000 },
   async (database) => {
     const stage = await stageForTest(database);
@@ -61,7 +61,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   },
 );
 
-test.each([1, 2])("writers continue while %i reports have their time", { timeout: 300_000 }, async (count) => {
+test.each([1, 2])("writers continue while a switch waits for %i long queries", { timeout: 300_000 }, async (count) => {
   const stage = await stageForTest(MARIADB);
   const create = { settings: { drainMs: 15_000 } };
   const cluster = await startWorkloadCluster(stage, { hasData: false, count: 2, create });

@@ -10,7 +10,7 @@ const LONG_MS = STALL_MS + 4_000;
 const WORDS = Array.from({ length: 200 }, () => "FLOOR(100000 + RAND() * 900000)").join();
 
 test.each([MARIADB, MYSQL])(
-  "$title: a commit that takes longer than stall_ms ends no reign",
+  "$title: a commit that takes longer than stall_ms causes no failover",
   { timeout: 300_000 },
   async (database) => {
     const create = { ...SYNC_1, settings: { stallMs: STALL_MS } };

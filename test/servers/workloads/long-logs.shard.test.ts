@@ -18,7 +18,7 @@ async function started() {
 }
 
 // Spec: OPEN-5
-test("a slow probe that began before a promotion does not call the new primary read-only", async () => {
+test("a slow probe that began before a promotion does not report the new primary as read-only", async () => {
   const { engine } = await started();
   let resume: (() => void) | undefined;
   const look = vi.spyOn(MariadbLogReader.prototype, "readRunning");
@@ -37,7 +37,7 @@ test("a slow probe that began before a promotion does not call the new primary r
   expect(await joined).toMatchObject({ report: { writable: false }, isLate: true });
 });
 
-test("a promotion spares replicas the search through a long binary log", async () => {
+test("a promotion rotates a long binary log, so that replicas need not search it", async () => {
   const { engine, ask } = await started();
   await ask("CREATE TABLE app.big SELECT REPEAT('x', 10000000) AS body");
   const { length } = await ask("SHOW BINARY LOGS");
@@ -45,7 +45,7 @@ test("a promotion spares replicas the search through a long binary log", async (
   await until("a new file", async () => (await ask("SHOW BINARY LOGS")).length === length + 1);
 });
 
-test("a bulk load has few events for a replica to flush, unless the option file wants small ones", async () => {
+test("a bulk load is logged in few large events, unless the option file asks for small ones", async () => {
   const { engine, ask, optionFile } = await started();
   const eventsOf = async (table: string) => {
     await ask(`CREATE TABLE ${table} SELECT REPEAT('x', 1000) AS body FROM app.seq_1_to_1000`);

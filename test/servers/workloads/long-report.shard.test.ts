@@ -31,7 +31,7 @@ async function failOverDuringReport(create: CreateOptions) {
   return { cluster, report, other };
 }
 
-test("the report is terminated if commits need its replica, and an event says so", async () => {
+test("a long query that blocks replay is terminated if commits need its replica, and an event says so", async () => {
   const { cluster, report, other } = await failOverDuringReport(SYNC_1);
   await expect(report.query("SELECT 1")).rejects.toThrow(/connection/);
   await other.query("COMMIT");
@@ -42,7 +42,7 @@ test("the report is terminated if commits need its replica, and an event says so
   );
 });
 
-test("with asynchronous commits it runs to its end, and the replica follows then", async () => {
+test("with asynchronous commits the long query finishes, and the replica then follows", async () => {
   const { cluster, report } = await failOverDuringReport({ durability: "async" });
   await until("db3 is out", async () => {
     const { datasources } = await cluster.status();
@@ -53,7 +53,7 @@ test("with asynchronous commits it runs to its end, and the replica follows then
   await cluster.untilOnline(() => ["db1"]);
 });
 
-test("a switch to its replica is undone if that lags far, with a remedy that works", async () => {
+test("a switch to a replica that lags behind a long query is rolled back, with a remedy that works", async () => {
   const { cluster, write, report, other } = await blockReplay({ durability: "async" });
   const trySwitch = () => cluster.rex(["switch", "to", "db3", "--yes"]);
   await other.query("COMMIT");

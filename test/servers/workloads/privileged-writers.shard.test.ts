@@ -10,7 +10,7 @@ import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
 test(
-  "MariaDB stops for a privileged client, and locks a privileged routine out until the replicas have left",
+  "MariaDB is stopped in a switch if a privileged client is connected, and blocks a privileged routine until the replicas have left",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, {});
@@ -32,35 +32,43 @@ test(
   },
 );
 
-test("MariaDB keeps running for callers of root's routine, and a dump on the target is named", TIMEOUT, async () => {
-  const cluster = await clusterOf(MARIADB, { count: 2 });
-  const routine = "CREATE DEFINER = root@localhost PROCEDURE app.slow() DO SLEEP(0.3)";
-  await run(cluster, "db1", TABLE, routine);
-  const connect = async (name: string) => {
-    const connection = await createConnection({ host: "127.0.0.1", port: cluster.member(name).port, user: "app" });
-    connection.on("error", () => {});
-    return connection;
-  };
-  const [caller, dump] = [await connect("db1"), await connect("db2")];
-  const calling = (async () => {
-    for (;;) await caller.query("CALL app.slow()");
-  })().catch(() => {});
-  await dump.query("START TRANSACTION WITH CONSISTENT SNAPSHOT");
-  const shown = "SELECT 1 FROM information_schema.processlist WHERE user = 'root' AND host LIKE '%:%'";
-  await until("the definer in the process list", async () => (await run(cluster, "db1", shown)).length > 0);
-  const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to: "db2" });
-  const transcript = (await untilSwitched(cluster, op)).transcript.join("\n");
-  await calling;
-  expect(transcript).not.toContain("IS RESTARTED");
-  expect(transcript).toMatch(/TERMINATED \d SESSIONS? OF READERS ON 'db2@/);
-  expect(transcript).toContain(`  session ${dump.threadId} (user=app, `);
-});
+test(
+  "MariaDB keeps running in a switch while root's routine is called, and a dump terminated on the target is reported",
+  TIMEOUT,
+  async () => {
+    const cluster = await clusterOf(MARIADB, { count: 2 });
+    const routine = "CREATE DEFINER = root@localhost PROCEDURE app.slow() DO SLEEP(0.3)";
+    await run(cluster, "db1", TABLE, routine);
+    const connect = async (name: string) => {
+      const connection = await createConnection({ host: "127.0.0.1", port: cluster.member(name).port, user: "app" });
+      connection.on("error", () => {});
+      return connection;
+    };
+    const [caller, dump] = [await connect("db1"), await connect("db2")];
+    const calling = (async () => {
+      for (;;) await caller.query("CALL app.slow()");
+    })().catch(() => {});
+    await dump.query("START TRANSACTION WITH CONSISTENT SNAPSHOT");
+    const shown = "SELECT 1 FROM information_schema.processlist WHERE user = 'root' AND host LIKE '%:%'";
+    await until("the definer in the process list", async () => (await run(cluster, "db1", shown)).length > 0);
+    const { op } = await cluster.client.command(DATASERVICE, { command: "switch", to: "db2" });
+    const transcript = (await untilSwitched(cluster, op)).transcript.join("\n");
+    await calling;
+    expect(transcript).not.toContain("IS RESTARTED");
+    expect(transcript).toMatch(/TERMINATED \d SESSIONS? OF READERS ON 'db2@/);
+    expect(transcript).toContain(`  session ${dump.threadId} (user=app, `);
+  },
+);
 
-test("MySQL refuses an account with every privilege", TIMEOUT, async () => {
-  const cluster = await clusterOf(MYSQL, { count: 2 });
-  await run(cluster, "db1", TABLE, "CREATE USER mighty@'%'", "GRANT ALL ON *.* TO mighty@'%' WITH GRANT OPTION");
-  const end = await hammer(cluster.member("db1").port, "mighty");
-  expect(await switchTo(cluster, "db2")).toBeNull();
-  await untilItHas(cluster, "db2", await end());
-  await cluster.untilOnline();
-});
+test(
+  "MySQL keeps running in a switch, and refuses writes even from an account with every privilege",
+  TIMEOUT,
+  async () => {
+    const cluster = await clusterOf(MYSQL, { count: 2 });
+    await run(cluster, "db1", TABLE, "CREATE USER mighty@'%'", "GRANT ALL ON *.* TO mighty@'%' WITH GRANT OPTION");
+    const end = await hammer(cluster.member("db1").port, "mighty");
+    expect(await switchTo(cluster, "db2")).toBeNull();
+    await untilItHas(cluster, "db2", await end());
+    await cluster.untilOnline();
+  },
+);

@@ -98,7 +98,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
 
     const habits = keepsSessions ? [...HABITS, MANY_TRANSACTIONS] : HABITS;
 
-    test.each(habits)("no transaction is terminated: $title", TIMEOUT, async (habit) => {
+    test.each(habits)("a switch terminates no transaction: $title", TIMEOUT, async (habit) => {
       const failedMidway: string[] = [];
       const clients = [];
       for (let index = 0; index < CLIENTS; index += 1) {
@@ -146,7 +146,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
       },
     );
 
-    test("a lock that is held for a moment is waited for", TIMEOUT, async () => {
+    test("a switch waits for a briefly held advisory lock, and cuts no session", TIMEOUT, async () => {
       const [take, release] =
         database === POSTGRES
           ? [(n: number) => `select pg_advisory_lock(${n})`, (n: number) => `select pg_advisory_unlock(${n})`]

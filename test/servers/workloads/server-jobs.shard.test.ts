@@ -71,51 +71,55 @@ describe.each([
   const named = `\n  session \\d+ \\(user=\\w+, database=\\w+, client=${isPostgres ? "pg_cron" : "event"}\\), open for [1-9]\\d* s, active\n`;
   const canRun = !isPostgres || existsSync(`${DEBIAN}/lib/pg_cron.so`);
 
-  test.runIf(canRun)("a job is spared, waited for, or terminated and named", TIMEOUT, async () => {
-    vi.stubEnv(POSTGRES_VARIABLE, `${DEBIAN}/bin`);
-    onTestFinished(() => void vi.unstubAllEnvs());
-    const cluster = await clusterOf(database, { count: 2, lines });
-    const { sql, count, type, untilWorking, switchUntil } = operate(cluster);
-    for (const text of [...TABLES, ...(isPostgres ? CRON_JOB : [EVENT])]) await sql(text);
-    // A job stores the port that it connects to, and these members have different ports.
-    const moveJob = async () => {
-      const sum = cluster.member("db1").port + cluster.member("db2").port;
-      if (isPostgres) await sql(`UPDATE cron.job SET nodename = '127.0.0.1', nodeport = ${sum} - inet_server_port()`);
-    };
-    const startJob = async () => {
-      await cluster.untilOnline();
-      await sql("INSERT INTO wanted VALUES (1)");
-      await moveJob();
-      // The launchers of pg_cron and of logical replication run all the time, and must not delay a switch.
-      expect(isPostgres ? await type("switch") : "").not.toContain("OPEN TRANSACTION");
-      await cluster.untilOnline();
-      await untilWorking();
-    };
+  test.runIf(canRun)(
+    "a switch spares a server-side job, waits for it, or terminates and reports it, as configured",
+    TIMEOUT,
+    async () => {
+      vi.stubEnv(POSTGRES_VARIABLE, `${DEBIAN}/bin`);
+      onTestFinished(() => void vi.unstubAllEnvs());
+      const cluster = await clusterOf(database, { count: 2, lines });
+      const { sql, count, type, untilWorking, switchUntil } = operate(cluster);
+      for (const text of [...TABLES, ...(isPostgres ? CRON_JOB : [EVENT])]) await sql(text);
+      // A job stores the port that it connects to, and these members have different ports.
+      const moveJob = async () => {
+        const sum = cluster.member("db1").port + cluster.member("db2").port;
+        if (isPostgres) await sql(`UPDATE cron.job SET nodename = '127.0.0.1', nodeport = ${sum} - inet_server_port()`);
+      };
+      const startJob = async () => {
+        await cluster.untilOnline();
+        await sql("INSERT INTO wanted VALUES (1)");
+        await moveJob();
+        // The launchers of pg_cron and of logical replication run all the time, and must not delay a switch.
+        expect(isPostgres ? await type("switch") : "").not.toContain("OPEN TRANSACTION");
+        await cluster.untilOnline();
+        await untilWorking();
+      };
 
-    await startJob();
-    await type("set transaction_wait 200ms");
-    expect(await type("switch --no-kill")).toMatch(new RegExp(`DID NOT END, AND MUST NOT BE TERMINATED${named}`));
-    // Without the wait, the job meets the session block, as one does that starts just before the hold.
-    await type("set transaction_wait_ms 0 drain 300ms flush 2s");
-    expect(await type("switch --no-kill")).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");
+      await startJob();
+      await type("set transaction_wait 200ms");
+      expect(await type("switch --no-kill")).toMatch(new RegExp(`DID NOT END, AND MUST NOT BE TERMINATED${named}`));
+      // Without the wait, the job meets the session block, as one does that starts just before the hold.
+      await type("set transaction_wait_ms 0 drain 300ms flush 2s");
+      expect(await type("switch --no-kill")).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");
 
-    await type("set transaction_wait 2min flush 1min");
-    const waiting = await switchUntil("switch --no-kill", "open-transactions");
-    await sql("DELETE FROM wanted");
-    expect(await waiting.screen).toMatch(new RegExp(`WAITING UP TO 120 S FOR 1 OPEN .*${named}[^]*WAS SUCCESSFUL`));
-    expect(await count("finished")).toBe(1);
+      await type("set transaction_wait 2min flush 1min");
+      const waiting = await switchUntil("switch --no-kill", "open-transactions");
+      await sql("DELETE FROM wanted");
+      expect(await waiting.screen).toMatch(new RegExp(`WAITING UP TO 120 S FOR 1 OPEN .*${named}[^]*WAS SUCCESSFUL`));
+      expect(await count("finished")).toBe(1);
 
-    // After a switch the job begins again on the new primary, because it is still wanted.
-    await startJob();
-    for (const waitMs of [0, 200]) {
-      await cluster.untilOnline();
-      await untilWorking();
-      await moveJob();
-      await type(`set transaction_wait_ms ${waitMs}`);
-      expect(await type("switch")).toMatch(new RegExp(`TERMINATED 1 OPEN .*${named}[^]*WAS SUCCESSFUL`));
-    }
-    expect(await count("finished")).toBe(1);
-  });
+      // After a switch the job begins again on the new primary, because it is still wanted.
+      await startJob();
+      for (const waitMs of [0, 200]) {
+        await cluster.untilOnline();
+        await untilWorking();
+        await moveJob();
+        await type(`set transaction_wait_ms ${waitMs}`);
+        expect(await type("switch")).toMatch(new RegExp(`TERMINATED 1 OPEN .*${named}[^]*WAS SUCCESSFUL`));
+      }
+      expect(await count("finished")).toBe(1);
+    },
+  );
 });
 
 test.each([

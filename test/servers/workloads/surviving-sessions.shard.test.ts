@@ -100,39 +100,47 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
 
   // oxlint-disable-next-line vitest/no-conditional-tests -- Only PostgreSQL lets a session choose not to wait, and no test may be skipped.
   if (isPostgres)
-    test("a session whose computed SQL has let a lost commit not wait is cut", TIMEOUT, async () => {
-      const [hasty, careful] = await openPool(2);
-      const runComputed = ({ client }: SqlSession, value: string) =>
-        client.query(`do $$ begin execute 'se' || 't local synchronous' || '_commit = ${value}';
+    test(
+      "a session is cut if its dynamic SQL turned synchronous_commit off for a commit that was lost",
+      TIMEOUT,
+      async () => {
+        const [hasty, careful] = await openPool(2);
+        const runComputed = ({ client }: SqlSession, value: string) =>
+          client.query(`do $$ begin execute 'se' || 't local synchronous' || '_commit = ${value}';
         insert into direct (n) values (${(lastNumber += 1)}); end $$`);
-      const untilKept = async (count: number) =>
-        until(
-          `${count} sessions have a snapshot`,
-          async () => (await cluster.status()).routers[0]?.failover?.kept === count,
+        const untilKept = async (count: number) =>
+          until(
+            `${count} sessions have a snapshot`,
+            async () => (await cluster.status()).routers[0]?.failover?.kept === count,
+          );
+        await runComputed(careful!, "on");
+        await pause(3_000);
+        await untilKept(2);
+        const primary = cluster.member((await cluster.untilSettled()).primary);
+        const senders = await queryAsAdmin(
+          database,
+          primary,
+          "select pid from pg_stat_replication where state = 'streaming'",
         );
-      await runComputed(careful!, "on");
-      await pause(3_000);
-      await untilKept(2);
-      const primary = cluster.member((await cluster.untilSettled()).primary);
-      const senders = await queryAsAdmin(
-        database,
-        primary,
-        "select pid from pg_stat_replication where state = 'streaming'",
-      );
-      expect(senders).toHaveLength(2);
-      for (const { pid } of senders) process.kill(Number(pid), "SIGSTOP");
-      await runComputed(hasty!, "off");
-      // The next snapshot follows at once, and the host is lost before the replicas give their streams up.
-      await pause(1_500);
-      await failOver("crash");
-      expect(await readValue(careful!, `select count(*)::int from direct where n = ${lastNumber}`)).toBe(0);
-      await expect(readTenant(hasty!)).rejects.toThrow(/synchronous_commit|not queryable|terminated/);
-    });
+        expect(senders).toHaveLength(2);
+        for (const { pid } of senders) process.kill(Number(pid), "SIGSTOP");
+        await runComputed(hasty!, "off");
+        // The next snapshot follows at once, and the host is lost before the replicas give their streams up.
+        await pause(1_500);
+        await failOver("crash");
+        expect(await readValue(careful!, `select count(*)::int from direct where n = ${lastNumber}`)).toBe(0);
+        await expect(readTenant(hasty!)).rejects.toThrow(/synchronous_commit|not queryable|terminated/);
+      },
+    );
 
-  test("with asynchronous durability a lost host cuts them, because commits may be missing", TIMEOUT, async () => {
-    expect(await cluster.rex(["set", "durability", "async", "--yes"])).toMatchObject({ status: 0 });
-    const pool = await openPool(POOL);
-    await failOver("crash");
-    await until("all sessions have ended", () => pool.every(({ isUsable }) => !isUsable));
-  });
+  test(
+    "with asynchronous durability a lost host cuts idle sessions, because commits may be missing",
+    TIMEOUT,
+    async () => {
+      expect(await cluster.rex(["set", "durability", "async", "--yes"])).toMatchObject({ status: 0 });
+      const pool = await openPool(POOL);
+      await failOver("crash");
+      await until("all sessions have ended", () => pool.every(({ isUsable }) => !isUsable));
+    },
+  );
 });

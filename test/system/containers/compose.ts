@@ -86,7 +86,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     await project?.type("podman-compose down -t 0 -v", { mayFail: true });
   });
 
-  test("one command gives a dataservice, its connector and its page", async () => {
+  test("one command starts a dataservice, its connector and its status page", async () => {
     project = new Project(podman, checkout, engine === "postgres" ? {} : { REX_BASE: BASES[engine] });
     for (const line of commandsBelow("Try it").slice(1)) await project.type(line);
     const [ls = "", showPassword = "", createToken = ""] = commandsBelow("Use it");
@@ -123,7 +123,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     },
   );
 
-  test("a stop of the primary's container is a switch", async () => {
+  test("stopping the primary's container causes a switch", async () => {
     const [stop = "", ls = "", start = ""] = commandsBelow("Stop the primary");
     await project.type(stop);
     expect(await inspect("db1", "{{.State.ExitCode}}")).toBe("0");
@@ -179,7 +179,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
   });
 
   // Spec: ONE-1
-  test("all comes back after `down`, with the same coordinator, while a copy of its volume is another", async () => {
+  test("everything returns after `down` with the same coordinator, while a copy of its volume counts as a different one", async () => {
     for (const line of commandsBelow("End it")) await project.type(line);
     await podman.type(`podman volume create copy
       podman volume export interrex_coordinator | podman volume import copy -
@@ -193,12 +193,12 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     expect(await events()).not.toContain("coordinator-taking-over");
   });
 
-  test("`restart` brings all back", async () => {
+  test("`restart` brings every container back", async () => {
     await project.type("podman-compose restart -t 60");
     await expectWhole("restart", MEMBERS);
   });
 
-  test("a member that has lost its volume gets a new join line, and a copy", async () => {
+  test("a member that has lost its volume rejoins with a new join line, and is provisioned", async () => {
     const [down = "", up = ""] = blocksBelow("Upgrade")[1]?.commands ?? [];
     await project.type(down);
     await podman.type("podman volume rm interrex_db3-data");
@@ -225,7 +225,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
 }
 
 export function production(): void {
-  test("the production files make a dataservice of five machines' addresses", async () => {
+  test("the production files create a dataservice across five machines' addresses", async () => {
     const files = { mon1: "coordinator", db1: "member", db2: "member", db3: "member", app1: "router" };
     const hosts = Object.keys(files);
     const directoryOf = (host: string): string => join(podman.directory, host);

@@ -61,7 +61,7 @@ beforeAll(async () => {
 }, 900_000);
 afterAll(() => podman?.close());
 
-test("an initialisation that is killed in a script is made again, and an empty volume makes no second database", async () => {
+test("an initialisation that is killed in a script is repeated, and an empty volume does not create a second database", async () => {
   await rex("create first --members one,two --primary one --join >first && chmod 600 first");
   const scripts = join(podman.directory, "scripts");
   mkdirSync(scripts);
@@ -100,7 +100,7 @@ test("a volume of the base image is taken over once its container has stopped", 
   expect(await type("podman exec db2 rex agent --check")).not.toContain("FAIL");
 });
 
-test("an agent that is killed is started again, and its server lives", async () => {
+test("a killed agent is restarted, and its server keeps running", async () => {
   const started = await sql("db2", "SELECT pg_postmaster_start_time()");
   await type(`podman exec db2 bash -c 'kill -9 $(cat ${STATE}/agent.lock)'`);
   await untilSays("podman logs db2", "startCount=2");

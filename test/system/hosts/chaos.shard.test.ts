@@ -28,7 +28,7 @@ async function runChaos(options: string[], signal: AbortSignal): Promise<Report>
 
 // Spec: G1, G2, L1
 test.skipIf(whyNoChaos() !== null)(
-  "three members lose no write, announce the long outage, and need nobody",
+  "three members lose no write in a chaos run, alert on the long outage, and need no operator",
   async ({ signal }) => {
     const episodes =
       "all-hosts,coordinator-then-primary,two-crashes,primary:mute,primary:switch,replica:full-disk,primary:delay";

@@ -60,7 +60,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two.startWriting();
   });
 
-  test("fail over when the server is killed, and have the former primary back", async () => {
+  test("fail over when the server is killed, and the former primary rejoins", async () => {
     await two.failOver();
     expect((await two.settled()).primary.name).toBe("db1");
     expect(await two.moves()).toEqual(["failover succeeded", "switch succeeded"]);
@@ -97,7 +97,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two.rex("set durability sync 1 degrade");
   });
 
-  test("write on while the coordinator is away for an upgrade, and stop when the replica is cut off too", async () => {
+  test("keep accepting writes while the coordinator is down for an upgrade, and stop when the replica is cut off too", async () => {
     const before = await two.moves();
     const { db1, db2 } = two.at;
     expect(await two.typePage("Upgrade", { page })).toContain("Its secrets are unchanged");

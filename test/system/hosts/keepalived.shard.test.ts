@@ -23,7 +23,7 @@ function holderIn({ at }: Company): Promise<Machine> {
 }
 
 onHosts("a virtual address before two connectors, and a hook", "postgres", (get) => {
-  test("are set up by their pages", async () => {
+  test("hooks and a virtual IP address are set up by the manual's steps", async () => {
     const company = get();
     for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
     await company.settled();
@@ -40,7 +40,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     await company.startWriting(ADDRESS);
   }, 900_000);
 
-  test("the address leaves a host whose agent stops, and does not return", async () => {
+  test("the virtual address leaves a host whose agent stops, and does not return", async () => {
     const company = get();
     const holder = await holderIn(company);
     await company.losesNothing("the holder's agent stops", () => holder.type("systemctl stop interrex-agent"));
@@ -49,7 +49,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     expect((await holderIn(company)).name).not.toBe(holder.name);
   });
 
-  test("the address leaves a host that loses its power", async () => {
+  test("the virtual address leaves a host that loses power", async () => {
     const company = get();
     const holder = await holderIn(company);
     await company.losesNothing("the holder is powered off", () => holder.powerOff());
@@ -59,7 +59,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     expect((await holderIn(company)).name).not.toBe(holder.name);
   });
 
-  test("the address stays in a failover, and the hooks run", async () => {
+  test("the virtual address stays on its host in a failover, and the hooks run", async () => {
     const company = get();
     const [holder, { primary }] = [await holderIn(company), await company.settled()];
     await company.losesNothing("the primary's server is killed", async () => {

@@ -18,12 +18,12 @@ import { onHosts } from "./story.ts";
 
 /** In their order. The removal is the last. */
 const STEPS: [name: string, title: string, step: (company: Company) => Promise<void>][] = [
-  ["router", "its agent runs without root", confineRouter],
-  ["rotate", "a stolen host's secrets are refused, and it joins again", rotateSecrets],
+  ["router", "a router's agent runs without root", confineRouter],
+  ["rotate", "a stolen host's secrets are refused after a rotation, and the host joins again", rotateSecrets],
   ["replace", "the primary's host is lost, replaced under its name, and comes back", replaceLostPrimary],
   ["address", "replicas and the primary change their addresses", changeAddresses],
   ["coordinator", "the coordinator changes its address", moveCoordinator],
-  ["remove", "Interrex leaves plain servers", removeInterrex],
+  ["remove", "removing Interrex leaves plain servers", removeInterrex],
 ];
 
 const { LIFE_ENGINE: engine = "postgres", LIFE_STEPS: chosen, LIFE_HOLD: hold } = process.env;
@@ -39,7 +39,7 @@ onHosts(`the life of a dataservice of ${engine}`, engine as Engine, (get) => {
   if (hold) afterAll(() => holdHosts(get(), hold), STEP_MS);
 
   test(
-    "it is installed",
+    "the dataservice is installed",
     async () => {
       await install(get());
       expect((await get().settled()).primary.name).toBe("db1");

@@ -90,7 +90,7 @@ onHosts(
       await db4.powerOff();
     });
 
-    test("pgBackRest is set up by hand, and then a command", async () => {
+    test("backups are set up by hand with pgBackRest, and then with a custom command", async () => {
       const company = get();
       const { db1, db2, db3 } = company.at;
       await db1.type("install -d -o postgres /mnt/backups/pgbackrest /mnt/backups/alpha");

@@ -17,7 +17,7 @@ onHosts(
   "the examples for MariaDB",
   "mariadb",
   (get) => {
-    test("replicas log in with that account, and verify the primary", async () => {
+    test("replicas log in with the company's own replication account, and verify the primary's certificate", async () => {
       const company = get();
       const { app1, db1, db2, db3 } = company.at;
       const members = [db1, db2, db3];

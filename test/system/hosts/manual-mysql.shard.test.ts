@@ -8,7 +8,7 @@ import { onHosts } from "./story.ts";
 const PASSWORD = "Secret-123";
 
 onHosts("the examples for MySQL", "mysql", (get) => {
-  test("it is installed where root has a password, and fails over", async () => {
+  test("Interrex is installed on servers whose root has a password, and fails over", async () => {
     const company = get();
     const { mon1, app1, db1, db2, db3 } = company.at;
     await Promise.all([

@@ -13,7 +13,7 @@ onHosts(
   "the examples for production",
   "postgres",
   (get) => {
-    test("the checklist leaves nothing missing", async ({ onTestFinished }) => {
+    test("following the production checklist leaves nothing missing", async ({ onTestFinished }) => {
       const company = get();
       const { mon1, app1, db2 } = company.at;
 
@@ -61,7 +61,7 @@ onHosts(
       await returnToDb1(company);
     });
 
-    test("an operator has a console of her own, and her commands are listed", async () => {
+    test("an operator gets a personal console, and that operator's commands are listed", async () => {
       const company = get();
       const { mon1, app1 } = company.at;
       const save = (file: string) => `cat | install -D -m 600 -o anna /dev/stdin /home/anna/.config/${file}`;
@@ -82,7 +82,7 @@ onHosts(
         expect(Object.keys(JSON.parse(await mon1.type(`cat ${file}`))).length).toBeGreaterThan(3);
     });
 
-    test("a host that replaces another has its stanza, and is not asked for it", async () => {
+    test("a replacement host gets its pgBackRest stanza without being asked for it", async () => {
       const company = get();
       await company.at.db3.powerOff();
       const host = await company.hosts.replace("db3");

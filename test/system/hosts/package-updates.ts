@@ -86,7 +86,7 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
       expect((await pair.status()).policy).toBe("automatic");
     });
 
-    test("both hosts are updated at the same moment, and writes come back without a person", async () => {
+    test("both hosts are updated at the same moment, and writes resume without an operator", async () => {
       await pair.losesNothing("update of both at once", () => Promise.all([pair.at.db1, pair.at.db2].map(update)));
       await expectNoRepair();
       expect((await pair.status()).policy).toBe("automatic");
@@ -106,7 +106,7 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
       },
     );
 
-    test("a backup is verified, and a crash of the primary is a failover", async () => {
+    test("a backup is verified, and a crash of the primary causes a failover", async () => {
       const { primary, replica } = await pair.settled();
       await pair.rex("backup");
       expect(await pair.rex("--wait 600 backup verify")).toContain("WAS SUCCESSFUL");

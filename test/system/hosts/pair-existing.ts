@@ -59,7 +59,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect(await readPid()).toBe(firstPid);
     });
 
-    test("the second host names the restart as what it lacks", async () => {
+    test("setup on the second host says that it waits for the first host's restart", async () => {
       // With MariaDB and MySQL it waits for the first host's agent, until the operator interrupts it.
       const edit = (line: string): string =>
         line.replace("rex agent", `timeout ${engine === "postgres" ? 200 : 45} $&`);
@@ -102,7 +102,7 @@ export function testExistingDatabase(engine: Engine): void {
       await pair.rex("backup");
     });
 
-    test("the rows from before the installation survive a switch, and a member is restored from the bucket", async () => {
+    test("rows from before the installation survive a switch, and a member is restored from the bucket", async () => {
       await pair.stopWriting();
       pair.application = "db2";
       await pair.startWriting();

@@ -8,7 +8,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { setTimeout as pause } from "node:timers/promises";
 
 story("postgres", (get) => {
-  test("a start that fails says so, and the service works again once the agent has started the server", async () => {
+  test("a failed start is reported, and the service works again once the agent has started the server", async () => {
     const company = get();
     const { replica } = await company.settled();
     const [file, unit] = ["/etc/postgresql/17/main/conf.d/typo.conf", "postgresql@17-main"];
@@ -20,7 +20,7 @@ story("postgres", (get) => {
   });
 
   // Spec: PROC-3, PROC-4
-  test("an upgrade of all hosts, and a crash of their agents, cost pooled clients no error", async () => {
+  test("pooled clients get no error when all hosts are upgraded or their agents crash", async () => {
     const company = get();
     const { mon1, db1, db2, db3, app1 } = company.at;
     await db3.type("rex agent setup --connector-port 6432 --apply");
@@ -57,7 +57,7 @@ story("postgres", (get) => {
     expect(await company.moves()).toEqual(moves);
   }, 600_000);
 
-  test("systemctl reload reloads", async () => {
+  test("`systemctl reload` reloads the server's configuration", async () => {
     const company = get();
     const { replica } = await company.settled();
     const login = "PGPASSWORD=secret psql -h 127.0.0.1 -U app app -c 'SELECT 1'";

@@ -6,7 +6,7 @@ import { TUNED } from "./tuned.ts";
 
 onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
   // Spec: FOUND-9, FOUND-11
-  test("are taken over by the same commands, and nothing is copied or restarted", async () => {
+  test("servers that already replicate are taken over by the same commands, and nothing is copied or restarted", async () => {
     const company = get();
     const members = [company.at.db1, company.at.db2, company.at.db3];
     const pids = () => Promise.all(members.map((host) => host.type("pgrep -ox postgres")));
@@ -21,7 +21,7 @@ onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
     await company.startWriting();
   }, 900_000);
 
-  test("a primary that has written alone is rewound", async () => {
+  test("a former primary with unreplicated writes is rewound", async () => {
     const company = get();
     const { db1 } = company.at;
     await db1.type(`nft 'add table inet cut; add chain inet cut out { type filter hook output priority 0; }; add rule inet cut out oifname eth0 drop'
@@ -40,7 +40,7 @@ onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
 for (const [engine, { page, packages, tune, persist, session, expected, lacking, remedy }] of Object.entries(TUNED))
   onHosts(`a tuned primary of ${engine}`, engine as Engine, (get) => {
     // Spec: PEER-6
-    test("gives the hosts that join its configuration, and its application notices nothing of a switch", async () => {
+    test("joining hosts get the primary's configuration, so that its application notices nothing in a switch", async () => {
       const company = get();
       const { db1, db2, db3, app1 } = company.at;
       const setup = "rex agent setup --join";

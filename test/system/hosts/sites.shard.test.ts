@@ -28,7 +28,7 @@ onHosts(
   "two sites",
   "postgres",
   (get) => {
-    test("are set up by their page, and `validate` has no objection", async () => {
+    test("two sites are set up by the manual's steps, and `validate` passes", async () => {
       const company = get();
       for (const step of ["1.", "2."]) await company.follow(INSTALL, step);
       await company.settled();
@@ -66,7 +66,7 @@ onHosts(
       expect(await company.rex("site ls")).toMatch(/^east\(ACTIVE/);
     });
 
-    test("with sync_site local the loss is stated first", async () => {
+    test("with sync_site local, the possible loss is stated before a site failover", async () => {
       const company = get();
       await loseEast(company);
       await expect(company.follow(PAGE, "The active site")).rejects.toThrow(/acknowledged writes may be lost/);

@@ -78,7 +78,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect(await company.rex("validate")).not.toMatch(/plain http/i);
     }, 900_000);
 
-    test("fails over, and has the old primary back", async () => {
+    test("fails over, and the old primary rejoins", async () => {
       const company = get();
       const between = () => company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
       await company.losesNothing("kill -9, recover, switch", () => company.follow(page, "4.", { between }));
@@ -91,7 +91,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
     });
 
     // Spec: SERVICE-1, SERVICE-2
-    test("a reboot of the primary's host is a switch, and the member comes back by itself", async () => {
+    test("rebooting the primary's host causes a switch, and the member rejoins automatically", async () => {
       const company = get();
       await company.losesNothing("switch", () => company.rex("switch"));
       const [{ primary }, before] = [await company.settled(), await company.moves()];
@@ -103,7 +103,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
     });
 
     // Spec: SERVICE-3
-    test("systemctl restart, stop and start do that, with a switch first", async () => {
+    test("systemctl restart, stop and start work on the server, with a switch first", async () => {
       const company = get();
       const [{ primary }, before] = [await company.settled(), await company.moves()];
       const pid = await primary.type(`pgrep -ox ${program}`);
@@ -127,7 +127,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect(await company.moves()).toEqual([...before, "switch succeeded"]);
     });
 
-    test("a program that is replaced under its server waits for a restart", async () => {
+    test("a server whose binary was replaced is reported as needing a restart", async () => {
       const company = get();
       const { replica } = await company.settled();
       await replica.type(`p=$(${exe}); cp -p $p $p.new; mv $p.new $p`);
@@ -138,7 +138,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
     });
 
     // Spec: LEASE-11
-    test("an upgrade of Interrex restarts nothing, and the agent's restart finds no server in its unit", async () => {
+    test("an upgrade of Interrex restarts nothing, and the server is outside the agent's unit when that restarts", async () => {
       const company = get();
       const { primary } = await company.settled();
       const pid = await primary.type(`pgrep -ox ${program}`);
@@ -166,7 +166,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       );
     });
 
-    test("the line of another host changes nothing", async () => {
+    test("another host's join line changes nothing", async () => {
       const { at, lines } = get();
       const token = await at.db3.type("cat /etc/interrex/token");
       const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);
@@ -196,7 +196,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect((await company.settled()).primary.name).not.toBe(primary.name);
     });
 
-    test("after the removal the server is its package's again", async () => {
+    test("after the removal the server returns to its package's control", async () => {
       const company = get();
       const { replica } = await company.settled();
       expect(await replica.type("rex agent remove --apply")).not.toMatch(/[0-9a-f]{32}/);

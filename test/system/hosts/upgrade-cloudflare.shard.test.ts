@@ -47,7 +47,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     await two?.remove();
   });
 
-  test("the release runs", async () => {
+  test("the previous release runs", async () => {
     for (const host of [two.at.db1, two.at.db2]) await host.type("ln -s /share/*.deb .");
     await two.typePage("2.", { only: "desk" });
     for (const step of ["3.", "5."]) await two.typePage(step);
@@ -66,7 +66,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     expect(await listRunningVersions(two)).toEqual(Array(5).fill(VERSION));
   });
 
-  test("the pages' steps replace the coordinator and the agents, and no server", async () => {
+  test("the manual's steps replace the coordinator and the agents, and restart no server", async () => {
     const pid = await two.at.db1.type("pgrep -ox postgres");
     await two.losesNothing("upgrade", async () => {
       two.desk.checkout = newer;
@@ -83,12 +83,12 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     expect(await two.moves()).toEqual([]);
   });
 
-  test("afterwards a crash of the primary is a failover", async () => {
+  test("afterwards, a crash of the primary causes a failover", async () => {
     await two.failOver();
     expect(await two.moves()).toEqual(["failover succeeded", "switch succeeded"]);
   });
 
-  test("the page's rollback brings the release back, and restarts no server", async () => {
+  test("the manual's rollback restores the previous release, and restarts no server", async () => {
     await two.settled();
     const pid = await two.at.db1.type("pgrep -ox postgres");
     await two.losesNothing("rollback", async () => {
@@ -108,7 +108,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     expect(await two.at.db1.type("pgrep -ox postgres")).toBe(pid);
   });
 
-  test("the release fails over again", async () => {
+  test("the previous release fails over after the rollback", async () => {
     await two.failOver();
     expect(await two.moves()).toEqual(["failover succeeded", "switch succeeded"]);
   });

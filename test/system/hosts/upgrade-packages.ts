@@ -50,7 +50,7 @@ export function testUpgrade(version: string, commit: string): void {
         .replace(/=VERSION$/, host === "app1" ? "$& interrex-coordinator$&" : "$&")
         .replaceAll("VERSION", `${version}-1`);
 
-    test("the release runs", { timeout: 1_200_000 }, async () => {
+    test("the previous release runs", { timeout: 1_200_000 }, async () => {
       const company = get();
       for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
       await company.settled();
@@ -64,7 +64,7 @@ export function testUpgrade(version: string, commit: string): void {
       await Promise.all(company.hosts.all.map((host) => company.update(host)));
     });
 
-    test("in the wrong order setup leaves the old agent running, and says why", async () => {
+    test("if hosts are upgraded before the coordinator, setup leaves the old agent running, and says why", async () => {
       const company = get();
       const { db3 } = company.at;
       await db3.type("apt-get install interrex");
@@ -85,26 +85,30 @@ export function testUpgrade(version: string, commit: string): void {
       expect(await mon1.type("! rex validate 2>&1")).toMatch(cause);
     });
 
-    test("the page's steps replace every process of Interrex, and no server", { timeout: 600_000 }, async () => {
-      const company = get();
-      const pid = await company.at.db1.type("pgrep -ox postgres");
-      const [onCoordinator, onAgents] = [example("upgrade-coordinator"), example("upgrade-agents")];
-      await company.losesNothing("upgrade", async () => {
-        for (const host of [company.at.app1, company.at.mon1])
-          for (const command of onCoordinator.commands) await host.type(command);
-        for (const host of [...onAgents.hosts, "app1" as const])
-          for (const command of onAgents.commands) await company.at[host].type(command);
-      });
-      await company.settled();
-      expect(await listRunningVersions(company)).toEqual(Array(5).fill(RELEASE));
-      expect(await company.at.db1.type("pgrep -ox postgres")).toBe(pid);
-      expect(await company.moves()).toEqual([]);
-      expect(await company.at.mon1.type("rex coordinator setup")).not.toContain("restart");
-    });
+    test(
+      "the manual's steps replace every process of Interrex, and restart no server",
+      { timeout: 600_000 },
+      async () => {
+        const company = get();
+        const pid = await company.at.db1.type("pgrep -ox postgres");
+        const [onCoordinator, onAgents] = [example("upgrade-coordinator"), example("upgrade-agents")];
+        await company.losesNothing("upgrade", async () => {
+          for (const host of [company.at.app1, company.at.mon1])
+            for (const command of onCoordinator.commands) await host.type(command);
+          for (const host of [...onAgents.hosts, "app1" as const])
+            for (const command of onAgents.commands) await company.at[host].type(command);
+        });
+        await company.settled();
+        expect(await listRunningVersions(company)).toEqual(Array(5).fill(RELEASE));
+        expect(await company.at.db1.type("pgrep -ox postgres")).toBe(pid);
+        expect(await company.moves()).toEqual([]);
+        expect(await company.at.mon1.type("rex coordinator setup")).not.toContain("restart");
+      },
+    );
 
-    test("afterwards a crash of the primary is a failover", () => expectFailover(get()));
+    test("afterwards, a crash of the primary causes a failover", () => expectFailover(get()));
 
-    test("a replica whose state the release rejects is rolled back by the page's remedy", async () => {
+    test("a replica whose state the previous release rejects is rolled back by the manual's remedy", async () => {
       const company = get();
       const { mon1, app1, db1, db2, db3 } = company.at;
       const { primary, replica } = await company.settled();
@@ -127,28 +131,32 @@ export function testUpgrade(version: string, commit: string): void {
     }, 600_000);
 
     // The backup is from before that failover, so it names the wrong primary.
-    test("the page's rollback brings the release back, and restarts no server", { timeout: 600_000 }, async () => {
-      const company = get();
-      const { primary } = await company.settled();
-      const [pid, moves] = [await primary.type("pgrep -ox postgres"), await company.moves()];
-      await company.losesNothing("rollback of the agents", () => typeExample(company, "roll-back-agents", fillIn));
-      await company.settled();
-      expect(await listRunningVersions(company)).toEqual([RELEASE, ...Array(4).fill(version)]);
-      expect(await company.moves()).toEqual(moves);
-      await company.losesNothing("rollback of the coordinator", async () => {
-        await company.at.app1.type(example("roll-back-coordinator").commands[1] ?? "");
-        await typeExample(company, "roll-back-coordinator", fillIn);
-        await company.shows(company.at.mon1, "rex ls", /MANUAL:RESTORED/);
-        await typeExample(company, "roll-back-policy");
-        await setUpStandby(company);
-      });
-      expect((await company.settled()).primary.name).toBe(primary.name);
-      expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
-      expect(await primary.type("pgrep -ox postgres")).toBe(pid);
-      expect(await readSetupFiles(company)).toEqual(setupFiles);
-    });
+    test(
+      "the manual's rollback restores the previous release, and restarts no server",
+      { timeout: 600_000 },
+      async () => {
+        const company = get();
+        const { primary } = await company.settled();
+        const [pid, moves] = [await primary.type("pgrep -ox postgres"), await company.moves()];
+        await company.losesNothing("rollback of the agents", () => typeExample(company, "roll-back-agents", fillIn));
+        await company.settled();
+        expect(await listRunningVersions(company)).toEqual([RELEASE, ...Array(4).fill(version)]);
+        expect(await company.moves()).toEqual(moves);
+        await company.losesNothing("rollback of the coordinator", async () => {
+          await company.at.app1.type(example("roll-back-coordinator").commands[1] ?? "");
+          await typeExample(company, "roll-back-coordinator", fillIn);
+          await company.shows(company.at.mon1, "rex ls", /MANUAL:RESTORED/);
+          await typeExample(company, "roll-back-policy");
+          await setUpStandby(company);
+        });
+        expect((await company.settled()).primary.name).toBe(primary.name);
+        expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
+        expect(await primary.type("pgrep -ox postgres")).toBe(pid);
+        expect(await readSetupFiles(company)).toEqual(setupFiles);
+      },
+    );
 
-    test("the release fails over again", () => expectFailover(get()));
+    test("the previous release fails over after the rollback", () => expectFailover(get()));
   };
   onHosts(`an upgrade from the packages of ${version}`, "postgres", declare, { findSources });
 }

@@ -47,7 +47,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     expect(await db1.type("rex --version")).toBe("0.2.0\n");
   }, 1_200_000);
 
-  test("the page's steps restart no server, and the application writes on", async () => {
+  test("the manual's steps restart no server, and the application keeps writing", async () => {
     const company = get();
     const { primary } = await company.settled();
     const pid = await primary.type("pgrep -ox postgres");
@@ -59,7 +59,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     for (const host of company.hosts.all) expect(await host.type("command -v rex")).toBe("/usr/bin/rex\n");
   }, 600_000);
 
-  test("afterwards a reboot is a switch", async () => {
+  test("afterwards, a reboot of the primary's host causes a switch", async () => {
     const company = get();
     const [{ primary }, before] = [await company.settled(), await company.moves()];
     await company.losesNothing("reboot after the upgrade", () => primary.reboot());

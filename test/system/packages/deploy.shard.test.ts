@@ -62,7 +62,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
   const addWorker = (secrets: Record<string, string>, name = "interrex"): unknown =>
     api.workers.set(name, { secrets: { ...secrets }, uploads: 1, tag: "v2" });
 
-  test("makes the secrets on a free account, configures the console, and keeps them in an upgrade", async () => {
+  test("creates the secrets on a free account, configures the console, and keeps the secrets in an upgrade", async () => {
     expect(await deploy({ WRANGLER_LOG: "debug", WRANGLER_LOG_SANITIZE: "false" })).toEqual(
       succeeded("--timing economy"),
     );
@@ -122,7 +122,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect([getSecrets(), readStored()]).toEqual([EXISTING, null]);
   });
 
-  test("in the deploy button's build, keeps the secrets of the Worker that was named there, and makes none", async () => {
+  test("in the deploy button's build, keeps the secrets of the Worker that was named there, and creates none", async () => {
     const build = { WORKERS_CI: "1", WRANGLER_CI_OVERRIDE_NAME: "renamed", WRANGLER_CI_MATCH_TAG: "renamed" };
     addWorker({ ADMIN_TOKEN: EXISTING.ADMIN_TOKEN }, "renamed");
     const result = await deploy(build);
@@ -153,7 +153,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(api.pages).toEqual([]);
   });
 
-  test("gives up at its deadline, and at once before a bot challenge, with the console configured", async () => {
+  test("gives up at its deadline, or at once on a bot challenge, and leaves the console configured", async () => {
     api.pages = Array.from({ length: 20 }, () => ({ status: 404, body: "error code: 1042" }));
     expect(await deploy({}, "--wait", "2s")).toEqual(failed("no-answer"));
     expect(resolveSettings({ config: join(home, ".config/rex.toml") }, {}).token).toBe(getSecrets()?.["ADMIN_TOKEN"]);
@@ -161,7 +161,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(await deploy()).toEqual({ ok: false, output: expect.stringContaining("turn off Bot Fight Mode") });
   });
 
-  test("refuses a short secret of a handwritten file, and uploads what the console reads there", async () => {
+  test("refuses a short secret in a handwritten file, and uploads the secrets that the console reads from it", async () => {
     const file = join(home, "interrex.env");
     const head = "\uFEFFexport ADMIN_TOKEN = a-handwritten#token # mine\r\n";
     writeFileSync(file, `${head}SECRET=2short\r\n`);

@@ -105,7 +105,7 @@ afterAll(() => {
   rmSync(scratch, { recursive: true, force: true });
 });
 
-test("the package holds what runs, and installed from git it is the same", () => {
+test("the npm package contains the files needed to run, and is the same when installed from git", () => {
   const filesIn = (folder: string) =>
     readdirSync(folder, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())
@@ -127,7 +127,7 @@ test("the package holds what runs, and installed from git it is the same", () =>
 });
 
 test(
-  "packed from git and installed globally, as the manual has it, it runs",
+  "the package runs when packed from git and installed globally, as the manual describes",
   async () => {
     const prefix = join(scratch, "global");
     mkdirSync(prefix);
@@ -139,100 +139,104 @@ test(
   2 * INSTALL_MS,
 );
 
-describe.skipIf(NODES.size === 0).each(MAJORS)("on Node %i, under an account that may not write there,", (major) => {
-  /** Of that account, and its processes. */
-  let home: string;
-  const started: ChildProcess[] = [];
+describe.skipIf(NODES.size === 0).each(MAJORS)(
+  "on Node %i, under an account that cannot write to the installation,",
+  (major) => {
+    /** Of that account, and its processes. */
+    let home: string;
+    const started: ChildProcess[] = [];
 
-  beforeEach(() => {
-    home = mkdtempSync(join(scratch, "home-"));
-    own(home);
-  });
-
-  afterEach(async () => {
-    for (const child of started.splice(0).toReversed()) {
-      const ended = once(child, "exit");
-      if (child.kill("SIGTERM")) await ended;
-    }
-    // It outlives its agent.
-    const guardian = guardianPid();
-    if (guardian !== null) process.kill(guardian, "SIGKILL");
-  });
-
-  function own(path: string): void {
-    if (NOBODY.uid !== undefined) chownSync(path, NOBODY.uid, NOBODY.gid);
-  }
-
-  /** Of the guardian that the agent has started from the package; null where none runs. */
-  function guardianPid(): number | null {
-    try {
-      const pid = Number(readFileSync(join(home, "state", "guardian.pid"), "utf8"));
-      const program = join(packed, "dist", "agent", "guardian.cjs");
-      return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").includes(program) ? pid : null;
-    } catch {
-      return null;
-    }
-  }
-
-  /** As a service has it: hardly any environment. */
-  const options = () => ({ cwd: home, env: { PATH: process.env["PATH"], HOME: home }, ...NOBODY });
-
-  async function rex(...words: string[]): Promise<string> {
-    const all = [join(packed, "cli", "rex.mjs"), ...words];
-    return (await promisify(execFile)(nodeOf(major), all, { ...options(), timeout: COMMAND_MS })).stdout;
-  }
-
-  function start(...words: string[]): ChildProcess {
-    const child = spawn(nodeOf(major), [join(packed, "cli", "rex.mjs"), ...words], {
-      ...options(),
-      stdio: ["ignore", "pipe", openSync(join(home, "log"), "a")],
+    beforeEach(() => {
+      home = mkdtempSync(join(scratch, "home-"));
+      own(home);
     });
-    started.push(child);
-    return child;
-  }
 
-  test("every part of the console can be loaded", async () => {
-    for (const words of [
-      ["agent", "--check", "--config", "none"],
-      ["coordinator", "setup"],
-      ["coordinator", "check", "--url", "none"],
-      ["agent", "remove"],
-    ]) {
-      const said = await rex(...words).catch((error: { stderr: string }) => error.stderr);
-      expect(said).not.toMatch(/not-installed|Error: /);
-      expect(said).not.toBe("");
+    afterEach(async () => {
+      for (const child of started.splice(0).toReversed()) {
+        const ended = once(child, "exit");
+        if (child.kill("SIGTERM")) await ended;
+      }
+      // It outlives its agent.
+      const guardian = guardianPid();
+      if (guardian !== null) process.kill(guardian, "SIGKILL");
+    });
+
+    function own(path: string): void {
+      if (NOBODY.uid !== undefined) chownSync(path, NOBODY.uid, NOBODY.gid);
     }
-  });
 
-  test("a carrier's thread finds its native package", async () => {
-    // With no time to idle, it ends as soon as it is ready.
-    const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
-    const program = `
+    /** Of the guardian that the agent has started from the package; null where none runs. */
+    function guardianPid(): number | null {
+      try {
+        const pid = Number(readFileSync(join(home, "state", "guardian.pid"), "utf8"));
+        const program = join(packed, "dist", "agent", "guardian.cjs");
+        return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").includes(program) ? pid : null;
+      } catch {
+        return null;
+      }
+    }
+
+    /** As a service has it: hardly any environment. */
+    const options = () => ({ cwd: home, env: { PATH: process.env["PATH"], HOME: home }, ...NOBODY });
+
+    async function rex(...words: string[]): Promise<string> {
+      const all = [join(packed, "cli", "rex.mjs"), ...words];
+      return (await promisify(execFile)(nodeOf(major), all, { ...options(), timeout: COMMAND_MS })).stdout;
+    }
+
+    function start(...words: string[]): ChildProcess {
+      const child = spawn(nodeOf(major), [join(packed, "cli", "rex.mjs"), ...words], {
+        ...options(),
+        stdio: ["ignore", "pipe", openSync(join(home, "log"), "a")],
+      });
+      started.push(child);
+      return child;
+    }
+
+    test("every part of the console can be loaded", async () => {
+      for (const words of [
+        ["agent", "--check", "--config", "none"],
+        ["coordinator", "setup"],
+        ["coordinator", "check", "--url", "none"],
+        ["agent", "remove"],
+      ]) {
+        const said = await rex(...words).catch((error: { stderr: string }) => error.stderr);
+        expect(said).not.toMatch(/not-installed|Error: /);
+        expect(said).not.toBe("");
+      }
+    });
+
+    test("the connector's carrier thread finds its native package", async () => {
+      // With no time to idle, it ends as soon as it is ready.
+      const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
+      const program = `
       new worker_threads.Worker(process.argv[1], { workerData: JSON.parse(process.argv[2]) })
         .on("message", ({ kind }) => console.log(kind))`;
-    const words = ["--eval", program, join(packed, "dist", "agent", "carrier.cjs"), JSON.stringify(workerData)];
-    const { stdout } = await promisify(execFile)(nodeOf(major), words, { ...options(), timeout: COMMAND_MS });
-    expect(stdout).toBe("ready\n");
-  });
+      const words = ["--eval", program, join(packed, "dist", "agent", "carrier.cjs"), JSON.stringify(workerData)];
+      const { stdout } = await promisify(execFile)(nodeOf(major), words, { ...options(), timeout: COMMAND_MS });
+      expect(stdout).toBe("ready\n");
+    });
 
-  test("a coordinator creates a dataservice, and an agent reports to it, with a guardian beside it", async () => {
-    expect(await rex("--version")).toBe(`${manifest.version}\n`);
+    test("a coordinator creates a dataservice, and an agent reports to it, with a guardian beside it", async () => {
+      expect(await rex("--version")).toBe(`${manifest.version}\n`);
 
-    const coordinator = start("coordinator", "--data", join(home, "data"), "--port", "0");
-    const [line] = (await once(createInterface(coordinator.stdout!), "line")) as [string];
-    const url = /^Coordinator answers at (\S+);/.exec(line)?.[1] ?? line;
-    const { adminToken } = JSON.parse(readFileSync(join(home, "data", "secrets.json"), "utf8")) as {
-      adminToken: string;
-    };
-    const ask = ["--url", url, "--token", adminToken, "--service", "alpha", "--json"];
-    const created = JSON.parse(await rex("create", "alpha", "--members", "db1", "--primary", "db1", ...ask)) as Created;
+      const coordinator = start("coordinator", "--data", join(home, "data"), "--port", "0");
+      const [line] = (await once(createInterface(coordinator.stdout!), "line")) as [string];
+      const url = /^Coordinator answers at (\S+);/.exec(line)?.[1] ?? line;
+      const { adminToken } = JSON.parse(readFileSync(join(home, "data", "secrets.json"), "utf8")) as {
+        adminToken: string;
+      };
+      const ask = ["--url", url, "--token", adminToken, "--service", "alpha", "--json"];
+      const created = JSON.parse(
+        await rex("create", "alpha", "--members", "db1", "--primary", "db1", ...ask),
+      ) as Created;
 
-    const config = join(home, "agent.toml");
-    mkdirSync(join(home, "server"));
-    own(join(home, "server"));
-    writeFileSync(
-      config,
-      `dataservice = "alpha"
+      const config = join(home, "agent.toml");
+      mkdirSync(join(home, "server"));
+      own(join(home, "server"));
+      writeFileSync(
+        config,
+        `dataservice = "alpha"
 host = "db1"
 coordinator = "${url}"
 token = "${created.tokens[0]?.token}"
@@ -245,15 +249,16 @@ host = "127.0.0.1"
 port = 1
 log_file = "${home}/server/log"
 `,
-      { mode: 0o600 },
-    );
-    own(config);
-    start("agent", "--config", config);
-    await until("the agent's report", POLL_LIMITS, async () => {
-      const { datasources } = JSON.parse(await rex("ls", ...ask)) as Status;
-      const isHeard = datasources[0]?.manager.state === "online";
-      return isHeard || notYet(readFileSync(join(home, "log"), "utf8"));
+        { mode: 0o600 },
+      );
+      own(config);
+      start("agent", "--config", config);
+      await until("the agent's report", POLL_LIMITS, async () => {
+        const { datasources } = JSON.parse(await rex("ls", ...ask)) as Status;
+        const isHeard = datasources[0]?.manager.state === "online";
+        return isHeard || notYet(readFileSync(join(home, "log"), "utf8"));
+      });
+      expect(guardianPid()).not.toBeNull();
     });
-    expect(guardianPid()).not.toBeNull();
-  });
-});
+  },
+);

@@ -96,7 +96,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(linked.filter((path) => !fs.existsSync(path))).toEqual([]);
   });
 
-  test("have the licences of what is in them", () => {
+  test("include the licences of their contents", () => {
     const notices = (name: string) => fs.readFileSync(join(prefixOf("rpm"), "share/doc", name, "NOTICES"), "utf8");
     // One of each build: the agent, the console, the Worker and the page.
     for (const name of ["mysql2", "commander", "hono", "uplot", "Node.js", "koffi", "libuv"])
@@ -196,7 +196,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   }
 
   test.for(["rpm", "tar.gz"])(
-    "%s runs a coordinator and an agent, which outlives an upgrade of its files",
+    "%s runs a coordinator and an agent, which survives an upgrade of its files",
     async (format, { onTestFinished }) => {
       const { home, own, start, log, coordinator } = installation(format);
       const tree = join(prefixOf(format), "lib/interrex");
@@ -258,7 +258,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     },
   );
 
-  test("hold the pinned Node, which takes nothing from the builder's directories", async () => {
+  test("contain the pinned Node, which loads nothing from the build machine's directories", async () => {
     const tree = join(prefixOf("tar.gz"), "lib/interrex");
     expect(await run(join(prefixOf("tar.gz"), "bin/rex"), ["--version"])).toEqual({
       stdout: `${RELEASE}\n`,
@@ -286,7 +286,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(said).toContain("Nothing is signed, and no repository was made");
   });
 
-  test("a carrier's thread finds its native part", async () => {
+  test("the connector's carrier thread finds its native module", async () => {
     const tree = join(prefixOf("rpm"), "lib/interrex");
     // With no time to idle, it ends as soon as it is ready.
     const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
@@ -295,7 +295,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect((await run(join(tree, "bin/node"), ["--eval", program], { cwd: tree, ...NOBODY })).stdout).toBe("ready\n");
   });
 
-  test("where workerd cannot start on the host's C library it runs on the package's, and resolves a webhook's name", async ({
+  test("workerd runs on the bundled C library if it cannot start on the host's, and resolves a webhook's host name", async ({
     onTestFinished,
   }) => {
     const [workerd = ""] = fs.globSync(
@@ -318,7 +318,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect((await delivered)[0].url).toBe("/hook");
   });
 
-  test("an upgrade says what to type, and a removal is refused while a unit needs the package", async () => {
+  test("an upgrade prints the next commands, and a removal is refused while a unit needs the package", async () => {
     const units = join(scratch, "deb/etc/systemd/system");
     const [agent, coordinator] = ["interrex-agent.service", "interrex-coordinator.service"];
     const [wanted, rex] = [join(units, "multi-user.target.wants"), join(prefixOf("deb"), "bin/rex")];

@@ -134,7 +134,7 @@ async function dnfHost(name: string, key = join(out, "dnf/interrex.asc")) {
 
 const buildAt = (root: string): Promise<string> => run(join(root, "usr/bin/rex"), ["--version"]);
 
-test("a processor is known by the names of Node, Debian and Red Hat", () => {
+test("a CPU architecture is recognised by its Node, Debian and Red Hat names", () => {
   const named = ["x64", "amd64", "x86_64", "arm64", "aarch64", "armhf"].map((name) => processorNamed(name)?.node);
   expect(named).toEqual(["x64", "x64", "x64", "arm64", "arm64", undefined]);
 });
@@ -156,7 +156,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
     fs.rmSync(scratch, { recursive: true, force: true });
   }, LONG_MS);
 
-  test("apt and dnf refuse a repository of another key", async () => {
+  test("apt and dnf refuse a repository signed with another key", async () => {
     const key = await run("gpg", ["--armor", "--export"], { env: stranger.env });
     write(join(scratch, "stranger.asc"), key);
     const sources = `Types: deb\nURIs: file://${out}/apt\nSuites: ./\nSigned-By: ${scratch}/stranger.asc\n`;
@@ -202,13 +202,13 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
     await run("gpg", ["--verify", "SHA256SUMS.asc", "SHA256SUMS"], { cwd: out, env: signer.env });
   });
 
-  test("dnf refuses to remove them, and rpm warns while the agent is set up", async () => {
+  test("dnf refuses to remove the packages, and rpm warns, while the agent is set up", async () => {
     await expect(redHat.dnf("remove", "interrex")).rejects.toThrow("protected packages: interrex");
     expect(await redHat.rpm("--erase", ...BOTH)).toContain("WARNING: this host's agent is set up");
     expect(fs.globSync("{usr,etc/dnf}/**/interrex*", { cwd: redHat.root })).toEqual([]);
   });
 
-  test("a build that hosts would not take is refused, and changes nothing", async () => {
+  test("a build that hosts would not upgrade to is refused, and changes nothing", async () => {
     const before = fs.readdirSync(out, { recursive: true });
     await expect(pack(["--revision", "10"])).rejects.toThrow("has the revision 10: give a --revision above it");
     await expect(pack([], stranger.env)).rejects.toThrow("use that key, or name another --out");
@@ -231,7 +231,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       qemu = ["-L", root, join(tree, "bin/node")];
     }, LONG_MS);
 
-    test("the repositories have both processors, and a package has programs of one", async () => {
+    test("the repositories have both architectures, and each package has binaries of only one", async () => {
       const listed = await redHat.dnf("repoquery", "--forcearch=aarch64");
       for (const name of BOTH) expect(listed).toContain(`${name}-0:${RELEASE}-10.aarch64`);
       expect(fs.readFileSync(join(out, "apt/Packages"), "utf8")).toContain("Architecture: amd64");
@@ -246,7 +246,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       expect(() => assertOnlyFor(tree, processorNamed("x64")!)).toThrow("is not for x64");
     });
 
-    test("under qemu a carrier's thread finds its native part", async () => {
+    test("under qemu the connector's carrier thread finds its native module", async () => {
       const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
       const program = `new worker_threads.Worker("./dist/agent/carrier.cjs", { workerData: ${workerData} })
         .on("message", ({ kind }) => console.log(process.arch, kind))`;
