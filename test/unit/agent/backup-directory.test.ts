@@ -94,7 +94,7 @@ function flipByte(path: string): void {
   writeFileSync(path, bytes);
 }
 
-test.each(["none", "zstd"])("a backup with compression %s comes back as it was", async (backup_compression) => {
+test.each(["none", "zstd"])("a backup with compression %s is restored unchanged", async (backup_compression) => {
   const backup = await backUp({ backup_compression });
   expect(existsSync(join(backup, "data"))).toBe(backup_compression === "none");
   expect(await restore()).toBe(backup);
@@ -114,7 +114,7 @@ test.each([
   [{}, "data/a b/it's", "was changed (a b/it's)"],
   [{ backup_restore_command: "true" }, "data/table", "was changed (table)"],
   [{ backup_compression: "zstd" }, "data.tar.zst", "was changed"],
-])("%j: one wrong bit in %s is found", async (keys, file, said) => {
+])("with %j, a restore detects one flipped bit in %s", async (keys, file, said) => {
   flipByte(join(await backUp(keys), file));
   await expect(restore(keys)).rejects.toThrow(said);
 });
@@ -141,7 +141,7 @@ test("without zstd the check warns, and no backup begins", async () => {
   expect(names()).toEqual([]);
 });
 
-test("retention keeps what the period needs, the newest proved backup, and what is not ours", async () => {
+test("retention keeps the backups that the period needs, the newest verified one, and foreign files", async () => {
   const foreign = JSON.stringify({ engine: "postgres", systemId: "7", consistentWallMs: 0 });
   const kept = [
     released(50, { "backup.json": foreign }),
@@ -160,7 +160,7 @@ test("retention keeps what the period needs, the newest proved backup, and what 
   expect(names()).toEqual([...kept, first, second].toSorted());
 });
 
-test("a backup that a restore holds is deleted only afterwards", async () => {
+test("an expired backup is not deleted while a restore is reading it", async () => {
   const [held] = [released(20), released(10)];
   const directory = new BackupDirectory(at("backups"), "db3");
   const ending = new AbortController();

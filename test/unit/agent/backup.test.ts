@@ -88,11 +88,11 @@ test.each([
   [{ backup_tool: "pgbackrest" }, "needs server.backup_stanza"],
   [{ backup_tool: "pgbackrest", backup_stanza: "a", backup_command: "b" }, "no use for server.backup_command"],
   [{ backup_tool: "command", backup_command: "b", backup_directory: "data/b" }, "is in the data directory"],
-])("%j is refused", (keys, complaint) => {
+])("the backup configuration %j is refused", (keys, complaint) => {
   expect(() => configWith(keys)).toThrow(complaint);
 });
 
-test("an id runs once, also across a restart, and a damaged record counts as none", async () => {
+test("a backup id runs only once, even across a restart, and a damaged record is ignored", async () => {
   const made = await resultOf(await runnerOf(WRITES), "1");
   expect(made).toMatchObject({ state: "done" });
   expect(await resultOf(await runnerOf(WRITES), "1")).toEqual(made);
@@ -101,7 +101,7 @@ test("an id runs once, also across a restart, and a damaged record counts as non
   expect((await runnerOf(WRITES)).report).toBeUndefined();
 });
 
-test("the newest backup is restored, unless it has lost a part", async () => {
+test("the newest backup is restored, and is refused if it is incomplete", async () => {
   const runner = await runnerOf(WRITES, { backup_restore_command: 'cp "$1/table" "$INTERREX_TARGET_DIRECTORY/own"' });
   await resultOf(runner, "1");
   const newest = await resultOf(runner, "2");
@@ -121,7 +121,7 @@ test.each([
   ["true", {}, "tool-failed", "no file was written"],
   [WRITES, { backup_directory: "unmounted" }, "tool-failed", "mount or create it"],
   [`${WRITES}; sleep 300`, { backup_timeout_ms: "1s" }, "not-in-time", "backup_timeout_ms"],
-])("a failure leaves nothing: %s %j", async (command, more, code, detail) => {
+])("a failed backup leaves no files: %s %j", async (command, more, code, detail) => {
   expect(await resultOf(await runnerOf(command, more), "1")).toMatchObject({
     code,
     detail: expect.stringContaining(detail),
@@ -129,7 +129,7 @@ test.each([
   expect(readdirSync(at("backups"))).toEqual([]);
 });
 
-test.for(["backups", "data"])("the disk of %s is not filled", async (name, { skip }) => {
+test.for(["backups", "data"])("a backup stops before it fills the disk of the %s directory", async (name, { skip }) => {
   try {
     run("mount", "-t", "tmpfs", "-o", "size=40m", "tmpfs", at(name));
   } catch {
@@ -144,7 +144,7 @@ test.for(["backups", "data"])("the disk of %s is not filled", async (name, { ski
 });
 
 test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as const)(
-  "%s begins at once, and ends the backup",
+  "the task %s begins at once, and aborts the running backup",
   async (task) => {
     const runner = await runnerOf(hangs());
     runner.applyOrders({ backup: "1" });
@@ -158,13 +158,13 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
   },
 );
 
-test("no backup begins during such a task", async () => {
+test("no backup begins during a promotion", async () => {
   const runner = await runnerOf(WRITES);
   await runner.giveWayTo("promote", async () => runner.applyOrders({ backup: "1" }));
   expect(runner.report).toBeUndefined();
 });
 
-test("a restore is cancelled", async () => {
+test("cancelling a restore kills its command", async () => {
   const runner = await runnerWith({ backup_tool: "command", backup_command: "true", backup_restore_command: hangs() });
   const cancel = new AbortController();
   const restored = restore(runner, cancel.signal);
@@ -179,7 +179,7 @@ test.each([
   ["SIGKILL", "interrupted"],
   ["SIGSTOP", "gave-way"],
 ] as const)(
-  "after %s to the backup process its tool dies, nothing is left, and the next backup works",
+  "after %s to the backup process, its tool is killed, no files are left, and the next backup works",
   async (signal, code) => {
     const runner = await runnerOf(`${WRITES}; test -e ${at("pid")} || { ${hangs()}; }`);
     runner.applyOrders({ backup: "1" });
@@ -192,7 +192,7 @@ test.each([
   },
 );
 
-test("a tool dies with its agent", async () => {
+test("a backup tool exits when its agent is killed", async () => {
   const job = join(import.meta.dirname, "../../../agent/os/job.ts");
   const script = `import { makeJob, runScript } from "${job}"; await runScript(makeJob(null, AbortSignal.any([])), "${hangs()}", []);`;
   const agent = spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: "ignore" });
@@ -202,7 +202,7 @@ test("a tool dies with its agent", async () => {
   expect(await until("the end of the command", () => !isAlive(pid))).toBe(true);
 });
 
-test("the timer's request is reported for some hours", async () => {
+test("the timer's request for a backup is reported, but not after a day", async () => {
   const runner = await runnerOf(WRITES);
   const path = at(`state/${DUE_FILE}`);
   writeFileSync(path, "");

@@ -41,7 +41,7 @@ function complaintsAbout(text: string): string[] {
   return [];
 }
 
-test("a good file is read, and its relative paths are relative to it", () => {
+test("a valid file is read, and its relative paths are resolved against its directory", () => {
   const config = readConfig(written(GOOD));
   expect(config.state_directory).toBe(join(directory, "state"));
   expect(config.server?.data_directory).toBe(join(directory, "data"));
@@ -49,7 +49,7 @@ test("a good file is read, and its relative paths are relative to it", () => {
   expect(config.fence_ms).toBe(1_500);
 });
 
-test("a diverged server is left alone unless the file says otherwise, and its log is kept with the agent's state", () => {
+test("by default a diverged server is not rebuilt, and its saved log goes to the agent's state directory", () => {
   const { server } = readConfig(written(GOOD));
   expect(server).toMatchObject({ rebuild: "refuse", keep_directory: join(directory, "state", "diverged") });
   const cloning = readConfig(written(`${GOOD}rebuild = "clone"\nclone_command = "fetch"\nkeep_directory = "kept"\n`));
@@ -71,7 +71,7 @@ describe("a token file", () => {
   test.each([
     ["the token alone", `${TOKEN}\n`],
     ["both lines that its creation prints", `Token 0123456789ab created. It is shown this once:\n\n${TOKEN}\n`],
-    ["lines that end as on Windows", `${TOKEN}\r\n`],
+    ["Windows line endings", `${TOKEN}\r\n`],
     ["a byte-order mark", `\uFEFF${TOKEN}\n`],
   ])("may hold %s", (_, text) => {
     writeToken(text);
@@ -89,7 +89,7 @@ describe("a token file", () => {
       "the secret is 1234\n",
       /token_file = "agent-token" is empty, or holds more than a token: give the token/,
     ],
-  ])("with %s is refused, and not quoted", (_, text, complaint) => {
+  ])("with %s is refused, without showing its content", (_, text, complaint) => {
     writeToken(text);
     const told = complaintsAbout(NAMED).join();
     expect(told).toMatch(complaint);
@@ -97,7 +97,7 @@ describe("a token file", () => {
   });
 });
 
-test("a file with the token itself that others can read is used, and warned of", () => {
+test("a file that contains the token and is readable by others is accepted with a warning", () => {
   const path = written(GOOD);
   chmodSync(path, 0o644);
   expect(readConfig(path)).toMatchObject({
@@ -113,7 +113,7 @@ test("a file with the token itself that others can read is used, and warned of",
   expect(readConfig(path).warnings).toEqual([]);
 });
 
-describe("every complaint names the key, its value and the remedy", () => {
+describe("every error names the key, its value and the remedy", () => {
   const cases: [string, string, RegExp][] = [
     [
       "a typo in a key",
@@ -126,7 +126,7 @@ describe("every complaint names the key, its value and the remedy", () => {
       /server\.logfile is no key .* did you mean log_file\?/,
     ],
     [
-      "an unknown word",
+      "an unknown key",
       `${GOOD}\ncolour = "red"\n`.replace("[server]", "zzzzzzzz = 1\n[server]"),
       /zzzzzzzz is no key .* known are dataservice/,
     ],
@@ -147,12 +147,12 @@ describe("every complaint names the key, its value and the remedy", () => {
     ],
     ["neither server nor connector", GOOD.slice(0, GOOD.indexOf("[server]")), /neither \[server\] nor \[connector\]/],
     [
-      "an unknown way to rebuild",
+      "an unknown rebuild method",
       `${GOOD}rebuild = "guess"`,
       /server\.rebuild = "guess": .*"refuse"\|"rewind"\|"clone"/,
     ],
     [
-      "a log kept in what a rebuild replaces",
+      "a keep_directory inside the directory that a rebuild replaces",
       `${GOOD}keep_directory = "data/kept"`,
       /server\.keep_directory = ".*data\/kept" is in the data directory.*: choose one outside/,
     ],
@@ -174,7 +174,7 @@ describe("every complaint names the key, its value and the remedy", () => {
     expect(complaintsAbout(GOOD.replace('token = "secret"', "token = 123456")).join()).not.toContain("123456");
   });
 
-  test("a file that is not there", () => {
+  test("a missing file is reported with its path", () => {
     expect(() => readConfig(join(directory, "absent.toml"))).toThrow(/absent\.toml: cannot be read \(ENOENT\)/);
   });
 });
@@ -186,21 +186,21 @@ describe("MySQL", () => {
     expect(readConfig(written(MYSQL + line)).server).toMatchObject({ engine: "mysql", user: "root" });
   });
 
-  test("may have a socket of another name, unlike PostgreSQL", () => {
+  test("may set socket_name, unlike PostgreSQL", () => {
     const line = 'socket_name = "mysql.sock"\n';
     expect(readConfig(written(MYSQL + line)).server?.socket_name).toBe("mysql.sock");
     expect(complaintsAbout(GOOD + line).join()).toMatch(/PostgreSQL names its socket after its port/);
     expect(complaintsAbout(`${MYSQL}socket_name = "/tmp/mysql.sock"\n`).join()).toMatch(/must be a file's name/);
   });
 
-  test("refuses what it cannot do", () => {
+  test("refuses keys and values that only other engines support", () => {
     expect(complaintsAbout(`${MYSQL}rebuild = "rewind"\n`).join()).toMatch(/MySQL has no such thing: use "clone"/);
     expect(complaintsAbout(`${MYSQL}clone_command = "copy"\n`).join()).toMatch(/MySQL uses its clone plugin/);
     expect(complaintsAbout(`${MYSQL}member_slots = "on"\n`).join()).toMatch(/not supported for MySQL: remove it/);
   });
 });
 
-describe("a file as people type it", () => {
+describe("typing mistakes in the file", () => {
   test.each([
     ["host = “10.0.0.1”", "host has curly quotes: type straight ones"],
     ['host =\u00a0"10.0.0.1"', "host has a no-break space"],
@@ -221,17 +221,17 @@ describe("a file as people type it", () => {
     ["10.0.0.1 ", "10.0.0.1"],
     ["[fd00::1]", "fd00::1"],
     ["DB_1.example.com.", "DB_1.example.com."],
-  ])("the host '%s' is %s", (typed, host) => {
+  ])("the host '%s' is read as %s", (typed, host) => {
     expect(readConfig(written(`${GOOD}host = "${typed}"`)).server?.host).toBe(host);
   });
 
-  test("a directory named ~ that an earlier version has made stays in use", () => {
+  test("an existing directory whose name begins with ~, made by an earlier version, stays in use", () => {
     mkdirSync(join(directory, "~old"));
     const config = readConfig(written(GOOD.replace('"state"', '"~old/state"')));
     expect(config.state_directory).toBe(join(directory, "~old/state"));
   });
 
-  test("15.000 draws a warning", () => {
+  test("15.000 causes a warning that it is read as 15", () => {
     const { warnings } = readConfig(written(`${GOOD}[connector]\nport = 1\nhold_timeout_ms = 15.000\n`));
     expect(warnings.at(-1)?.found).toContain("hold_timeout_ms = 15.000 is read as 15");
   });

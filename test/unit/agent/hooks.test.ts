@@ -24,7 +24,7 @@ function hookOf(script: string, timeout_ms = 60_000) {
   return { directory, program, hook, outputs, failure };
 }
 
-test("the first run waits while the role is undecided, but not on a host that may have been the primary", () => {
+test("the first hook run waits while the role is undecided, except on a host that may have been the primary", () => {
   const firstRole = ({ state, atMs }: Member) => computeRole(state, clocksAt(atMs), "unknown");
   expect(firstRole(memberPhases.opening())).toBe("unknown");
   const [replica, alone] = [memberPhases["closed-busy"](), memberPhases["closed-idle"]()];
@@ -36,7 +36,7 @@ test("the first run waits while the role is undecided, but not on a host that ma
   expect(firstRole(replica)).toBe("none");
 });
 
-test("a hook gets the facts, no secret and no input", async () => {
+test("a hook gets the role, host and epoch, but no secrets and no standard input", async () => {
   vi.stubEnv("PGPASSWORD", "secret");
   onTestFinished(() => void vi.unstubAllEnvs());
   const { hook, outputs } = hookOf('cat; echo "$* $INTERREX_HOST $INTERREX_EPOCH $PGPASSWORD"');
@@ -44,7 +44,7 @@ test("a hook gets the facts, no secret and no input", async () => {
   await expect.poll(() => outputs, WAIT).toEqual(["on_role_change primary alpha db1 7"]);
 });
 
-test("of the changes during a run only the newest follows it", async () => {
+test("of several role changes during a hook's run, only the newest triggers the next run", async () => {
   const { hook, outputs, directory } = hookOf(
     "echo $2 >> begun; until [ -e go ]; do sleep 0.05; done; echo $INTERREX_PREVIOUS_ROLE $INTERREX_ROLE",
   );

@@ -24,7 +24,7 @@ function runnerOf(kind: JobKind, more: Partial<JobDefinition> = {}, stored?: obj
   return { runner, tasks, stateDirectory, ended: () => new Promise<void>((resolve) => (onEnd = resolve)) };
 }
 
-test("progress and warnings are reported in a form that a poll can carry, and the warnings stay", async () => {
+test("progress and warnings are reported in a form that fits the poll's schema, and warnings outlast the job", async () => {
   const { runner, tasks, ended } = runnerOf("backup");
   runner.applyOrders({ backup: "1" });
   tasks[0]!.onProgress({ bytes: 1.5, totalBytes: Number.NaN, detail: "x".repeat(5_000) });
@@ -42,7 +42,7 @@ test("progress and warnings are reported in a form that a poll can carry, and th
   });
 });
 
-test("another order ends the job, and begins only after its end", async () => {
+test("a new order cancels the running job, and starts only after that has ended", async () => {
   const { runner, tasks, ended } = runnerOf("backup");
   runner.applyOrders({ backup: "1" });
   runner.applyOrders({ backup: "2" });

@@ -33,7 +33,7 @@ function watching(reading: RawProfile) {
   });
 }
 
-test("one poll brings the profile, and another only if the coordinator has had it and lost it", async () => {
+test("the profile is sent once, and again only if the coordinator has lost it", async () => {
   const watch = await watching(READING);
   const hear = (digest: string) => watch.handleReply({ profile: { id: 7, digest }, peerKey: "one" });
   const { digest, profile } = watch.report();

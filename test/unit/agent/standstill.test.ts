@@ -12,7 +12,7 @@ const standStill = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 
 
 beforeEach(detectPauses);
 
-test("a standstill uses up no deadline, and is no stall of the server", async () => {
+test("a pause of the agent's process counts neither against deadlines nor as a stall of the server", async () => {
   const commits = new CommitWatch();
   const accepts = new AcceptWatch({ dial: () => () => {}, everyMs: 60_000, isStopped: () => true });
   const primary = { report: { state: "running", writable: true }, health: {} } as Observation;
@@ -31,7 +31,7 @@ test("a standstill uses up no deadline, and is no stall of the server", async ()
   expect(await unanswered).toBeInstanceOf(OutOfTime);
 });
 
-test("it counts in full for a fence", async () => {
+test("a pause of the agent's process counts in full against a fence's deadline", async () => {
   await countingAllTime(async () => {
     const deadline = new Deadline(STILL_MS - 10);
     standStill();

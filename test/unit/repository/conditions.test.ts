@@ -36,7 +36,7 @@ test("each condition has a row in the table of problems", () => {
   expect(rows.map(({ code }) => code).filter((code) => !Object.hasOwn(MEANINGS, code))).toEqual([]);
 });
 
-test("the page has the rows of the code", async () => {
+test("the reference page lists the same conditions as the code", async () => {
   let page = readFileSync(PAGE, "utf8");
   const shown = new Set<string>();
   for (const [title, { everyProbe, periodic }] of Object.entries(TABLES)) {

@@ -16,25 +16,25 @@ describe("the specification", () => {
   const tags = readTags(fileURLToPath(ROOT));
   const known = new Set([...rules.map(({ id }) => id), ...[...PAGES.values()].flatMap(guaranteesIn)]);
 
-  test("states each rule under an id of its own", () => {
+  test("gives each rule a unique id", () => {
     expect(rules.length).toBeGreaterThan(80);
     expect(rules.map(({ id }) => id)).toEqual([...new Set(rules.map(({ id }) => id))]);
     expect(rules.filter(({ text }) => text === "").map(({ id }) => id)).toEqual([]);
   });
 
-  test("speaks of no rule that it does not state", () => {
+  test("refers only to rules that it defines", () => {
     const kinds = [...new Set(rules.map(({ id }) => id.replace(/-\d+$/, "")))].join("|");
     const spokenOf = [...SPEC.matchAll(new RegExp(String.raw`\b(?:${kinds})-\d+\b`, "g"))].map(([id]) => id);
     expect(spokenOf.filter((id) => !known.has(id))).toEqual([]);
   });
 
-  test("has code that decides each rule, and a test that looks at it: comments with its id", () => {
+  test("has each rule's id in a comment in the code and in a test", () => {
     const without = (isTest: boolean) =>
       rules.map(({ id }) => id).filter((id) => !tags.some((tag) => tag.rule === id && tag.isTest === isTest));
     expect({ code: without(false), tests: without(true) }).toEqual({ code: [], tests: [] });
   });
 
-  test("states every rule that a comment names", () => {
+  test("defines every rule that a comment names", () => {
     expect(tags.filter(({ rule }) => !known.has(rule))).toEqual([]);
   });
 

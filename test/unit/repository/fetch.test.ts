@@ -19,7 +19,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true });
 });
 
-test("a program is fetched once, open to the servers' account whatever the umask", () => {
+test("a program is fetched once, and is readable by the servers' account whatever the umask", () => {
   const fill = vi.fn((path: string) => mkdirSync(path));
   const umask = process.umask(0o077);
   const paths = [fetchOnce("server", fill), fetchOnce("server", fill), cached("server")];
@@ -29,7 +29,7 @@ test("a program is fetched once, open to the servers' account whatever the umask
   expect(statSync(join(directory, "server")).mode & 0o777).toBe(0o755);
 });
 
-test("what was cut off is not used, and what fails leaves nothing", () => {
+test("an interrupted download is not used, and a failed one leaves no files", () => {
   mkdirSync(join(directory, "server"));
   expect(cached("server")).toBeNull();
   const fill = (path: string): void => {
@@ -40,12 +40,12 @@ test("what was cut off is not used, and what fails leaves nothing", () => {
   expect(existsSync(join(directory, "server"))).toBe(false);
 });
 
-test("a directory that others can write to is no cache", () => {
+test("a directory that others can write to is refused as the cache", () => {
   chmodSync(directory, 0o777);
   expect(cacheDirectory).toThrow(/cannot be the cache: .* INTERREX_CACHE/);
 });
 
-test("the cache is the user's own, unless root's servers could not reach it", () => {
+test("the cache is in the user's directory, unless root's test servers could not read it there", () => {
   vi.stubEnv("INTERREX_CACHE", "");
   vi.stubEnv("XDG_CACHE_HOME", directory);
   const own = join(directory, "interrex");
@@ -54,12 +54,12 @@ test("the cache is the user's own, unless root's servers could not reach it", ()
   expect(cacheDirectory()).toBe(process.getuid?.() === 0 ? "/var/cache/interrex" : own);
 });
 
-test("without a package manager nothing is fetched, and that is said", () => {
+test("without a package manager, fetching fails with an explanation", () => {
   for (const variable of ["PATH", "MAMBA_EXE", "CONDA_EXE"]) vi.stubEnv(variable, directory);
   expect(() => fromConda("mysql-server=8.4")).toThrow("there is no micromamba, mamba or conda");
 });
 
-test("a directory that is named wrongly fails a test, and does not skip it", () => {
+test("a wrong server directory fails a test instead of skipping it", () => {
   const find = () => mysqlDirectory({ INTERREX_MYSQL_BIN: directory });
   expect(find).toThrow("no mysqld there");
   expect(find).not.toThrow(NotInstalled);

@@ -54,7 +54,7 @@ const IMPORTS = globSync("{agent,cli,scripts,selfhost,shared,test,worker}/**/*.{
   cwd: ROOT,
 }).flatMap((file) => importsOf(file).map((imported) => ({ file, imported })));
 
-test.each(LAYERS)("%s %s", (folder, row) => {
+test.each(LAYERS)("imports in '%s' follow the layer order %s", (folder, row) => {
   const layers = row
     .split(/ +/)
     .flatMap((layer, rank) => layer.split("|").map((name) => ({ path: folder + name, rank })))
@@ -71,7 +71,7 @@ test.each(LAYERS)("%s %s", (folder, row) => {
   expect(empty).toEqual([]);
 });
 
-test.each(["shared/", "agent/"])("no file of %s imports itself by way of others, not even a type", (folder) => {
+test.each(["shared/", "agent/"])("%s has no import cycle, not even of types", (folder) => {
   let left = IMPORTS.filter(({ file }) => file.startsWith(folder));
   // An import is in no ring if its file is not imported, or the imported file imports nothing.
   for (let before = Infinity; left.length < before;) {

@@ -20,7 +20,7 @@ function written(name: string, text: string): string {
   return join(directory, name);
 }
 
-test("the example of agent.toml is one", () => {
+test("the example agent.toml is valid", () => {
   const [, example = ""] = /```toml\n(dataservice = [^]*?)```/.exec(read("docs/reference/agent-toml.md")) ?? [];
   expect(readConfig(written("agent.toml", example.replace("/etc/interrex/token", "token")))).toMatchObject({
     host: "db1",
@@ -31,19 +31,19 @@ test("the example of agent.toml is one", () => {
 test.each([
   ["REX_", "{agent,cli,selfhost,worker}/**/*.ts"],
   ["INTERREX_", "agent/**/{clone-command,hooks}.ts"],
-])("every variable %s... is named, and no other", (prefix, sources) => {
+])("the manual lists exactly the %s... variables that the code uses", (prefix, sources) => {
   const variable = new RegExp(String.raw`\b${prefix}[A-Z_]+\b`, "g");
   expect(new Set(textOf("docs/operate/*.md").match(variable))).toEqual(new Set(textOf(sources).match(variable)));
 });
 
-test("every key of rex.toml is named, and no other", () => {
+test("the manual lists exactly the keys of rex.toml", () => {
   const keys = read("docs/operate/console.md").match(/(?<=^\| `--[^|]*\|[^|]*\| `)\w+/gm) ?? [];
   expect(() => resolveSettings({ config: written("rex.toml", 'no_such_key = "x"\n') }, {})).toThrow(
     expect.objectContaining({ parts: expect.objectContaining({ remedy: `use ${keys.join(", ")}` }) }),
   );
 });
 
-test("the events for alarms exist", () => {
+test("the events that the webhooks page lists exist", () => {
   const events = read("docs/operate/webhooks.md").match(/(?<=^\| `)[a-z-]+/gm) ?? [];
   expect(events.length).toBeGreaterThan(3);
   expect(events.filter((event) => !EVENT_KINDS.includes(event))).toEqual([]);

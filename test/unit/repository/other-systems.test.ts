@@ -19,7 +19,7 @@ test.each([
   ["scripts/ensure-packages.mjs", "pretest", "`npm test`"],
   ["scripts/ensure-packages.mjs", "predemo", "The demo"],
   ["scripts/demo/run.mjs", "", "The demo"],
-])("%s (%s) refuses a Mac", (script, event, what) => {
+])("%s (%s) refuses to run on macOS", (script, event, what) => {
   const stderr = `${what} runs only on Linux; this is darwin: use a Linux machine, a container or WSL 2.\n`;
   expect(onMac(script, event)).toEqual({ status: 1, stderr });
 });

@@ -252,7 +252,7 @@ const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
 const PAGES = globSync(["docs/reference/*.md", "README.md", "docs/operate/switching.md"], { cwd: ROOT });
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
-test.each(PAGES)("%s is current", async (path) => {
+test.each(PAGES)("%s is up to date", async (path) => {
   const page = read(path).replaceAll(
     GENERATED,
     (_, name: string) => `<!-- generated: ${name} -->\n\n${PARTS[name]?.()}\n\n<!-- end -->`,
@@ -261,7 +261,7 @@ test.each(PAGES)("%s is current", async (path) => {
   await expect(page).toMatchFileSnapshot(join(ROOT, path));
 });
 
-test("every table has a page", () => {
+test("every generated table appears on a page", () => {
   const shown = PAGES.flatMap((path) => [...read(path).matchAll(GENERATED)].map(([, name]) => name));
   expect(new Set(shown)).toEqual(new Set(Object.keys(PARTS)));
 });

@@ -69,28 +69,31 @@ function rowOf([title, table]: [string, Record<string, Rows>]): string {
   return `| ${title} | ${codes.map((code) => `\`${code}\`${stopping.has(code) ? "†" : ""}`).join(", ")} |\n`;
 }
 
-test("the page has the codes of all requirements", async () => {
+test("the reference page lists the codes of all requirements", async () => {
   const page = `${REFERENCE}requirements.md`;
   const head = "| checked on | codes |\n|---|---|\n";
   const [introduction] = readFileSync(page, "utf8").split(head);
   await expect(introduction + head + Object.entries(TABLES).map(rowOf).join("")).toMatchFileSnapshot(page);
 });
 
-test("a code stands for one row of its group", () => {
+test("each code is well-formed and unique in its group", () => {
   for (const rows of GROUPS) {
     const codes = rows.map(({ code }) => code);
     expect(codes.filter((code, at) => codes.indexOf(code) !== at || !/^[a-z][a-z\d-]*$/.test(code))).toEqual([]);
   }
 });
 
-test.each(["fail", "warning"] as const)("a %s repeats the same problems as that of a released agent", (level) => {
-  const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
-  const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);
-  expect(known.length).toBeGreaterThan(5);
-  expect(known).toMatchObject(known.map(({ name }) => withCode({ name, level })));
-});
+test.each(["fail", "warning"] as const)(
+  "a check at the level %s maps to the same problems as a released agent's check",
+  (level) => {
+    const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
+    const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);
+    expect(known.length).toBeGreaterThan(5);
+    expect(known).toMatchObject(known.map(({ name }) => withCode({ name, level })));
+  },
+);
 
-test("a row that cannot be judged says so, and the others count", async () => {
+test("a requirement that cannot be evaluated reports that, and the others are still evaluated", async () => {
   const rows = [
     { code: "broken", must: "", evaluate: () => Promise.reject(new Error("no answer")) },
     { code: "absent", must: "", evaluate: () => [] },

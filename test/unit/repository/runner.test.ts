@@ -16,7 +16,7 @@ import { RECORDED_SECONDS } from "../../support/runner/times.ts";
 const { short, gate, rest, all } = suites();
 
 describe("the suites", () => {
-  test("hold every test file, and only what needs root runs twice", () => {
+  test("contain every test file, and only files that need root run twice", () => {
     expect([...short, ...gate, ...rest].toSorted()).toEqual(
       [...matchTestFiles(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
     );
@@ -33,17 +33,17 @@ describe("the suites", () => {
 describe("the shards", () => {
   const shards = buildShards(rest, SHARDS);
 
-  test("hold each remaining file once, and take at most half an hour", () => {
+  test("contain each remaining file once, and take at most half an hour", () => {
     expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
     expect(Math.max(...shards.map(({ seconds }) => seconds / 60))).toBeLessThanOrEqual(30);
   });
 
-  test("take about equally long when they are dealt anew", () => {
+  test("take about equally long when they are rebalanced", () => {
     const minutes = buildShards(rest, SHARDS, []).map(({ seconds }) => seconds / 60);
     expect(Math.max(...minutes) - Math.min(...minutes)).toBeLessThan(2);
   });
 
-  test("keep their files when another comes or goes", () => {
+  test("keep their files when another file is added or removed", () => {
     const recorded = buildShards(rest.slice(1), 3).map(({ files }) => files.toSorted());
     const now = buildShards(rest, 3, recorded).map(({ files }) => files.filter((file) => file !== rest[0]).toSorted());
     expect(now).toEqual(recorded);
@@ -61,7 +61,7 @@ describe("the shards", () => {
 describe("the queue", () => {
   const queue = buildQueue(all);
 
-  test.each([1, 2, 4])("runs each file once in %i lanes, and keeps apart what must be", async (lanes) => {
+  test.each([1, 2, 4])("runs each file once in %i lanes, and never runs conflicting files together", async (lanes) => {
     const running = new Set<Job>();
     const moments: Job[][] = [];
     const ended: string[] = [];
@@ -82,7 +82,7 @@ describe("the queue", () => {
   });
 });
 
-test("the journal keeps the files that passed whole, until they run again", () => {
+test("the journal keeps the files that passed completely, until they run again", () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const journal = () => new Journal(join(directory, "passed.json"));
@@ -104,7 +104,7 @@ describe("a run", () => {
   const skipped = { ...passed, file: "b.test.ts", ms: 9_000, passed: 1, skipped: ["it fails over"] };
   const plain = { isChosen: false, isCi: false, lacking: ["install it"], leftToRoot: [] };
 
-  test("ends with the slowest files, what was skipped, how to get it, and the sums", () => {
+  test("ends with the slowest files, the skipped tests and how to enable them, and the totals", () => {
     expect(buildSummary([passed, skipped], plain)).toEqual({
       isGreen: true,
       lines: [
@@ -118,7 +118,7 @@ describe("a run", () => {
     });
   });
 
-  test("fails with a failure, without a test, and in CI with a skip", () => {
+  test("fails if a test fails, if no test ran, or in CI if a test was skipped", () => {
     const { lines, isGreen } = buildSummary([passed, failedOutcome("c.test.ts", "it was not run")], plain);
     expect([isGreen, ...lines.slice(-2)]).toEqual([false, "failed: c.test.ts: it was not run", "2 passed, 1 failed"]);
     expect(buildSummary([], plain).isGreen).toBe(false);
@@ -127,7 +127,7 @@ describe("a run", () => {
   });
 });
 
-test("a wait that runs out fails with events and logs", async () => {
+test("a wait that times out fails with events and logs", async () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   mkdirSync(join(directory, "db1"));

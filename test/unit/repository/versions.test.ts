@@ -45,7 +45,7 @@ function binaries(version: string, programs = PROGRAMS, bin = join(directory, "b
   return bin;
 }
 
-test("requests name the version of the package", () => {
+test("the user agent of requests has the package's version", () => {
   const agents = Object.values(USER_AGENT).map((text) => text.split("/")[1]);
   expect(new Set(agents)).toEqual(new Set([packageJson.version]));
 });
@@ -64,7 +64,7 @@ test("the manual has the list of tried versions; `npm run docs` rewrites it", as
   await expect(readFileSync(page, "utf8").replace(/^\| server \|.*\n(?:\|.*\n)*/m, table)).toMatchFileSnapshot(page);
 });
 
-describe("the PostgreSQL that the environment names", () => {
+describe("the PostgreSQL chosen by the environment variable", () => {
   test("is the only one that runs", () => {
     expect([named(undefined), named("")]).toEqual([null, null]);
     const found = allPostgres({
@@ -74,7 +74,7 @@ describe("the PostgreSQL that the environment names", () => {
     expect(found.map(({ major }) => major)).toEqual([13]);
   });
 
-  test("is any that the engine knows", () => {
+  test("may be any version that the engine supports", () => {
     const binDirectory = binaries("13.23 (Debian 13.23-1)");
     expect(named(binDirectory)).toEqual({ binDirectory, version: "13.23", major: 13 });
   });
@@ -86,9 +86,9 @@ describe("the PostgreSQL that the environment names", () => {
       () => join(directory, "nowhere"),
       "no initdb, no postgres, no pg_basebackup, no pg_rewind there",
     ],
-    ["one without initdb", () => binaries("17.1", PROGRAMS.slice(1)), "no initdb there"],
-    ["a version too old", () => binaries("12.22"), "use 13 or newer"],
-    ["programs that say no version", () => binaries(""), "tells no version"],
+    ["a directory without initdb", () => binaries("17.1", PROGRAMS.slice(1)), "no initdb there"],
+    ["a version that is too old", () => binaries("12.22"), "use 13 or newer"],
+    ["programs that print no version", () => binaries(""), "tells no version"],
   ])("is refused with a remedy: %s", (_, path, remedy) => {
     const value = path();
     expect(() => named(value)).toThrow(`${POSTGRES_VARIABLE} = "${value}": `);
@@ -96,8 +96,8 @@ describe("the PostgreSQL that the environment names", () => {
   });
 });
 
-describe("where the environment names none", () => {
-  test("the newest tried one runs, wherever PATH has it", () => {
+describe("without that environment variable", () => {
+  test("the newest tested PostgreSQL is used, wherever it is on PATH", () => {
     const versions = ["19beta1", "18.6", "17.10"];
     const path = versions.map((version) => binaries(version, PROGRAMS, join(directory, version)));
     const { binDirectory, major } = findPostgres({ PATH: ["relative", ...path].join(":") });
@@ -110,19 +110,19 @@ describe("a data directory", () => {
   test.each([
     ["12", "needs a restart"],
     ["25", "pg_controldata"],
-  ])("of version %s is not touched, and the refusal says: %s", (version, reason) => {
+  ])("of version %s is refused, and the message says: %s", (version, reason) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
     const refusal = { code: "unsupported-version", message: expect.stringContaining(reason) };
     expect(() => assertSupportedVersion(directory)).toThrow(expect.objectContaining(refusal) as Error);
   });
 
-  test.each(["13", "18"])("of version %s is", (version) => {
+  test.each(["13", "18"])("of version %s is accepted", (version) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
     expect(readMajorVersion(directory)).toBe(Number(version));
     expect(() => assertSupportedVersion(directory)).not.toThrow();
   });
 
-  test("that does not say its version is left to the server to judge", () => {
+  test("without PG_VERSION is not refused", () => {
     expect(readMajorVersion(directory)).toBeNull();
     expect(() => assertSupportedVersion(directory)).not.toThrow();
   });
@@ -170,14 +170,14 @@ describe("a run on other versions", () => {
     );
   });
 
-  test("counts a file that broke outside its tests, or had none, or told nothing", () => {
+  test("fails a file that broke outside its tests, had no tests, or wrote no report", () => {
     const broken = { testResults: [{ status: "failed", message: "no server", assertionResults: [passed] }] };
     expect(outcomeOfFile(13, "a.test.ts", broken).failed).toEqual(["the file itself: no server"]);
     expect(outcomeOfFile(13, "a.test.ts", { testResults: [] }).failed).toEqual(["no test was run"]);
     expect(outcomeOfFile(13, "a.test.ts", null).failed).toEqual(["no test was run"]);
   });
 
-  test("says of a version that cannot be had that nothing of it was tried", () => {
+  test("reports an unavailable version as not tried", () => {
     const none = outcomeOfNoServer(14, { error: new Error("no network"), names: ["tail"] });
     const had = outcomeOfServer(13, "13.23");
     const other = outcomeOfFile(13, "tail.test.ts", {

@@ -6,6 +6,9 @@ test.each([
   [12_000, "the same within 14 s"],
   [-5_000, "5 s ahead"],
   [17_000, "5 s behind"],
-])("an answer that takes 12 s, and is dated %i ms after the question: %s", (theirsMs, found) => {
-  expect(checkClock({ sentMs: 0, theirsMs, receivedMs: 12_000 }).found).toContain(found);
-});
+])(
+  "the clock check with a response that takes 12 s and is dated %i ms after the request says: %s",
+  (theirsMs, found) => {
+    expect(checkClock({ sentMs: 0, theirsMs, receivedMs: 12_000 }).found).toContain(found);
+  },
+);

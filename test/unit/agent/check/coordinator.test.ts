@@ -78,7 +78,7 @@ const refusal = (code: ErrorCode, detail: string) => {
   return { status: body.status, body };
 };
 
-test("a token that is good for this host passes, and goes to nobody who need not see it", async () => {
+test("a valid token passes, and is sent only with requests that need it", async () => {
   answer = { status: 200, body: { ...view(Date.now()), saidByLaterVersions: 1 } };
   asked = [];
   expect(await checked("token")).toMatchObject({ level: "ok", detail: "good for app1 in alpha" });
@@ -87,22 +87,22 @@ test("a token that is good for this host passes, and goes to nobody who need not
 
 test.each([
   ["another host's", refusal("forbidden", "the token belongs to 'db1'"), "fail", /belongs to 'db1': rex token create/],
-  ["a forged or revoked one", refusal("unauthorized", "no"), "fail", /does not know it, or it was revoked/],
-  ["of no dataservice", refusal("unknown-dataservice", "'alpha' does not exist"), "fail", /rex create alpha/],
-  ["for a coordinator without the route", refusal("not-found", "no route"), "ok", /does not say for which host/],
+  ["forged or revoked", refusal("unauthorized", "no"), "fail", /does not know it, or it was revoked/],
+  ["for an unknown dataservice", refusal("unknown-dataservice", "'alpha' does not exist"), "fail", /rex create alpha/],
+  ["at a coordinator that lacks the endpoint", refusal("not-found", "no route"), "ok", /does not say for which host/],
   ["blocked by Cloudflare", { status: 403, body: { error_code: 1_020 } }, "fail", /blocks this client.*exempt/],
-  ["for one that has trouble", { status: 502, body: null }, "warning", /answers 502/],
-])("a token: %s", async (_, its, level, detail) => {
+  ["at a coordinator that answers 502", { status: 502, body: null }, "warning", /answers 502/],
+])("the check judges a token: %s", async (_, its, level, detail) => {
   answer = its;
   expect(await checked("token")).toMatchObject({ level, ok: level !== "fail", detail: expect.stringMatching(detail) });
 });
 
-test("the administrator's token works, and is warned of", async () => {
+test("the administrator's token works, but causes a warning", async () => {
   answer = { status: 200, body: view(Date.now()) };
   expect(await checked("token", configured(undefined, "all-the-rights"))).toMatchObject({ level: "warning", ok: true });
 });
 
-test("a coordinator that would refuse this agent's protocol fails the check, and a newer one does not", async () => {
+test("a coordinator that would refuse this agent's protocol fails the check, but a newer one passes", async () => {
   onTestFinished(() => void (protocol = undefined));
   answer = { status: 200, body: view(Date.now()) };
   protocol = 6;
@@ -114,13 +114,13 @@ test("a coordinator that would refuse this agent's protocol fails the check, and
   expect(await checked("coordinator's version")).toBeUndefined();
 });
 
-test("a clock that is wrong is told with its distance", async () => {
+test("a wrong clock is reported with its offset", async () => {
   answer = { status: 200, body: view(Date.now() - 60_000) };
   const clock = await checked("clock against the coordinator");
   expect(clock).toMatchObject({ level: "warning", detail: expect.stringContaining("60 s ahead") });
 });
 
-test("the others' agents are reached, or named with what that costs", async () => {
+test("the other members' agents are contacted, and an unreachable one is a warning", async () => {
   const here = { host: "127.0.0.1", port: (coordinator.address() as AddressInfo).port };
   const members = [
     { member: "db1", role: "primary", server: null, agent: here },
@@ -133,7 +133,7 @@ test("the others' agents are reached, or named with what that costs", async () =
   expect(levels).toEqual(["agent of db1: ok", "agent of db2: warning", "clock against db1: ok"]);
 });
 
-test("a coordinator at whose address nobody listens is told with the cause", async () => {
+test("a refused connection to the coordinator is reported with its cause", async () => {
   const closed = createServer();
   closed.listen(0, "127.0.0.1");
   await once(closed, "listening");
@@ -147,7 +147,7 @@ test("a coordinator at whose address nobody listens is told with the cause", asy
   });
 });
 
-test("one that listens and says nothing is given up in time, and named meanwhile", async () => {
+test("a coordinator that accepts but never answers times out, and is named while the check waits", async () => {
   const silent = createServer(() => {});
   silent.listen(0, "127.0.0.1");
   await once(silent, "listening");
@@ -169,7 +169,7 @@ test("one that listens and says nothing is given up in time, and named meanwhile
 test.for([
   [0, "fail"],
   [1_000, "warning"],
-] as const)("with a load of %i an agent reports a timeout as a %s", async ([load, level]) => {
+] as const)("with a load average of %i, an agent reports a timeout as a %s", async ([load, level]) => {
   const silent = createServer(() => {}).listen(0, "127.0.0.1");
   await once(silent, "listening");
   const loadavg = vi.spyOn(os, "loadavg").mockReturnValue([load, load, load]);
@@ -183,9 +183,9 @@ test.for([
 });
 
 test.each([
-  ["good for years", GOOD, "ok"],
-  ["that has ended", EXPIRED, "warning"],
-])("a certificate %s", async (_, certificate, level) => {
+  ["that is valid for years", GOOD, "ok"],
+  ["that has expired", EXPIRED, "warning"],
+])("the check judges the expiry of a certificate %s", async (_, certificate, level) => {
   const secured = createSecureServer(certificate);
   secured.listen(0, "127.0.0.1");
   await once(secured, "listening");
@@ -195,7 +195,7 @@ test.each([
   secured.close();
 });
 
-test("the bad lines come first, each with its remedy below", () => {
+test("failures and warnings are printed first, each with its remedy below", () => {
   const shown = formatChecks([
     { code: "a", name: "a", level: "ok", ok: true, found: "fine" },
     { code: "b", name: "b", ok: true, level: "warning", found: "slow", remedy: "buy another" },

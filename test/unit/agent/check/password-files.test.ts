@@ -26,7 +26,7 @@ test.each([
   ["mysql", "[a]\npassword = s3cret\u00a0\n", "line 2 has a no-break space"],
   ["mariadb", "[a]\npassword = “s3cret”\n", "line 2 has curly quotes"],
   ["mariadb", "[\0a\0]\0\n\0", "line 1 is in UTF-16"],
-])("%s: %j: %s", async (engine, text, found) => {
+])("the %s password file %j is reported without its password: %s", async (engine, text, found) => {
   const said = await saidOf(engine, text);
   expect(said).toContain(found);
   expect(said).not.toContain("s3cret");
@@ -35,11 +35,11 @@ test.each([
 test.each([
   ["postgres", "# “note” \r\n*:*:*:a:two wörds\\: x\r\n\r\n"],
   ["mysql", "\uFEFF[a]\rPASSWORD\u00a0= s3cret \r# “note”\r"],
-])("%s: %j is read as it is meant", async (engine, text) => {
+])("the %s password file %j causes no finding", async (engine, text) => {
   expect(await saidOf(engine, text)).toBe("[]");
 });
 
-test("a file that the connector ignores is named, with the remedy", async () => {
+test("a password file that the connector ignores is reported, with the remedy", async () => {
   const password_file = join(directory, "applications");
   const connector = { keep_sessions: true, password_file } as NonNullable<AgentConfig["connector"]>;
   expect(await evaluateRequirements(PASSWORD_FILES, { connector })).toMatchObject([

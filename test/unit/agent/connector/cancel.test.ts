@@ -26,22 +26,25 @@ function closesAfter(bytes: Buffer): (peer: Peer) => void {
 test.each([
   ["a short key", SHORT_KEY],
   ["a long key", LONG_KEY],
-])("with %s goes once to each replica of the readers' port, also in two parts", async (_name, cancel) => {
-  const replicas = [await stage.server(closesAfter(cancel)), await stage.server(closesAfter(cancel))];
-  const { connector, port } = await stage.readOnlyConnector();
-  connector.setRoute(readers(1, { db2: replicas[0]?.port ?? 0, db3: replicas[1]?.port ?? 0 }), 1_000);
-  const client = await stage.client(port);
-  client.say(cancel.subarray(0, 10));
-  await stage.settled();
-  client.say(cancel.subarray(10));
-  await inTime(client.ended, "the end of the request");
-  for (const { server } of replicas)
-    expect(heardBy(server.accepted).filter((heard) => heard.equals(cancel))).toHaveLength(1);
-  await stage.settled();
-  expect([stage.troubles, connector.report().active]).toEqual([0, 0]);
-});
+])(
+  "a cancel request with %s goes once to each replica of the readers' port, even if it arrives in two parts",
+  async (_name, cancel) => {
+    const replicas = [await stage.server(closesAfter(cancel)), await stage.server(closesAfter(cancel))];
+    const { connector, port } = await stage.readOnlyConnector();
+    connector.setRoute(readers(1, { db2: replicas[0]?.port ?? 0, db3: replicas[1]?.port ?? 0 }), 1_000);
+    const client = await stage.client(port);
+    client.say(cancel.subarray(0, 10));
+    await stage.settled();
+    client.say(cancel.subarray(10));
+    await inTime(client.ended, "the end of the request");
+    for (const { server } of replicas)
+      expect(heardBy(server.accepted).filter((heard) => heard.equals(cancel))).toHaveLength(1);
+    await stage.settled();
+    expect([stage.troubles, connector.report().active]).toEqual([0, 0]);
+  },
+);
 
-test("reaches a replica that is drained, and the primary that serves readers", async () => {
+test("a cancel request also reaches a draining replica, and a primary that serves readers", async () => {
   const primary = await stage.server(closesAfter(SHORT_KEY));
   const drained = await stage.server(closesAfter(SHORT_KEY));
   const { connector, port } = await stage.readOnlyConnector({ readOnlyFallback: true });
@@ -53,7 +56,7 @@ test("reaches a replica that is drained, and the primary that serves readers", a
   for (const { server } of [primary, drained]) expect(heardBy(server.accepted)).toEqual([SHORT_KEY]);
 });
 
-test("ends for its client only when every server has dealt with it or left the list", async () => {
+test("a cancel request's connection closes only when every server has handled it or left the list", async () => {
   const quick = await stage.server(closesAfter(SHORT_KEY));
   const slow = await stage.server();
   const frozen = await stage.server();
@@ -78,7 +81,7 @@ test("ends for its client only when every server has dealt with it or left the l
 });
 
 // Spec: SWITCH-2
-test("goes to the present primary while new connections are held, as long as the proof covers it", async () => {
+test("a cancel request goes to the current primary while new connections are held, as long as the proof is valid", async () => {
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector();
   connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -106,7 +109,7 @@ test("goes to the present primary while new connections are held, as long as the
 });
 
 // Spec: DOOR-5
-test("does not keep its client when a server never deals with it", async () => {
+test("a cancel request's connection times out if a server never handles it", async () => {
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector({ holdTimeoutMs: 100 });
   connector.setRoute(holding(route(1, serverPort)), 1_000);

@@ -56,8 +56,8 @@ async function busy(thresholds = AT_ONCE) {
   return { carrier, connector, server, serverPort, readOnlyPort, readWritePort, lent, untilLent };
 }
 
-describe("a lent session", () => {
-  test("is carried while the connector's own thread hangs", async () => {
+describe("a session on a carrier thread", () => {
+  test("is forwarded while the connector's main thread hangs", async () => {
     const { lent } = await busy();
     const { client, backend } = await lent();
     const before = backend.count;
@@ -69,7 +69,7 @@ describe("a lent session", () => {
     expect([backend.count - before, chunk.toString("latin1", 0, length)]).toEqual([0, "question"]);
   });
 
-  test("passes the half-close on, and ends without trouble", async () => {
+  test("passes a half-close on, and ends without an error", async () => {
     const { carrier, connector, lent } = await busy();
     const { client, backend } = await lent();
     client.socket.end("last");
@@ -81,7 +81,7 @@ describe("a lent session", () => {
     expect([carrier.lent, stage.troubles]).toEqual([0, 0]);
   });
 
-  test("tells at once that its server has reset it", async () => {
+  test("reports at once that its server has reset it", async () => {
     const { carrier, lent } = await busy();
     const { client, backend } = await lent();
     const { trouble } = stage;
@@ -100,7 +100,7 @@ describe("a lent session", () => {
     await expect.poll(() => connector.report().active, SOON).toBe(0);
   });
 
-  test("loses nothing when its reader is slow, and is lent again", async () => {
+  test("loses no bytes when its reader is slow, and returns to the carrier afterwards", async () => {
     const { carrier, lent, untilLent } = await busy();
     const session = await lent();
     const { client, backend } = session;
@@ -115,7 +115,7 @@ describe("a lent session", () => {
   });
 
   // Spec: DOOR-2
-  test("pauses in both directions when its proof runs out, and continues with the next", async () => {
+  test("pauses in both directions when its proof expires, and continues with the next proof", async () => {
     const { carrier, connector, serverPort, readOnlyPort, lent } = await busy();
     const { client, backend } = await lent(readOnlyPort);
     const counts = () => [backend.count, client.count];
@@ -132,7 +132,7 @@ describe("a lent session", () => {
     expect((await client.heard(down + 4)).slice(down)).toBe("done");
   });
 
-  test("stays lent while its proof is renewed", async () => {
+  test("stays on the carrier while its proof is renewed", async () => {
     const { carrier, connector, serverPort, readOnlyPort, lent } = await busy();
     // The thread runs, so the next session is lent soon.
     await lent();
@@ -146,7 +146,7 @@ describe("a lent session", () => {
   });
 
   // Spec: DOOR-3
-  test("is cut by a new epoch before the route is taken, with a reset at the server", async () => {
+  test("is cut at once by a new epoch, with a reset at the server", async () => {
     const { carrier, connector, lent } = await busy();
     const { client, backend } = await lent();
     connector.setRoute(route(2, null), now());
@@ -157,7 +157,7 @@ describe("a lent session", () => {
 });
 
 // Spec: DOOR-3
-test("sessions that are cut in full flow leave no byte to those that get their descriptors", async () => {
+test("that is cut under load leaks no bytes to a session that reuses its file descriptors", async () => {
   const { carrier, connector, server, serverPort, readWritePort, untilLent } = await busy();
   for (let epoch = 1; epoch <= 20; epoch += 1) {
     const sessions: Session[] = [];
@@ -175,7 +175,7 @@ test("sessions that are cut in full flow leave no byte to those that get their d
   }
 });
 
-test("two carriers take the sessions by turns", async () => {
+test("is assigned to each of two carriers in turn", async () => {
   const carriers = [0, 1].map(() => new Carrier({ info: () => {}, warn: () => {} }, AT_ONCE));
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector({ carriers, now });
@@ -188,7 +188,7 @@ test("two carriers take the sessions by turns", async () => {
   await expect.poll(lentFlows, SOON).toEqual([2, 2]);
 });
 
-describe("the thread", () => {
+describe("the carrier thread", () => {
   test("is not started for a little traffic", async () => {
     const { carrier, server, readWritePort } = await busy({ ...AT_ONCE, chunks: 4, busyMs: 1 });
     const session = await stage.session(readWritePort, server);
@@ -197,7 +197,7 @@ describe("the thread", () => {
     expect([carrier.lent, readdirSync("/proc/self/task").length]).toEqual([0, threads]);
   });
 
-  test("ends when it is quiet, leaves its sessions open, and is started again", async () => {
+  test("exits when idle, leaves its sessions open, and is started again on demand", async () => {
     const { carrier, lent, untilLent } = await busy({ ...AT_ONCE, quietMs: 300 });
     const session = await lent();
     await expect.poll(() => carrier.lent, SOON).toBe(0);
@@ -206,7 +206,7 @@ describe("the thread", () => {
     await untilLent(session);
   });
 
-  test("that dies cuts its sessions, which may lack a chunk, and new ones are served", async () => {
+  test("that dies cuts its sessions, which may have lost a chunk, and new sessions are served", async () => {
     const started = once(process, "worker") as Promise<[Worker]>;
     const { carrier, lent } = await busy();
     const sessions = [await lent(), await lent()];

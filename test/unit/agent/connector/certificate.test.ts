@@ -73,14 +73,14 @@ function start(config: AgentConfig, more: Partial<CertificateOptions> = {}): Con
   return new ConnectorCertificate({ config, certify: away, mayWait: false, ending: ending.signal, log, ...more });
 }
 
-test("a derived CA signs its own certificate rightly, whatever its numbers' first bytes are", () => {
+test("a derived CA's self-signature is valid, whatever the leading bytes of its numbers", () => {
   for (let seed = 0; seed < 300; seed += 1) {
     const certificate = new X509Certificate(derivedCertificate(String(seed), "Test CA"));
     expect([seed, certificate.verify(certificate.publicKey)]).toEqual([seed, true]);
   }
 }, 60_000);
 
-test("a certificate names what the operator has given, and the addresses at which the connector listens", () => {
+test("a certificate contains the configured names, and the addresses at which the connector listens", () => {
   const names = listCertificateNames(configured(['tls_names = "DB.example, 10.0.0.9"', 'host = "10.0.0.7"']));
   expect(names).toEqual(
     expect.arrayContaining(["db.example", "10.0.0.9", "10.0.0.7", "localhost", "127.0.0.1", "app1"]),
@@ -90,10 +90,10 @@ test("a certificate names what the operator has given, and the addresses at whic
   expect(() => configured(['tls_names = "db.example"', ...FILES])).toThrow("remove one of them");
 });
 
-describe("from the dataservice's CA", () => {
+describe("a certificate from the dataservice's CA", () => {
   beforeEach(() => void vi.useFakeTimers());
 
-  test("it is self-signed until the first arrives, which is stored and renewed each day", async () => {
+  test("replaces the self-signed one when it arrives, and is stored and renewed each day", async () => {
     const [config, certify] = [configured(), vi.fn<CertificateOptions["certify"]>(away)];
     const served = start(config, { certify });
     await vi.advanceTimersByTimeAsync(600_000);
@@ -120,8 +120,8 @@ describe("from the dataservice's CA", () => {
   test.each([
     ["is not valid now", () => certified(["localhost"], -1), "set the clocks"],
     ["is for another key", () => Promise.resolve(issued(["a"]).key + issued(["a"]).cert), "another key"],
-    ["is none", () => Promise.resolve("<html>"), "keeps its certificate"],
-  ])("the stored one stays if the new one %s", async (_, certify, said) => {
+    ["is not a certificate", () => Promise.resolve("<html>"), "keeps its certificate"],
+  ])("is not replaced by a new one that %s", async (_, certify, said) => {
     const [config, stored] = [configured(), await certified(["localhost"])];
     writeFileSync(storedFile(config), stored);
     const served = start(config, { certify });
@@ -131,7 +131,7 @@ describe("from the dataservice's CA", () => {
     expect(logged).toEqual([expect.stringContaining(said)]);
   });
 
-  test("a damaged file is replaced, and one that cannot be written hinders nothing", async () => {
+  test("is fetched again if its file is damaged, and is used even if the file cannot be written", async () => {
     const config = configured();
     writeFileSync(storedFile(config), "damaged");
     const served = start(config, { certify: (names) => certified(names) });
@@ -147,10 +147,10 @@ describe("from the dataservice's CA", () => {
   });
 });
 
-describe("the operator's", () => {
+describe("the operator's certificate", () => {
   beforeEach(() => void vi.useFakeTimers());
 
-  test("is replaced when both files are, and stays while they do not match or are not valid", async () => {
+  test("is reloaded when both files are replaced, but not while they mismatch or are invalid", async () => {
     install(issued(["first"]));
     const served = start(configured(FILES));
     const shownAfter = async (files: Parameters<typeof install>[0]) => {
@@ -168,7 +168,7 @@ describe("the operator's", () => {
     ]);
   });
 
-  test("stops a start if it cannot be used, unless a server depends on the agent", async () => {
+  test("fails the start if it is unusable, unless a server depends on the agent", async () => {
     const config = configured(FILES);
     expect(() => start(config)).toThrow(/^connector.tls_cert_file \S+cert.pem cannot be read \(ENOENT\): name a file/);
     const served = start(config, { mayWait: true });
@@ -186,7 +186,7 @@ describe("--check", () => {
       config,
     );
 
-  test("judges the operator's files", async () => {
+  test("reports unreadable, expiring or exposed certificate files of the operator", async () => {
     const check = () => evaluateRequirements(CONNECTOR_TLS, configured(FILES));
     expect(await check()).toMatchObject([{ level: "fail", remedy: "name a file that this account may read" }]);
     install(issued(["a"], 15));

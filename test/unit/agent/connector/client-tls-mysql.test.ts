@@ -70,7 +70,7 @@ function encrypt({ socket }: Peer): Peer {
 const gone = ({ ended, closed }: Peer) => inTime(Promise.race([ended, closed]), "the end of the connection");
 
 // Spec: TLS-2, TLS-3
-test("a client with TLS is asked for its password once the server has accepted it, and not before", async () => {
+test("a TLS client is asked for its password only after the server has accepted its login", async () => {
   const { client: raw, backend } = await (await start())();
   const client = encrypt(raw);
   client.say(packets(2, WITH_TLS));
@@ -99,7 +99,7 @@ test.each([
   ["prefer", false, false],
   ["prefer", true, true],
 ] as const)(
-  "server_tls %s, required %s: TLS is offered before a server without it: %s",
+  "with server_tls %s and client TLS required %s, TLS is offered although the server lacks it: %s",
   async (mode, isRequired, is) => {
     const { client } = await (await start({ mode, isRequired }))();
     expect(parseGreeting(client.bytes.subarray(4))?.flags).toBe(0x8_82_01 | (is ? CLIENT_SSL : 0));
@@ -110,16 +110,19 @@ test.each([
 test.each([
   ["prefer", true, "the session is encrypted"],
   ["require", false, "server_tls is require"],
-] as const)("server_tls %s, a client with TLS %s: a server without it hears nothing", async (mode, hasTls, why) => {
-  const { client: raw, backend } = await (await start({ mode }))();
-  const client = hasTls ? encrypt(raw) : raw;
-  client.say(hasTls ? packets(2, WITH_TLS) : packets(1, HELLO));
-  await Promise.all([gone(client), gone(backend)]);
-  expect([client.text, backend.count]).toEqual([expect.stringContaining(why), 0]);
-});
+] as const)(
+  "with server_tls %s and client TLS %s, nothing is sent to a server without TLS",
+  async (mode, hasTls, why) => {
+    const { client: raw, backend } = await (await start({ mode }))();
+    const client = hasTls ? encrypt(raw) : raw;
+    client.say(hasTls ? packets(2, WITH_TLS) : packets(1, HELLO));
+    await Promise.all([gone(client), gone(backend)]);
+    expect([client.text, backend.count]).toEqual([expect.stringContaining(why), 0]);
+  },
+);
 
 // Spec: TLS-3
-test("without TLS only a known driver on this host is asked, and not again once it has hung up", async () => {
+test("without TLS, only a known driver on this host is asked for its password, and not again after it has hung up", async () => {
   const isAsked = async (open: Awaited<ReturnType<typeof start>>, version: string): Promise<boolean> => {
     const { client, backend } = await open();
     client.say(packets(1, helloOf("MariaDB Connector/J", version)));
@@ -139,7 +142,7 @@ test("without TLS only a known driver on this host is asked, and not again once 
   expect(await isAsked(await start({ acceptProxy: true }), "2.7.6")).toBe(false);
 });
 
-test("the server's voucher for its certificate is taken out of the OK packet, and the rest stays", () => {
+test("the server's certificate proof is removed from the OK packet, and the rest is kept", () => {
   const ok = (more: string): Buffer => Buffer.from(MYSQL_OK + more, "latin1");
   const [voucher, changes] = [`\x41\x01${"A".repeat(64)}`, "\x06\x01\x04\x03app"];
   expect(withCertificateProof(ok(voucher))).toEqual(ok(""));
@@ -148,7 +151,7 @@ test("the server's voucher for its certificate is taken out of the OK packet, an
   expect(withCertificateProof(ok(voucher + changes), Buffer.from("\x01B"))).toEqual(ok(`\x02\x01B${changes}`));
 });
 
-test("a damaged change of user throws nothing, and tells the client no password", async () => {
+test("a corrupted change of user throws no exception, and reveals no password to the client", async () => {
   const turns = [
     packets(0, "\x11other\0\0\0"),
     packets(1, `\xfecaching_sha2_password\0${"n".repeat(20)}\0`),

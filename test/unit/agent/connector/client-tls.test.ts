@@ -95,7 +95,7 @@ describe("a client whose TLS ends in the connector", () => {
     expect(await raw.heard(2)).toBe("NS");
   });
 
-  test("gets nothing to the server that it has sent before the handshake", async () => {
+  test("is disconnected if it sends data before the handshake, and that data never reaches the server", async () => {
     const { port, server } = await start();
     const raw = await stage.client(port);
     raw.say(Buffer.concat([request(SSL_REQUEST), startup(), QUERY]));
@@ -103,7 +103,7 @@ describe("a client whose TLS ends in the connector", () => {
     expect(server.accepted).toEqual([]);
   });
 
-  test("must name the protocol for direct TLS", async () => {
+  test("must name the ALPN protocol for direct TLS", async () => {
     const { port, server } = await start();
     const nameless = encrypt(await stage.client(port));
     await gone(nameless);
@@ -127,14 +127,14 @@ describe("a client whose TLS ends in the connector", () => {
     expect(backend.count).toBe(startup().length);
   });
 
-  test("loses its session with a damaged record", async () => {
+  test("loses its session after a corrupted TLS record", async () => {
     const { raw, backend } = await loggedIn(await start());
     raw.say(Buffer.concat([Buffer.of(0x17, 3, 3, 0, 32), Buffer.alloc(32)]));
     await Promise.all([gone(backend), gone(raw)]);
     expect(backend.count).toBe(startup().length);
   });
 
-  test("reads the answer after it has ended its own side", async () => {
+  test("still receives the response after a half-close", async () => {
     const { client, backend } = await loggedIn(await start());
     client.socket.end(QUERY);
     await inTime(backend.ended, "the end");
@@ -146,7 +146,7 @@ describe("a client whose TLS ends in the connector", () => {
   });
 
   // Spec: DOOR-2
-  test("waits without a proof", async () => {
+  test("is paused while the connector has no valid proof", async () => {
     const started = await start();
     const { client, backend } = await loggedIn(started);
     stage.nowMs += started.writers.validMs;
@@ -158,7 +158,7 @@ describe("a client whose TLS ends in the connector", () => {
     await Promise.all([backend.heard(startup().length + QUERY.length), client.heard(WELCOME.length + 5)]);
   });
 
-  test("cancels while connections are held, and is told inside TLS when it has waited in vain", async () => {
+  test("can cancel while connections are held, and gets the hold timeout error over TLS", async () => {
     const { connector, port, server, writers } = await start({ holdTimeoutMs: 1_000 });
     connector.setRoute(holding(writers), stage.nowMs + 1);
     const cancel = request(CANCEL_REQUEST, Buffer.alloc(36, 7));
@@ -177,7 +177,7 @@ describe("a client whose TLS ends in the connector", () => {
     expect(await (await server.next()).heard(1)).toContain("default_transaction_read_only\0on");
   });
 
-  test("gets the server its own bytes or none, wherever its records are damaged", async () => {
+  test("never has altered bytes forwarded to the server, wherever its records are corrupted", async () => {
     const { connector, port, server } = await start();
     await fc.assert(
       fc.asyncProperty(fc.nat(2), fc.nat(), fc.integer({ min: 1, max: 255 }), async (write, at, flip) => {
@@ -224,14 +224,14 @@ describe("a client without TLS", () => {
 });
 
 // Spec: TLS-1
-describe("with server_tls = require, a server without TLS hears only the request for it", () => {
+describe("with server_tls = require, a server without TLS receives only the TLS request", () => {
   const long = Buffer.concat([int32(10_004), startup().subarray(4)], 10_004);
   test.each([
     { who: "a client", said: startup(), told: "the server offers no TLS" },
     { who: "a reader on the primary", said: startup(), told: "the server offers no TLS", isReader: true },
     { who: "a client, if the server speaks first", said: startup(), told: "the server offers no TLS", isEager: true },
-    { who: "a packet that only the server can read", said: long, told: "invalid startup packet" },
-    { who: "a request to cancel", said: request(CANCEL_REQUEST, Buffer.alloc(8)), told: "" },
+    { who: "a client with an oversized startup packet", said: long, told: "invalid startup packet" },
+    { who: "a cancel request", said: request(CANCEL_REQUEST, Buffer.alloc(8)), told: "" },
   ])("from $who", async ({ said, told, isReader, isEager }) => {
     const { port, readOnlyPort, server } = await start({ mode: "require", endsTls: false, readOnlyFallback: true });
     const client = await stage.client(isReader ? readOnlyPort : port);
@@ -249,7 +249,7 @@ describe("with server_tls = require, a server without TLS hears only the request
 });
 
 // Spec: TLS-4
-describe("strangers", () => {
+describe("unauthenticated clients", () => {
   beforeEach(() => void vi.useFakeTimers());
   afterEach(() => void vi.useRealTimers());
 
@@ -262,7 +262,7 @@ describe("strangers", () => {
     expect(closed).toEqual([0, 1]);
   });
 
-  test("shake hands a few at a time, and a slow one is closed only if others wait", () => {
+  test("get only a few TLS handshakes at a time, and a slow one is closed only if others wait", () => {
     const [begun, closed]: [number[], number[]] = [[], []];
     const ends: (() => void)[] = [];
     const queue = (number: number): void => {

@@ -40,7 +40,7 @@ test("one port cannot serve both writers and readers", () => {
   );
 });
 
-test("readers are led to the primary only where that is asked for, and there is a port for them", () => {
+test("readers fall back to the primary only if that is configured, which requires a port for readers", () => {
   expect(connectorOf("read_only_port = 6433")?.read_only_fallback).toBe(false);
   expect(connectorOf("read_only_port = 6433\nread_only_fallback = true")?.read_only_fallback).toBe(true);
   expect(() => connectorOf("read_only_fallback = true")).toThrow(
@@ -48,13 +48,13 @@ test("readers are led to the primary only where that is asked for, and there is 
   );
 });
 
-test("a typo in a key is answered with the nearest one", () => {
+test("a misspelt key is reported with the closest valid key", () => {
   expect(() => connectorOf("read_only_prot = 6433")).toThrow(
     /connector\.read_only_prot is no key .* did you mean read_only_port\?/,
   );
 });
 
-test("the PROXY protocol is off, and can be sent to a port of its own", () => {
+test("the PROXY protocol is off by default, and can be sent to a separate port", () => {
   expect(connectorOf("")).toMatchObject({ accept_proxy: false, send_proxy: false });
   expect(connectorOf("accept_proxy = true\nsend_proxy = true")).toMatchObject({ accept_proxy: true, send_proxy: true });
   expect(connectorOf("send_proxy = 6434")?.send_proxy).toBe(6_434);

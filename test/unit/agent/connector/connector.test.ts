@@ -32,7 +32,7 @@ const session = (port: number, server: Counterparty): Promise<{ client: Peer; ba
 const settled = (): Promise<void> => stage.settled();
 
 describe("forwarding", () => {
-  test("passes bytes both ways and the half-close, and counts by member", async () => {
+  test("passes bytes and a half-close in both directions, and counts sessions by member", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -58,7 +58,7 @@ describe("forwarding", () => {
     expect(stage.troubles).toBe(0);
   });
 
-  test("lets a server speak first", async () => {
+  test("forwards a greeting that the server sends first", async () => {
     const { port: serverPort } = await stage.server((peer) => peer.say("greeting"));
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -78,7 +78,7 @@ describe("forwarding", () => {
     expect(stage.logged).toEqual(["the route changed", "a server failed a client"]);
   });
 
-  test("takes a crowd that connects while it is busy", async () => {
+  test("accepts a burst of connections while it is busy", async () => {
     const { port } = await stage.connector();
     // One turn of the event loop: the connector accepts nobody meanwhile. A client that finds the queue full tries again after a second.
     const crowd = Array.from({ length: 700 }, () => stage.client(port));
@@ -116,7 +116,7 @@ describe("forwarding", () => {
 
 describe("a proof", () => {
   // Spec: DOOR-2
-  test("is asked before each chunk, either way; a newer one lets what waited pass", async () => {
+  test("is checked before each chunk in both directions, and a newer one releases the waiting data", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -137,7 +137,7 @@ describe("a proof", () => {
   });
 
   // Spec: POLL-1
-  test("counts from the sending of the request, and not from a sending in the future", async () => {
+  test("is timed from when its request was sent, and a send time in the future does not extend it", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 900_000);
@@ -149,7 +149,7 @@ describe("a proof", () => {
   });
 
   // Spec: DOOR-5
-  test("that stays away for the hold time ends the session", async () => {
+  test("that is not renewed within the hold time ends the session", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 150 });
     connector.setRoute(route(1, serverPort, 50), 1_000);
@@ -161,12 +161,12 @@ describe("a proof", () => {
   });
 });
 
-describe("another reign", () => {
+describe("a route to another primary", () => {
   test.each([
     ["at another address", 2, true],
     ["without a primary yet", 2, false],
     ["at another address of the same epoch", 1, true],
-  ])("%s cuts the sessions of the old one and takes those that come", async (_name, epoch, hasTarget) => {
+  ])("%s cuts the old primary's sessions and accepts new ones", async (_name, epoch, hasTarget) => {
     const old = await stage.server();
     const young = await stage.server();
     const { connector, port } = await stage.connector();
@@ -186,7 +186,7 @@ describe("another reign", () => {
     ]);
   });
 
-  test("that is lower than the highest seen is ignored", async () => {
+  test("is ignored if its epoch is lower than the highest seen", async () => {
     const old = await stage.server();
     const young = await stage.server();
     const { connector, port } = await stage.connector();
@@ -200,7 +200,7 @@ describe("another reign", () => {
   });
 
   // Spec: DOOR-3
-  test("discards what an old server said and nobody may hear", async () => {
+  test("discards the old server's responses that were still held back", async () => {
     const old = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, old.port, 500), 1_000);
@@ -214,7 +214,7 @@ describe("another reign", () => {
   });
 
   // Spec: DOOR-4
-  test("moves a client that was never answered, with its first packet only", async () => {
+  test("moves a client that has had no response yet, resending only its first packet", async () => {
     const old = await stage.server();
     const young = await stage.server();
     const { connector, port } = await stage.connector();
@@ -237,7 +237,7 @@ describe("another reign", () => {
   });
 });
 
-describe("holding", () => {
+describe("holding clients", () => {
   test("keeps a client and its early bytes until there is a primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
@@ -272,7 +272,7 @@ describe("holding", () => {
     await (await server.next()).heard(startup().length);
   });
 
-  test("a proof that is renewed after it ran out releases the held at once", async () => {
+  test("a proof that is renewed after it expired releases the held clients at once", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -286,7 +286,7 @@ describe("holding", () => {
     expect(await backend.heard(startup().length)).toBe(startup().toString("latin1"));
   });
 
-  test("a crowd is let in a few at a time, in the order of their coming, and nobody is forgotten", async () => {
+  test("many held clients are admitted a few at a time, in order of arrival, until all are connected", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     const names = Array.from({ length: 20 }, (_, index) => `app${index}`);
@@ -310,7 +310,7 @@ describe("holding", () => {
     expect(seen[0]).toBe(startup("app0").toString("latin1"));
   });
 
-  test("a crowd whose turn comes when the proof has run out waits for the next proof, all of it", async () => {
+  test("held clients all wait for the next proof if the current one has expired", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     for (let count = 0; count < 20; count += 1) (await stage.client(port)).say(startup());
@@ -322,7 +322,7 @@ describe("holding", () => {
     for (let count = 0; count < 20; count += 1) (await server.next()).say("R");
   });
 
-  test("dials again while the route stays, and says at once that there is trouble", async () => {
+  test("redials a failing server while the route is unchanged, and signals the failure at once", async () => {
     const first = await stage.server();
     await first.server.close();
     const { connector, port } = await stage.connector();
@@ -342,7 +342,10 @@ describe("holding", () => {
     ["closes without an answer", (peer: Peer) => peer.socket.end()],
     ["resets without an answer", (peer: Peer) => peer.socket.resetAndDestroy()],
     ["is starting up", (peer: Peer) => peer.socket.end(errorResponse("57P03"))],
-    ["dies in the middle of saying so", (peer: Peer) => peer.socket.end(errorResponse("57P03").subarray(0, 20))],
+    [
+      "dies in the middle of its 'starting up' error",
+      (peer: Peer) => peer.socket.end(errorResponse("57P03").subarray(0, 20)),
+    ],
   ])("tries again with the same bytes when a server %s", async (_name, react) => {
     let dials = 0;
     const { server, port: serverPort } = await stage.server((peer) => {
@@ -390,7 +393,7 @@ describe("holding", () => {
   });
 
   // Spec: DOOR-4
-  test("never tries again once a byte of the server has passed", async () => {
+  test("never retries once a byte from the server has been forwarded", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -407,7 +410,7 @@ describe("holding", () => {
   test.each([
     ["has sent nothing is closed", "", ""],
     ["has sent something is reset", "startup", "ECONNRESET"],
-  ])("the server of a client that gives up and %s", async (_name, said, error) => {
+  ])("the server connection of a client that gives up and %s", async (_name, said, error) => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -434,8 +437,8 @@ describe("holding", () => {
 });
 
 // Spec: SWITCH-2
-describe("a route that holds", () => {
-  test("is reported when the clients before it have their server's first answer", async () => {
+describe("a route that holds new clients", () => {
+  test("is reported as on hold once earlier clients have their server's first response", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -452,7 +455,7 @@ describe("a route that holds", () => {
     expect([connector.report().state, stage.holds]).toEqual(["on-hold", 1]);
   });
 
-  test("is reported after a second, though a server has not answered a client yet", async () => {
+  test("is reported as on hold after a second, even if a server has not answered a client yet", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -465,7 +468,7 @@ describe("a route that holds", () => {
     expect(connector.report().state).toBe("on-hold");
   });
 
-  test("keeps open sessions covered, says so at once and once, and lets a crowd in again a few at a time", async () => {
+  test("keeps open sessions running, signals the hold once, and later admits waiting clients a few at a time", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -495,7 +498,7 @@ describe("a route that holds", () => {
     expect(connector.report().targets).toEqual([{ member: "db1", created: 11, active: 11 }]);
   });
 
-  test("lets an opening that it finds under way come to its end", async () => {
+  test("lets a connection attempt in progress finish", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -536,7 +539,7 @@ describe("a route that holds", () => {
   });
 });
 
-describe("refusing", () => {
+describe("refusing clients", () => {
   const pgOptions = { host: "127.0.0.1", user: "app", database: "app", password: "x" };
 
   const hidden = { message: "The server does not support SSL connections" };
@@ -548,8 +551,8 @@ describe("refusing", () => {
   };
   test.each([
     ["plain", false, told],
-    ["that insists on TLS", true, hidden],
-  ])("a real driver, %s, is told after the hold time", async (_name, ssl, error) => {
+    ["requiring TLS", true, hidden],
+  ])("a real driver, %s, gets an error after the hold time", async (_name, ssl, error) => {
     const { port } = await stage.connector({ holdTimeoutMs: 100 });
     const client = new Client({ ...pgOptions, port, ssl });
     client.on("error", () => {});
@@ -557,7 +560,7 @@ describe("refusing", () => {
   });
 
   // Spec: LOG-1
-  test("is told at once, and from then on by the number, not client by client", async () => {
+  test("the first refusal is logged at once, and later ones as a count", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const lines: object[] = [];
     const log = { info() {}, warn: (fields: object, message: string) => void lines.push({ ...fields, message }) };
@@ -581,7 +584,7 @@ describe("refusing", () => {
     ]);
   });
 
-  test("also when a primary is known and refuses", async () => {
+  test("a client is also refused after the hold time if the primary rejects connections", async () => {
     const gone = await stage.server();
     await gone.server.close();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 250 });
@@ -596,7 +599,7 @@ describe("refusing", () => {
     expect(connector.report().active).toBe(0);
   });
 
-  test("hears the startup packet to its end first", async () => {
+  test("the whole startup packet is read before the refusal is sent", async () => {
     const { port } = await stage.connector({ holdTimeoutMs: 50 });
     const client = await stage.client(port);
     client.say(request(SSL_REQUEST));
@@ -609,7 +612,7 @@ describe("refusing", () => {
     expect(client.text).toContain("C57P03");
   });
 
-  test("a cancel request that nobody can take is dropped", async () => {
+  test("a cancel request is dropped if there is no server for it", async () => {
     const { port } = await stage.connector({ holdTimeoutMs: 50 });
     const client = await stage.client(port);
     client.say(request(CANCEL_REQUEST, Buffer.alloc(8)));
@@ -618,7 +621,7 @@ describe("refusing", () => {
   });
 
   // Spec: DOOR-5
-  test("a server that is connected but unproved at the hold time gives way to the refusal", async () => {
+  test("a client is refused at the hold time if its server is connected but the proof has expired", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 150 });
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -633,7 +636,7 @@ describe("refusing", () => {
     await inTime(backend.closed, "the end of the attempt");
   });
 
-  test("a client whose silent server loses its reign after the hold time does not wait again", async () => {
+  test("a client past its hold time is refused at once when its silent server stops being the primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 50 });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -650,7 +653,7 @@ describe("refusing", () => {
     expect(client.text).toContain("C57P03");
   });
 
-  test("offline: at once, while open sessions continue", async () => {
+  test("a disabled connector refuses new clients at once, while open sessions continue", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -668,7 +671,7 @@ describe("refusing", () => {
   });
 
   // Spec: ROUTER-1
-  test("taken offline by order: open sessions are ended, too, until it is online again", async () => {
+  test("a connector that is ordered offline also ends open sessions, and accepts clients once it is online again", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -683,7 +686,7 @@ describe("refusing", () => {
     await session(port, server);
   });
 
-  test("offline: those who wait already are told at once", async () => {
+  test("a disabled connector refuses waiting clients at once", async () => {
     const { connector, port } = await stage.connector({ holdTimeoutMs: 60_000 });
     const waiting = await stage.client(port);
     waiting.say(startup());
@@ -696,7 +699,7 @@ describe("refusing", () => {
 });
 
 describe("closing", () => {
-  test("ends sessions, held and refused clients and resolves", async () => {
+  test("close() ends open sessions and held clients, and then resolves", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -710,13 +713,13 @@ describe("closing", () => {
     expect(connector.report()).toMatchObject({ state: "offline", active: 0 });
   });
 
-  test("an address that is taken is an error of start", async () => {
+  test("start() fails if the address is in use", async () => {
     const { port } = await stage.server();
     await expect(stage.connector({ listenPort: port })).rejects.toMatchObject({ code: "EADDRINUSE" });
   });
 });
 
-test("many failures at once are few signals", async () => {
+test("many simultaneous failures raise only a few signals", async () => {
   const gone = await stage.server();
   await gone.server.close();
   const { connector, port } = await stage.connector();

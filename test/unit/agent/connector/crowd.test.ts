@@ -33,9 +33,9 @@ async function letIn(server: Counterparty, count: number): Promise<Peer[]> {
 }
 
 test.each([
-  ["growing numbers, while answers come as soon as the first", [120, 120, 130, 120, 120], [6, 12, 24, 48, 10]],
-  ["the same number, when more of them only take longer", [10, 20, 20, 20], [6, 12, 12, 12]],
-])("is let in by %s", async (_name, answersMs, numbers) => {
+  ["growing size, while responses stay as fast as the first", [120, 120, 130, 120, 120], [6, 12, 24, 48, 10]],
+  ["constant size, if larger ones only take longer", [10, 20, 20, 20], [6, 12, 12, 12]],
+])("many waiting clients are admitted in batches of %s", async (_name, answersMs, numbers) => {
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector();
   await crowd(port, 100);
@@ -49,7 +49,7 @@ test.each([
 });
 
 // Spec: DOOR-5
-test("is not refused while others are let in, and is when nobody is any more", async () => {
+test("a waiting client is not refused while others are being admitted, only once admission has stalled", async () => {
   const { server, port: serverPort } = await stage.server();
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { connector, port } = await stage.connector({ holdTimeoutMs: 1_000 });
@@ -75,7 +75,7 @@ test("is not refused while others are let in, and is when nobody is any more", a
 });
 
 // Spec: DOOR-5
-test("is not refused between its turn and its connection to the server", async () => {
+test("an admitted client is not refused while its connection to the server is being opened", async () => {
   const { server, port: serverPort } = await stage.server();
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { connector, port } = await stage.connector({ holdTimeoutMs: 1_000 });

@@ -31,7 +31,7 @@ test("an error in one session's parser closes both its sides, and no other sessi
   );
 });
 
-test("a process survives errors in timers and promises, and exits at `crash`", async () => {
+test("the process survives errors in timers and promises, and exits on `crash`", async () => {
   const script = `import { crash, faultCount, surviveFaults } from "${new URL("../../../../agent/process/faults.ts", import.meta.url).href}";
     surviveFaults({ error: () => {} });
     Promise.reject(new Error("a"));

@@ -8,7 +8,7 @@ import { Flow } from "../../../../agent/connector/flow.ts";
 import { GOOD } from "../certificates.ts";
 import { Stage } from "./peers.ts";
 
-test("no more than one chunk waits for the kernel", async () => {
+test("at most one chunk is buffered for a slow socket", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -44,7 +44,7 @@ test("no more than one chunk waits for the kernel", async () => {
   expect(held).toBeLessThanOrEqual(longest);
 });
 
-test("no more than one chunk waits for TLS, and all arrive in order", async () => {
+test("at most one chunk is buffered for a slow TLS socket, and all arrive in order", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -72,7 +72,7 @@ test("no more than one chunk waits for TLS, and all arrive in order", async () =
   expect(received.equals(sent)).toBe(true);
 });
 
-test("the end of an earlier chunk is not taken for the end of the one under way", async () => {
+test("the completion of an earlier write is not mistaken for that of the current one", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   await stage.client(port);
@@ -95,7 +95,7 @@ test("the end of an earlier chunk is not taken for the end of the one under way"
   expect([isPaused, isResumed]).toEqual([true, true]);
 });
 
-test("a proof that comes while a chunk waits for the kernel has no other read before it", async () => {
+test("a proof that arrives while a chunk is still being written starts no further read", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -121,7 +121,7 @@ test("a proof that comes while a chunk waits for the kernel has no other read be
 });
 
 // Spec: KEEP-2
-test("a proof alone does not count as traffic, which would keep idle sessions from leaving first", async () => {
+test("a proof renewal does not count as traffic, so that idle sessions are still moved first", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);

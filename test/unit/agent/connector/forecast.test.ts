@@ -45,7 +45,7 @@ async function begin(options: Partial<ConnectorOptions> = {}) {
   };
 }
 
-test("readers on a replica count for a switch to it, and logins not at all", async () => {
+test("the forecast counts a replica's readers for a switch to that replica, and ignores unfinished logins", async () => {
   const { stage, connector, serverPort, writers, readersPort, connect, wouldCut } = await begin();
   const [leaving] = [await connect(writers), await connect(writers), await connect(writers, false)];
   connector.setRoute(readers(1, { db2: serverPort }), stage.nowMs);
@@ -56,7 +56,7 @@ test("readers on a replica count for a switch to it, and logins not at all", asy
   await expect.poll(wouldCut, POLL).toEqual([{ reason: "client-tls", count: 1 }, reader]);
 });
 
-test("a client that begins with TLS at once is known to use it", async () => {
+test("a client that starts with direct TLS is forecast as a TLS session", async () => {
   const { stage, connector, writers, wouldCut } = await begin();
   const { port } = await stage.server((peer) => peer.socket.once("data", () => peer.say("hello")));
   connector.setRoute(route(2, port), stage.nowMs);
@@ -71,7 +71,7 @@ test("without keep_sessions every session would be cut", async () => {
   await expect.poll(() => connector.report().forecast, POLL).toEqual(forecast);
 });
 
-test("a switch counts a client that answers its server's last words by closing, and none that leaves", async () => {
+test("a switch counts a session as cut if its server terminates it, but not if its client leaves", async () => {
   const { stage, connector, serverPort, writers, connect } = await begin();
   const [dismissed, leaving] = [await connect(writers), await connect(writers)];
   connector.setRoute({ ...holding(route(1, serverPort)), switchTo: "db2" }, stage.nowMs);
@@ -115,14 +115,19 @@ type Step = Buffer | "client" | number;
 
 test.for<[string, boolean, Step[], boolean]>([
   ["an idle session is sent something", true, [100, DATA, "client"], true],
-  ["the same, and the server answers the client's goodbye", true, [100, DATA, "client", ALERT], true],
+  [
+    "an idle session is sent something, and the server answers the client's goodbye",
+    true,
+    [100, DATA, "client", ALERT],
+    true,
+  ],
   ["a statement is answered, and TLS ended", true, ["client", DATA, ALERT], true],
   ["a slow statement is answered, and the client leaves", true, ["client", 100, DATA, DATA, "client", ALERT], false],
   ["an answer was under way when the switch began", true, [1, DATA, "client", ALERT], false],
   ["the session goes on after a notification", true, [100, DATA, "client", DATA, "client", ALERT], false],
   ["the server terminates it", false, ["client", errorResponse("57P01"), "client"], true],
   ["the server says something else", false, [100, errorResponse("57014"), "client"], false],
-])("whose the last words are: %s", ([, isEncrypted, steps, areServers]) => {
+])("detects whether the server or the client ended a session: %s", ([, isEncrypted, steps, areServers]) => {
   let nowMs = 0;
   const words = new TerminationDetector(isEncrypted, () => nowMs);
   for (const step of steps) {

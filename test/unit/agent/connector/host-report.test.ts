@@ -23,15 +23,19 @@ function processWith(more: Partial<ConnectorReport>, isDraining = false): Proces
 const [old, holding] = [processWith({}, true), processWith({})];
 
 test.each([
-  ["on-hold", "all hold", [old, holding]],
-  ["online", "a route that lets writers in is unread", [{ ...holding, openedSeq: 3 }]],
-  ["online", "the old one has not read the hold", [processWith({ state: "online" }, true), holding]],
-  ["online", "the old one is silent", [{ ...old, isSilent: true }, holding]],
-  ["online", "the new one has not reported", [old, { ...holding, status: null }]],
-  ["offline", "the one with the ports is silent", [old, { ...holding, isSilent: true }]],
-  ["offline", "none has the ports", [old]],
-  ["offline", "the sum would spoil the poll", [old, processWith({ created: Number.MAX_SAFE_INTEGER })]],
-])("%s if %s", (state, _, processes) => {
+  ["on-hold", "all processes hold", [old, holding]],
+  ["online", "a process has not yet read a route that admits writers", [{ ...holding, openedSeq: 3 }]],
+  ["online", "the old process has not read the hold", [processWith({ state: "online" }, true), holding]],
+  ["online", "the old process is silent", [{ ...old, isSilent: true }, holding]],
+  ["online", "the new process has not reported", [old, { ...holding, status: null }]],
+  ["offline", "the process with the ports is silent", [old, { ...holding, isSilent: true }]],
+  ["offline", "no process has the ports", [old]],
+  [
+    "offline",
+    "the summed counters would make the poll invalid",
+    [old, processWith({ created: Number.MAX_SAFE_INTEGER })],
+  ],
+])("the host's connector state is %s if %s", (state, _, processes) => {
   expect(hostReport(processes, NO_TOTALS).state).toBe(state);
 });
 
@@ -48,7 +52,7 @@ test("the open sessions of an adopted process count as created", () => {
   expect(hostReport([holding], computeCorrection(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
 });
 
-test("sessions are prepared when those of every process are", () => {
+test("sessions are reported as prepared only when every process has prepared its own", () => {
   const sessions = { epoch: 1, preparedFor: 7, leaving: 0, parked: 1, moved: 0, cut: [] };
   const reportWith = (other: ProcessView) => hostReport([other, processWith({ sessions })], NO_TOTALS).sessions;
   expect(reportWith(old)?.preparedFor).toBeUndefined();

@@ -18,7 +18,7 @@ function seated(
 }
 
 // Spec: COMMIT-1
-describe("PostgreSQL's guard", () => {
+describe("PostgreSQL's cancel guard", () => {
   const query = (sql: string) => message("Q", `${sql}\0`);
   const parse = (sql: string) => message("P", `\0${sql}\0`, int16(0));
   const bind = (value: Buffer) =>
@@ -45,7 +45,7 @@ describe("PostgreSQL's guard", () => {
     return { ids, seat: idEntry, guard, up: play("toServer"), down: play("toClient") };
   }
 
-  test("passes no byte of a success that the warning follows, however the stream is split", () => {
+  test("forwards no byte of a success that is followed by the cancelled-wait warning, however the stream is split", () => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { up, down } = guarded(cuts);
@@ -61,7 +61,7 @@ describe("PostgreSQL's guard", () => {
     );
   });
 
-  test("holds nothing back from a client that may wait for it", () => {
+  test("holds back no response that a client may be waiting for", () => {
     for (const rest of [[], [SYNC]]) {
       const { up, down } = guarded();
       up([parse("insert"), bind(NOTHING), EXECUTE, message("H"), ...rest]);
@@ -76,7 +76,7 @@ describe("PostgreSQL's guard", () => {
     ["sent", "set local client_min_messages = error", false],
     ["hidden", "insert", false],
     ["unsure", "insert", false],
-  ])("a success after a cancel, where the warning is %s and the text %j, passes: %s", (word, sql, passes) => {
+  ])("decides whether a success after a cancel passes, with the warning %s and the SQL %j: %s", (word, sql, passes) => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { up, down, guard, seat } = guarded(cuts);
@@ -95,7 +95,7 @@ describe("PostgreSQL's guard", () => {
     );
   });
 
-  test("a cancel counts for a request that begins before it has landed, and for no later one", () => {
+  test("applies a cancel to a request that begins before the cancel is delivered, and to no later one", () => {
     const { up, down, seat, guard } = guarded();
     const land = seat.cancels.add();
     up(INSERT);
@@ -107,7 +107,7 @@ describe("PostgreSQL's guard", () => {
     expect(down([...INSERTED, READY])).toBe(text(...INSERTED, READY));
   });
 
-  test("in a pipeline a cancel that has failed one request costs the next nothing, and any other the session", () => {
+  test("in a pipeline, spares later requests if the cancel has failed one, and otherwise ends the session", () => {
     for (const first of [[CANCELLED], INSERTED]) {
       const { up, down, seat } = guarded();
       up([...INSERT, ...INSERT]);
@@ -117,7 +117,7 @@ describe("PostgreSQL's guard", () => {
   });
 
   // Spec: SIGNAL-1
-  test("the answers to a statement that is parsed again for a moved session do not reach the client", () => {
+  test("hides from the client the responses to a statement that it parses again for a moved session", () => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { ids, up, down } = guarded(cuts);
@@ -139,7 +139,7 @@ describe("PostgreSQL's guard", () => {
   });
 
   // Spec: KEEP-5
-  test("damaged streams throw nothing", () => {
+  test("throws no exception on corrupted streams", () => {
     const streams = [
       Buffer.concat([
         parse("select pg_cancel_backend($1)"),
@@ -162,7 +162,7 @@ describe("PostgreSQL's guard", () => {
 });
 
 // Spec: SIGNAL-1
-describe("an id", () => {
+describe("a session id in a cancel or KILL", () => {
   const REFUSED = { kind: "refused" };
   const session = (id: number) => ({ kind: "session", id });
 
@@ -174,14 +174,14 @@ describe("an id", () => {
     return { ids, moved, asker: seated(ids, "db2", 1) };
   }
 
-  test("means the session that had it, or has it", () => {
+  test("resolves to the session that has it now or had it before a move", () => {
     const { ids, asker } = afterSwitch();
     expect([10, 20, 30].map((id) => ids.resolve(id, asker))).toEqual([20, 20, 30].map(session));
     expect([ids.chooseShownId(10) > 2 ** 30, ids.chooseShownId(20)]).toEqual([true, 20]);
   });
 
   test.each([{}, { user: "other" }, { user: null }, { isReader: true }])(
-    "is refused if another has it now: %j",
+    "is refused if another session has it now: %j",
     (other) => {
       const { ids, asker } = afterSwitch();
       seated(ids, "db2", 10, other);
@@ -189,7 +189,7 @@ describe("an id", () => {
     },
   );
 
-  test("is refused if two have had it, and while its session is on no server or on another", () => {
+  test("is refused if two sessions have had it, or while its session is on no server or on another", () => {
     const { ids, moved, asker } = afterSwitch();
     const reader = seated(ids, "db3", 10, { isReader: true });
     ids.move(reader, { member: "db2", id: 21 });
@@ -201,7 +201,7 @@ describe("an id", () => {
     }
   });
 
-  test("of a writer stays usable beside a reader with the same, and that of two readers does not", () => {
+  test("resolves to a writer even if a reader has the same id, but is refused between two readers", () => {
     const ids = new SessionIds();
     const isReader = true;
     seated(ids, "db1", 10);
@@ -211,7 +211,7 @@ describe("an id", () => {
     expect(ids.resolve(10, seated(ids, "db2", 1, { isReader }))).toMatchObject(REFUSED);
   });
 
-  test("from between two moves counts against another's if the session has read it", () => {
+  test("from between two moves is ambiguous only if the moved session has read it", () => {
     const { ids, moved, asker } = afterSwitch();
     for (const [seat, id] of [
       [moved, 30],
@@ -225,7 +225,7 @@ describe("an id", () => {
     expect(ids.resolve(20, asker)).toMatchObject(REFUSED);
   });
 
-  test("outlasts a client that has left a running statement", () => {
+  test("stays valid after its client has disconnected during a statement", () => {
     const { ids, moved, asker } = afterSwitch();
     ids.remove(moved, true);
     expect(ids.resolve(10, asker)).toEqual(session(20));
@@ -239,7 +239,7 @@ test.each([
   ["insert into t values ('a; kill 5'), ('\\'; kill 6')", []],
   ["kill 5 + 0; kill query id 5; kill @id", [undefined, undefined, undefined]],
   ["kill query ?", ["?"]],
-])("the ids in %j", (sql, ids) => {
+])("is parsed from %j", (sql, ids) => {
   expect(parseKills(sql).kills.map(({ named }) => named?.id)).toEqual(ids);
 });
 
@@ -247,6 +247,6 @@ test.each([
   ["/* commit */ (SELECT 1)", "read"],
   ["/*! commit */ select", "other"],
   ["set autocommit = 1", "other"],
-])("%j is of the kind %s", (sql, kind) => {
+])("the statement %j is classified as %s", (sql, kind) => {
   expect(classifyStatement(sql)).toBe(kind);
 });

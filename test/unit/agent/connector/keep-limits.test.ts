@@ -73,25 +73,28 @@ describe.each([
     return { client, server };
   }
 
-  test.each(["client", "server"])("a %s that does not read stops the other side, and misses nothing", async (who) => {
-    const { client, server } = await beginLogin();
-    server.say(welcome);
-    await client.heard(greeting.length + welcome.length);
-    const [reader, writer] = who === "client" ? [client, server] : [server, client];
-    const before = reader.count;
-    reader.socket.pause();
-    const sent = await flood(writer, data);
-    expect(sent).toBeLessThan(FLOOD_BYTES);
-    reader.socket.resume();
-    await reader.heard(before + sent);
-    expect(reader.bytes.subarray(before).equals(Buffer.alloc(sent, data))).toBe(true);
-  });
+  test.each(["client", "server"])(
+    "a %s that does not read applies backpressure to the other side, and loses no bytes",
+    async (who) => {
+      const { client, server } = await beginLogin();
+      server.say(welcome);
+      await client.heard(greeting.length + welcome.length);
+      const [reader, writer] = who === "client" ? [client, server] : [server, client];
+      const before = reader.count;
+      reader.socket.pause();
+      const sent = await flood(writer, data);
+      expect(sent).toBeLessThan(FLOOD_BYTES);
+      reader.socket.resume();
+      await reader.heard(before + sent);
+      expect(reader.bytes.subarray(before).equals(Buffer.alloc(sent, data))).toBe(true);
+    },
+  );
 
-  test("a client that sends on while its login is judged is not read", async () => {
+  test("a client that keeps sending during authentication is not read", async () => {
     expect(await flood((await beginLogin()).client, data)).toBeLessThan(FLOOD_BYTES);
   });
 
-  test("a login without an end is cut", async () => {
+  test("a login exchange that exceeds the size limit is cut", async () => {
     const { client, server } = await beginLogin();
     server.say(Buffer.alloc(20_000 * chatter.length, chatter));
     await client.ended;
@@ -111,14 +114,14 @@ test.each([
   ["fromClient", "Q", `set application.setting_# = '${LONG}'`],
   ["fromClient", "P", `#${LONG}\0select set_config($1, '', false)`],
   ["fromServer", "S", `#\0${LONG}`],
-] as const)("%s: a name does not keep the long message %s in memory", (side, type, text) => {
+] as const)("%s: remembering a name does not keep the whole long message %s in memory", (side, type, text) => {
   const [activity, before] = [new PostgresActivity(), usedBytes()];
   for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));
   expect(usedBytes() - before).toBeLessThan(8 * MIB);
   expect(activity.traces.isTooLarge).toBe(false);
 });
 
-test("a packet that comes byte by byte takes little more memory than it has bytes", () => {
+test("a packet that arrives byte by byte uses little more memory than its size", () => {
   const [relay, packet, before] = [new PacketRelay(MIB, () => "pass"), packets(0, LONG), usedBytes()];
   feed(packet.subarray(0, -1), [1], (chunk) => relay.pass(chunk));
   expect(usedBytes() - before).toBeLessThan(8 * MIB);

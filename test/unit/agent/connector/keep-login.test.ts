@@ -80,7 +80,7 @@ const EXCHANGES: Record<string, Exchange> = {
       ),
     result: { key: Buffer.from("pid-key!") },
   },
-  "a question to PostgreSQL": {
+  "a query to PostgreSQL": {
     server: [message("D", int16(2), int32(1), "a", int32(2), "bc"), message("S", "a\0b\0"), message("Z", "I")],
     run: (server) => new PostgresQueries(server).runBatches([]),
     result: [{ rows: [["a", "bc"]] }],
@@ -120,7 +120,7 @@ const EXCHANGES: Record<string, Exchange> = {
     },
     result: { connectionId: 7 },
   },
-  "a question to MySQL": {
+  "a query to MySQL": {
     server: [packets(1, "\x02", "\x03def", "\x03def", EOF, "\x01a\xfb", EOF)],
     run: (server) =>
       new MysqlQuestions(new PacketStream(server), { isMariadb: false, hasEof: true, hasAttributes: false }).tryQuery([
@@ -158,11 +158,11 @@ describe.each(Object.entries(EXCHANGES))("%s", (_title, exchange) => {
     return { ...outcome, toServer, toClient };
   };
 
-  test("succeeds byte by byte", async () => {
+  test("succeeds when the streams arrive byte by byte", async () => {
     expect(await play(streams, [1])).toMatchObject({ result: exchange.result });
   });
 
-  test("ends when it is damaged, in the same way however it is split, and gives no password away", async () => {
+  test("ends the same way on corrupted streams however they are split, and reveals no password", async () => {
     await fc.assert(
       fc.asyncProperty(damage, sizes, async (changes, cuts) => {
         const changed = damaged(streams, changes);

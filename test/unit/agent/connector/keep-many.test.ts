@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SharedQueryCache } from "../../../../agent/connector/keep/shared-query-cache.ts";
 import { SaveSlots } from "../../../../agent/connector/keep/moves.ts";
 
-test("a turn goes to the session that has been idle longest, and none is lost to one that is busy again", () => {
+test("a save slot goes to the session that has been idle longest, and skips one that is busy again", () => {
   const turns = new SaveSlots(1);
   const saved: string[] = [];
   const busy = new Set<string>();
@@ -22,7 +22,7 @@ test("a turn goes to the session that has been idle longest, and none is lost to
   expect(saved).toEqual(["first", "idle", "active"]);
 });
 
-test("when the session that asks for all fails, one other asks, and its answer expires", async () => {
+test("if the session that runs a shared query fails, one other session runs it, and the cached result expires", async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const answers = new SharedQueryCache<number>(1_000);

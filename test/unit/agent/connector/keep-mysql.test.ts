@@ -46,7 +46,7 @@ function play(activity: MysqlActivity, turns: Buffer[], cuts = WHOLE): Buffer[] 
   });
 }
 
-test("however the streams are split, they pass as they are, and the session is idle between requests only", () => {
+test("streams pass unchanged however they are split, and the session is idle only between requests", () => {
   fc.assert(
     fc.property(sizes, fc.integer({ min: 1, max: TURNS.length }), (cuts, count) => {
       const [activity, turns] = [follow(), TURNS.slice(0, count)];
@@ -58,7 +58,7 @@ test("however the streams are split, they pass as they are, and the session is i
   );
 });
 
-test("damaged streams throw nothing, and mean the same however they are split", () => {
+test("corrupted streams throw no exception, and give the same result however they are split", () => {
   fc.assert(
     fc.property(sizes, damage, (cuts, changes) => {
       const [whole, split] = [WHOLE, cuts].map((each) => {
@@ -72,13 +72,13 @@ test("damaged streams throw nothing, and mean the same however they are split", 
   );
 });
 
-test("the packet that continues a full one is dropped with it, and its number counts", () => {
+test("the continuation of a maximum-size packet is dropped with it, and its sequence number is counted", () => {
   const relay = new PacketRelay(8, ({ isWrapped }) => (isWrapped ? "pass" : "drop"));
   const passed = relay.pass(packets(254, "x".repeat(FULL_PAYLOAD), "rest", "wrapped", "next"));
   expect(passed.toString("latin1", 0, 100)).toBe("\x07\0\0\0wrapped");
 });
 
-test("the next server gets its own id of a statement, and the parameter types once", () => {
+test("after a move, a prepared statement is sent with the new server's id, and its parameter types once", () => {
   const activity = follow();
   play(activity, TURNS.slice(0, 4));
   for (const statement of activity.statements.all) [statement.serverId, statement.serverHasTypes] = [9, false];
@@ -86,7 +86,7 @@ test("the next server gets its own id of a statement, and the parameter types on
   expect([first, second]).toEqual([execute("\x09", TYPES), execute("\x09", "\0")]);
 });
 
-test("a command waits for the answer to the one before", () => {
+test("a pipelined command waits for the response to the previous one", () => {
   const [activity, ping] = [follow(), packets(0, "\x0e")];
   expect(activity.toServer(Buffer.concat([ping, ping]))).toEqual(ping);
   expect(activity.isHolding).toBe(true);
@@ -101,7 +101,7 @@ test.each([
   ["busy", [packets(0, "\x18\x01\0\0\0\0\0data")]],
   ["stale-statements", [packets(0, "\x03use other"), packets(1, ok("\x02"))]],
   ["not-supported", [packets(0, "\x63"), packets(1, "\xff\x17\x04")]],
-])("an idle session stays for %s", (reason, turns) => {
+])("an idle session is blocked from moving for the reason %s", (reason, turns) => {
   const activity = follow();
   play(activity, [...PREPARE, ...turns]);
   expect([activity.isIdle, activity.blocker]).toEqual([true, reason]);

@@ -4,7 +4,7 @@ import { type Peer, route, Stage, startup } from "./peers.ts";
 
 const BYTES = 16 * 1_048_576;
 
-test("no chunk is overwritten while it waits for its reader or for a proof, either way", async () => {
+test("a buffered chunk is not overwritten while it waits for its reader or for a proof, in either direction", async () => {
   const stage = new Stage();
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector();

@@ -8,7 +8,7 @@ test.each([
   ["unknown", "stay"],
   ["replaced", "dial"],
   ["running", "close"],
-] as const)("a session whose lost server is %s must %s", (lostServer, decision) => {
+] as const)("if a session's lost server is %s, the decision is to %s", (lostServer, decision) => {
   expect(decideHeld({ lostServer, isDormant: true, isSwitchPrepared: false })).toBe(decision);
 });
 
@@ -26,7 +26,7 @@ test.each([
   { isIdle: false },
   { isClientUnaware: false },
   { blocker: "not-saved" as const },
-])("a session does not outlive its server with %o", (doubt) => {
+])("a session is not kept through the loss of its server with %o", (doubt) => {
   const port = { keepsInFailover: true, isForReaders: false, isVacated: false };
   const sound = { ...port, isIdle: true, isClientUnaware: true, blocker: null };
   expect([mayOutliveServer(sound), mayOutliveServer({ ...sound, ...doubt })]).toEqual([true, false]);

@@ -4,23 +4,23 @@ import { stripCommentsAndStrings, findUserVariables } from "../../../../agent/co
 import { Tally } from "../../../../agent/connector/keep/mysql/tally.ts";
 import { findEffects } from "../../../../agent/connector/keep/mysql/sql-effects.ts";
 
-test("comments and strings are no code, and versioned comments are", () => {
+test("comments and strings are stripped, but versioned comments count as code", () => {
   expect(stripCommentsAndStrings("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");
 });
 
-test("a backslash hides no variable, whatever it means", () => {
+test("a user variable is found whether or not a backslash escapes a quote", () => {
   const names = (text: string) => findUserVariables(text).map(({ name }) => name);
   expect(names(String.raw`do '\', @a := 1, '\''`)).toContain("a");
   expect(names(String.raw`do '\'', @b := 1`)).toContain("b");
   expect(names("select 'me@example.org', @@version, @`Odd name`")).toEqual(["odd name"]);
 });
 
-test("a variable is assigned only where it is not read", () => {
+test("a user variable counts as assigned only in an assignment, not where it is read", () => {
   const assigned = findUserVariables("set @a = @b = 1, @c := 2; select 1, 2 into @d, @e; insert into t values (@f)");
   expect(assigned.filter(({ isAssigned }) => isAssigned).map(({ name }) => name)).toEqual(["a", "c", "d", "e"]);
 });
 
-test("a column with the name of a setting changes none", () => {
+test("updating a column that is named like a setting does not count as changing the setting", () => {
   expect(findEffects("update users set time_zone = 'UTC'", true).settings).toEqual([]);
   expect(findEffects("set names utf8mb4, TIME_ZONE = 'sql_mode'", true).settings).toEqual(["names", "time_zone"]);
 });
@@ -31,6 +31,6 @@ test.each([
   ["/*!99999 SET @a = 1 */", null],
   ["set password = 'x'", null],
   ["with c as (select 1) update t, c set n = 1", null],
-])("the server counts %s at least as %s", (text, counted) => {
+])("the statement %s is expected in the server's counter %s", (text, counted) => {
   expect(new Tally(false).countedAs(text)).toBe(counted);
 });

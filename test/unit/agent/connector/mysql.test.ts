@@ -33,7 +33,7 @@ test("passes a server's greeting on, and sends nothing to a server that has not 
 });
 
 // Spec: DOOR-4
-test("tries again where a server shuts down, and passes on that it is full", async () => {
+test("retries if the server is shutting down, but forwards a 'too many connections' error", async () => {
   const answers = [errorPacket(1_053), errorPacket(1_040)];
   const { server, port: serverPort } = await stage.server((peer) => {
     const answer = answers.shift();
@@ -47,7 +47,7 @@ test("tries again where a server shuts down, and passes on that it is full", asy
 });
 
 // Spec: DOOR-5
-test("tells a driver why its client cannot be served", async () => {
+test("sends a driver an error that says why there is no server", async () => {
   const { port } = await stage.connector({ protocol: MYSQL_PROTOCOL, holdTimeoutMs: 50 });
   const refused = createConnection({ host: "127.0.0.1", port, user: "app" });
   await expect(inTime(refused, "the refusal")).rejects.toMatchObject({

@@ -26,7 +26,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 );
 
 // Spec: DOOR-2
-test("a byte is never forwarded outside a proof, and none is lost", { timeout: 30_000 }, async () => {
+test("a byte is never forwarded without a valid proof, and no byte is lost", { timeout: 30_000 }, async () => {
   const stage = new Stage();
   const { server, port: serverPort } = await stage.server();
   const live = async (steps: Step[]): Promise<void> => {

@@ -30,7 +30,7 @@ function loopbackHeader(from: number | undefined, to: number): Buffer {
 }
 
 describe("to a server", () => {
-  test("goes the client's address, before its first byte", async () => {
+  test("the client's address is sent before the client's first byte", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ sendProxy: true });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -42,7 +42,7 @@ describe("to a server", () => {
     expect(await client.heard(1)).toBe(ANSWER);
   });
 
-  test("a server that is tried after another one gets it, too, on the port that was named", async () => {
+  test("the header is sent again on a retry, to the configured port", async () => {
     const { server, port: poolerPort } = await stage.server();
     const { connector, port } = await stage.connector({ sendProxy: poolerPort });
     connector.setRoute(route(1, 1), 1_000);
@@ -58,7 +58,7 @@ describe("to a server", () => {
 });
 
 describe("from a load balancer", () => {
-  test("the header is taken off, however it arrives, and whatever follows it at once", async () => {
+  test("the header is stripped, however it is split and whatever follows it", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ acceptProxy: true });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -76,7 +76,7 @@ describe("from a load balancer", () => {
     expect(connector.report()).toMatchObject({ created: 1, active: 1 });
   });
 
-  test("a server that wants it gets it as it came", async () => {
+  test("the header is forwarded unchanged if send_proxy is set", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ acceptProxy: true, sendProxy: true });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -85,7 +85,7 @@ describe("from a load balancer", () => {
     expect(await headerAt(await server.next(), HEADER.length)).toEqual(HEADER);
   });
 
-  test("one that speaks for itself is a client by its own address", async () => {
+  test("a connection with a LOCAL header is forwarded with the load balancer's own address", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ acceptProxy: true, sendProxy: true });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -94,7 +94,7 @@ describe("from a load balancer", () => {
     expect(await headerAt(await server.next(), 28)).toEqual(loopbackHeader(client.socket.localPort, port));
   });
 
-  test("a client that comes without it is told why it is refused", async () => {
+  test("a client without a header is refused with an explanation", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ acceptProxy: true });
     connector.setRoute(route(1, serverPort), 1_000);
@@ -109,7 +109,7 @@ describe("from a load balancer", () => {
     expect(stage.logged.join()).toContain("without a PROXY header");
   });
 
-  test("a connector that ends waits for no header", async () => {
+  test("a closing connector does not wait for an incomplete header", async () => {
     const { connector, port } = await stage.connector({ acceptProxy: true });
     const client = await stage.client(port);
     client.say(HEADER.subarray(0, 5));
@@ -126,13 +126,13 @@ describe("a header", () => {
     ["192.0.2.7", "192.0.2.1", "2111000cc0000207c0000201c3501538"],
     ["2001:db8::7", "::1", `2121002420010db8${"0".repeat(22)}07${"0".repeat(30)}01c3501538`],
     ["fe80::1%eth0", "fe80::a:2%eth0", `21210024fe80${"0".repeat(26)}01fe80${"0".repeat(20)}000a0002c3501538`],
-  ])("names %s at %s", (remoteAddress, localAddress, expected) => {
+  ])("encodes the client %s and the local address %s", (remoteAddress, localAddress, expected) => {
     const header = proxyHeader({ remoteAddress, remotePort: 50_000, localAddress, localPort: 5_432 });
     expect(header.toString("hex")).toBe(SIGNATURE + expected);
     expect(readProxyHeader(header)).toEqual({ kind: "header", length: header.length, namesClient: true });
   });
 
-  test("names nobody when the client has gone", () => {
+  test("has no address if the client has disconnected", () => {
     expect(proxyHeader({ remoteAddress: undefined, remotePort: undefined })).toEqual(LOCAL);
   });
 
@@ -143,7 +143,7 @@ describe("a header", () => {
     ["an unknown command", Buffer.from(`${SIGNATURE}22110000`, "hex")],
     ["an unknown family", Buffer.from(`${SIGNATURE}2141000c`, "hex")],
     ["too short a length", Buffer.from(`${SIGNATURE}2111000b`, "hex")],
-  ])("is not: %s", (_name, bytes) => expect(readProxyHeader(bytes)).toEqual({ kind: "missing" }));
+  ])("is reported as missing for: %s", (_name, bytes) => expect(readProxyHeader(bytes)).toEqual({ kind: "missing" }));
 
   test("is complete with its last byte", () => {
     for (let at = 0; at < HEADER.length; at += 1)
@@ -151,7 +151,7 @@ describe("a header", () => {
     expect(readProxyHeader(Buffer.concat([HEADER, startup()]))).toMatchObject({ length: HEADER.length });
   });
 
-  test("never has more bytes than have arrived", () => {
+  test("is never reported as longer than the bytes received", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (tail) => {
         const bytes = Buffer.concat([Buffer.from(SIGNATURE, "hex"), tail]);

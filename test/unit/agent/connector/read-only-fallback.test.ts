@@ -37,7 +37,7 @@ async function reader(port: number, server: Counterparty): Promise<{ client: Pee
 }
 
 describe("without a replica a reader", () => {
-  test("goes to the primary, and waits for one where there is none", async () => {
+  test("goes to the primary, and waits if there is no primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, null), readers(1, {})], 1_000);
@@ -52,7 +52,7 @@ describe("without a replica a reader", () => {
   });
 
   // Spec: READ-3
-  test("waits while writers are held, and goes where they go", async () => {
+  test("waits while writers are held, and then goes to the new primary", async () => {
     const [old, young] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, old.port), readers(1, {})], 1_000);
@@ -71,7 +71,7 @@ describe("without a replica a reader", () => {
     expect(await client.heard(1)).toBe("R");
   });
 
-  test("goes to the primary when the list of replicas has run out", async () => {
+  test("goes to the primary when the list of replicas has expired", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port), readers(1, { db2: two.port }, 500)], 1_000);
@@ -81,7 +81,7 @@ describe("without a replica a reader", () => {
   });
 
   // Spec: READ-3
-  test("waits, and is told after the hold time, where the fallback is not wanted", async () => {
+  test("waits and is refused after the hold time if the fallback is off", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 100 });
     connector.setRoutes([route(1, serverPort), readers(1, {})], 1_000);
@@ -92,7 +92,7 @@ describe("without a replica a reader", () => {
     expect(server.accepted).toEqual([]);
   });
 
-  test("is told after the hold time that there is no primary either", async () => {
+  test("is refused after the hold time if there is no primary either", async () => {
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 100 });
     connector.setRoutes([route(1, null), readers(1, {})], 1_000);
     const client = await stage.client(port);
@@ -103,7 +103,7 @@ describe("without a replica a reader", () => {
 });
 
 describe("with a replica a reader", () => {
-  test("goes there, however loaded it is, also when it came before the first answer", async () => {
+  test("goes to the replica, however loaded it is, even if it connected before the first route", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     const early = await stage.client(port);
@@ -116,7 +116,7 @@ describe("with a replica a reader", () => {
     expect(one.server.accepted).toEqual([]);
   });
 
-  test("goes to the primary when none of them serves it", async () => {
+  test("goes to the primary if no replica accepts it", async () => {
     const one = await stage.server();
     const two = await stage.server((peer) => peer.socket.end());
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
@@ -126,7 +126,7 @@ describe("with a replica a reader", () => {
   });
 
   // Spec: READ-3
-  test("that is back goes there, while those on the primary stay until its reign ends", async () => {
+  test("goes to a replica that has returned, while readers on the primary stay until its epoch ends", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port), readers(1, {})], 1_000);
@@ -146,7 +146,7 @@ describe("with a replica a reader", () => {
 
 describe("a reader's session on the primary", () => {
   // Spec: READ-3
-  test("pauses with the writers' proof, whatever the list of replicas says", async () => {
+  test("pauses when the writers' proof expires, whatever the list of replicas says", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port, 500), readers(1, {})], 1_000);
@@ -162,7 +162,7 @@ describe("a reader's session on the primary", () => {
     expect(await client.heard(5)).toBe("Rdown");
   });
 
-  test("ends when that proof stays away for the hold time; one on a replica continues", async () => {
+  test("ends if the writers' proof is not renewed within the hold time, while a session on a replica continues", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 500), readers(1, {})], 1_000);
@@ -176,7 +176,7 @@ describe("a reader's session on the primary", () => {
     expect(await onReplica.backend.heard(startup().length + 1)).toContain("!");
   });
 
-  test("ends as well when no proof of any kind comes and the replicas' has ended first", async () => {
+  test("also ends if no proof at all is renewed and the replicas' proof expired first", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 1_000), readers(1, {})], 1_000);
@@ -189,7 +189,7 @@ describe("a reader's session on the primary", () => {
     expect(connector.report().state).toBe("on-hold");
   });
 
-  test("begins read-only, and one on a replica as its client wishes", async () => {
+  test("is made read-only, while a session on a replica is forwarded unchanged", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port), readers(1, {})], 1_000);
@@ -204,7 +204,7 @@ describe("a reader's session on the primary", () => {
     expect((await reader(port, two.server)).backend.bytes).toEqual(startup());
   });
 
-  test("begins read-only when the server declines to encrypt", async () => {
+  test("is also made read-only after the server has declined encryption", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, serverPort), readers(1, {})], 1_000);

@@ -15,7 +15,7 @@ const both = { db2: 2, db3: 3 };
 
 // Spec: READ-1
 describe("a list of replicas", () => {
-  test("covers each of them until its duration, counted from the sending of the request, is over", () => {
+  test("permits reads from each of them until it expires, timed from when its request was sent", () => {
     const state = accept([readers(4, both, 500), 1_000]);
     expect(READ_ONLY.covers(state, destination, 1_499)).toBe(true);
     expect(READ_ONLY.covers(state, destination, 1_500)).toBe(false);
@@ -24,7 +24,7 @@ describe("a list of replicas", () => {
     expect(READ_ONLY.isSuperseded(state, destination)).toBe(false);
   });
 
-  test("supersedes what it does not name, in the same epoch and in a higher one", () => {
+  test("revokes the replicas that it omits, in the same epoch and in a higher one", () => {
     for (const epoch of [4, 5]) {
       const state = accept([readers(4, both), 0], [readers(epoch, { db3: 3 }), 10]);
       expect(READ_ONLY.isSuperseded(state, destination)).toBe(true);
@@ -32,7 +32,7 @@ describe("a list of replicas", () => {
     }
   });
 
-  test("supersedes a replica that moved to another address", () => {
+  test("revokes the old address of a replica that has moved", () => {
     const state = accept([readers(4, both), 0], [readers(4, { db2: 9 }), 10]);
     expect(READ_ONLY.isSuperseded(state, destination)).toBe(true);
   });
@@ -53,12 +53,12 @@ describe("a list of replicas", () => {
     expect(READ_ONLY.accept(before, readers(4, both), 5)).toEqual({ state: before, change: "ignored" });
   });
 
-  test("without numbers is ignored", () => {
+  test("with a time that is NaN is ignored", () => {
     expect(READ_ONLY.accept(READ_ONLY.initial, readers(1, both, Number.NaN), 0).change).toBe("ignored");
     expect(READ_ONLY.accept(READ_ONLY.initial, readers(1, both), Number.NaN).change).toBe("ignored");
   });
 
-  test("is news only when it names others", () => {
+  test("counts as a change only if its replicas differ", () => {
     const before = accept([readers(4, both), 0]);
     expect(READ_ONLY.accept(before, readers(5, { db3: 3, db2: 2 }), 1).change).toBe("renewed");
     expect(READ_ONLY.accept(before, readers(4, { db2: 2 }), 1).change).toBe("changed");
@@ -66,7 +66,7 @@ describe("a list of replicas", () => {
   });
 });
 
-test("in any order of arrival, a moment is covered only by the newest list of the highest epoch", () => {
+test("permits reads only if it is the newest of the highest epoch, in any order of arrival", () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     names: fc.subarray(["db2", "db3"] as const),

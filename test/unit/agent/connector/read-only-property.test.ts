@@ -57,56 +57,60 @@ async function allowed(stage: Stage, session: Session, end: End, isProved: boole
 }
 
 // Spec: READ-1
-test("a byte is never forwarded outside the newest list, and none is lost", { timeout: 30_000 }, async () => {
-  const stage = new Stage();
-  const servers = { db2: await stage.server(), db3: await stage.server() };
-  const ports = { db2: servers.db2.port, db3: servers.db3.port };
+test(
+  "a byte is forwarded only while the newest list permits its replica, and no byte is lost",
+  { timeout: 30_000 },
+  async () => {
+    const stage = new Stage();
+    const servers = { db2: await stage.server(), db3: await stage.server() };
+    const ports = { db2: servers.db2.port, db3: servers.db3.port };
 
-  const live = async (steps: Step[]): Promise<void> => {
-    const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 60_000 });
-    let newest = { epoch: 5, sentMs: stage.nowMs, untilMs: stage.nowMs + 50 };
-    connector.setRoute(readers(5, ports, 50), stage.nowMs);
-    const sessions: Session[] = [];
-    for (const name of NAMES) {
-      const { client, backend } = await stage.session(port, servers[name].server);
-      client.socket.once("end", () => client.socket.end());
-      const sent = startup().length;
-      sessions.push({
-        name,
-        isCut: false,
-        client: { peer: client, owed: 1, heard: 1 },
-        backend: { peer: backend, owed: sent, heard: sent },
-      });
-    }
+    const live = async (steps: Step[]): Promise<void> => {
+      const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 60_000 });
+      let newest = { epoch: 5, sentMs: stage.nowMs, untilMs: stage.nowMs + 50 };
+      connector.setRoute(readers(5, ports, 50), stage.nowMs);
+      const sessions: Session[] = [];
+      for (const name of NAMES) {
+        const { client, backend } = await stage.session(port, servers[name].server);
+        client.socket.once("end", () => client.socket.end());
+        const sent = startup().length;
+        sessions.push({
+          name,
+          isCut: false,
+          client: { peer: client, owed: 1, heard: 1 },
+          backend: { peer: backend, owed: sent, heard: sent },
+        });
+      }
 
-    for (const now of steps) {
-      if (now.kind === "pass") stage.nowMs += now.ms;
-      if (now.kind === "list") {
-        const [epoch, sentMs] = [newest.epoch + now.raise, stage.nowMs - now.agoMs];
-        const named = Object.fromEntries(now.names.map((name) => [name, ports[name]]));
-        connector.setRoute(readers(epoch, named, now.validMs), sentMs);
-        if (now.raise === 1 || (now.raise === 0 && sentMs >= newest.sentMs)) {
-          newest = { epoch, sentMs, untilMs: sentMs + now.validMs };
-          for (const session of sessions) session.isCut ||= !now.names.includes(session.name);
+      for (const now of steps) {
+        if (now.kind === "pass") stage.nowMs += now.ms;
+        if (now.kind === "list") {
+          const [epoch, sentMs] = [newest.epoch + now.raise, stage.nowMs - now.agoMs];
+          const named = Object.fromEntries(now.names.map((name) => [name, ports[name]]));
+          connector.setRoute(readers(epoch, named, now.validMs), sentMs);
+          if (now.raise === 1 || (now.raise === 0 && sentMs >= newest.sentMs)) {
+            newest = { epoch, sentMs, untilMs: sentMs + now.validMs };
+            for (const session of sessions) session.isCut ||= !now.names.includes(session.name);
+          }
+        }
+        if (now.kind === "say") {
+          for (const session of sessions.filter(({ name, isCut }) => name === now.name && !isCut)) {
+            session[now.from].peer.say(Buffer.alloc(now.bytes, "b"));
+            session[now.from === "client" ? "backend" : "client"].owed += now.bytes;
+          }
+        }
+        for (const session of sessions) {
+          for (const end of [session.client, session.backend]) {
+            const count = await allowed(stage, session, end, stage.nowMs < newest.untilMs);
+            expect(end.peer.count).toBe(count);
+            end.heard = count;
+          }
         }
       }
-      if (now.kind === "say") {
-        for (const session of sessions.filter(({ name, isCut }) => name === now.name && !isCut)) {
-          session[now.from].peer.say(Buffer.alloc(now.bytes, "b"));
-          session[now.from === "client" ? "backend" : "client"].owed += now.bytes;
-        }
-      }
-      for (const session of sessions) {
-        for (const end of [session.client, session.backend]) {
-          const count = await allowed(stage, session, end, stage.nowMs < newest.untilMs);
-          expect(end.peer.count).toBe(count);
-          end.heard = count;
-        }
-      }
-    }
-    await connector.close();
-  };
+      await connector.close();
+    };
 
-  await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 3, maxLength: 15 }), live), { numRuns: 40 });
-  await stage.close();
-});
+    await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 3, maxLength: 15 }), live), { numRuns: 40 });
+    await stage.close();
+  },
+);

@@ -30,14 +30,14 @@ describe("a client's bytes", () => {
       [request(GSS_REQUEST), request(SSL_REQUEST), startup(), rest],
       [request(GSS_REQUEST), request(SSL_REQUEST), readOnly(), rest],
     ],
-    ["only the first startup packet", [startup(), startup()], [readOnly(), startup()]],
+    ["a second startup packet", [startup(), startup()], [readOnly(), startup()]],
     ["TLS", [request(SSL_REQUEST), HELLO, startup()], [request(SSL_REQUEST), HELLO, startup()]],
     ["TLS from the first byte on", [HELLO, startup()], [HELLO, startup()]],
-    ["a request to cancel", [request(CANCEL_REQUEST, Buffer.alloc(8)), startup()], null],
+    ["a cancel request", [request(CANCEL_REQUEST, Buffer.alloc(8)), startup()], null],
     ["another protocol", [Buffer.from("GET / HTTP/1.1\r\n\r\n")], null],
-    ["a packet that is as long as one may be", [startup("a".repeat(MAX_STARTUP_BYTES - 20)), rest], null],
-    ["a packet without its end", [Buffer.concat([startup().subarray(0, -1), Buffer.from("x")]), rest], null],
-  ])("with %s are the same in whatever pieces they come", (_name, said, expected) => {
+    ["a packet of the maximum length", [startup("a".repeat(MAX_STARTUP_BYTES - 20)), rest], null],
+    ["a truncated packet", [Buffer.concat([startup().subarray(0, -1), Buffer.from("x")]), rest], null],
+  ])("with %s are forwarded the same, however they are split", (_name, said, expected) => {
     const bytes = Buffer.concat(said);
     fc.assert(
       fc.property(fc.array(fc.nat(), { maxLength: 6 }), (cuts) => {

@@ -24,7 +24,7 @@ async function reader(port: number): Promise<Peer> {
 }
 
 describe("readers are spread over the replicas", () => {
-  test("evenly, and then where one has left", async () => {
+  test("evenly, and new ones go to the replica that has lost sessions", async () => {
     const [two, three] = [await answering(), await answering()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: two.port, db3: three.port }), 1_000);
@@ -40,7 +40,7 @@ describe("readers are spread over the replicas", () => {
     expect([two.server.accepted.length, three.server.accepted.length]).toEqual([3, 5]);
   });
 
-  test("also when they come together and none has been answered", async () => {
+  test("evenly even if they connect at once, before any has a response", async () => {
     const [two, three] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     const clients: Peer[] = [];
@@ -63,7 +63,7 @@ describe("readers are spread over the replicas", () => {
 });
 
 describe("the load of a replica", () => {
-  test("counts an opening from its dial on", async () => {
+  test("includes a connection from the moment it is dialled", async () => {
     const [two, three] = [await answering(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: two.port }), 1_000);
@@ -75,7 +75,7 @@ describe("the load of a replica", () => {
     expect([two.server.accepted.length, three.server.accepted.length]).toEqual([2, 1]);
   });
 
-  test("forgets an opening that its client gave up", async () => {
+  test("excludes a connection attempt that its client abandoned", async () => {
     const [two, three] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: two.port }), 1_000);
@@ -93,7 +93,7 @@ describe("the load of a replica", () => {
     expect(three.server.accepted).toHaveLength(1);
   });
 
-  test("forgets an opening that failed, and the failure after a while", async () => {
+  test("excludes a failed connection attempt, and the failure is forgotten after a while", async () => {
     let isReady = false;
     const two = await stage.server((peer) => (isReady ? peer.say("R") : peer.socket.end()));
     const three = await answering();
@@ -112,7 +112,7 @@ describe("the load of a replica", () => {
     expect([two.server.accepted.length, three.server.accepted.length]).toEqual([3, 2]);
   });
 
-  test("a session that it serves takes its failure back", async () => {
+  test("is no longer penalized for a failure once the replica serves a session", async () => {
     let isReady = false;
     const two = await stage.server((peer) => (isReady ? peer.say("R") : peer.socket.end()));
     const three = await answering();
@@ -132,8 +132,8 @@ describe("the load of a replica", () => {
 
 describe("a session of a reader", () => {
   test.each([
-    ["of a replica that is promoted, and no other", 2],
-    ["of a replica that left the list, and no other", 1],
+    ["on a replica that is promoted, and only there", 2],
+    ["on a replica that left the list, and only there", 1],
   ])("%s, is cut at once", async (_name, epoch) => {
     const [two, three] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
@@ -157,7 +157,7 @@ describe("a session of a reader", () => {
     expect(two.server.accepted).toHaveLength(1);
   });
 
-  test("waits without a proof, either way, and continues under a newer one", async () => {
+  test("pauses in both directions without a valid proof, and continues with a newer one", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: serverPort }, 500), 1_000);
@@ -174,7 +174,7 @@ describe("a session of a reader", () => {
     expect(await client.heard(5)).toBe("Rdown");
   });
 
-  test("ends when its proof stays away for the hold time", async () => {
+  test("ends if its proof is not renewed within the hold time", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 150 });
     connector.setRoute(readers(1, { db2: serverPort }, 50), 1_000);
@@ -190,7 +190,7 @@ describe("a replica that cannot serve", () => {
     ["closes without an answer", (peer: Peer) => peer.socket.end()],
     ["resets without an answer", (peer: Peer) => peer.socket.resetAndDestroy()],
     ["is starting up", (peer: Peer) => peer.socket.end(errorResponse("57P03"))],
-  ])("because it %s gives way to the next, unseen by the client", async (_name, react) => {
+  ])("because it %s is skipped, without the client noticing", async (_name, react) => {
     const two = await stage.server(react);
     const three = await stage.server(react);
     const four = await answering();
@@ -209,7 +209,7 @@ describe("a replica that cannot serve", () => {
   });
 
   // Spec: READ-1
-  test("because nobody listens there gives way to the next", async () => {
+  test("because its port is closed is skipped", async () => {
     const gone = await stage.server();
     await gone.server.close();
     const there = await answering();
@@ -231,7 +231,7 @@ describe("a replica that cannot serve", () => {
     expect(dials).toBe(3);
   });
 
-  test("and was tried before the list changed can be tried again", async () => {
+  test("is tried again for the same client after the list has changed", async () => {
     let isReady = false;
     const two = await stage.server((peer) => (isReady ? peer.say("R2") : peer.socket.end()));
     const three = await stage.server();
@@ -260,7 +260,7 @@ describe("without a replica", () => {
     expect(await client.heard(1)).toBe("R");
   });
 
-  test("a client is told after the hold time", async () => {
+  test("a client is refused after the hold time", async () => {
     const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 100 });
     connector.setRoute(readers(1, {}), 1_000);
     const client = await stage.client(port);
@@ -272,7 +272,7 @@ describe("without a replica", () => {
 });
 
 describe("both ports", () => {
-  test("are one connector: its state is the writers', its counts are both's", async () => {
+  test("share one report, with the writers' state and the sum of both counts", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port, readWritePort } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db1: one.port, db2: two.port }), 1_000);
@@ -293,7 +293,7 @@ describe("both ports", () => {
   });
 
   // Spec: ROUTER-2
-  test("send no new reader to a replica that is drained, and its sessions continue", async () => {
+  test("send no new reader to a draining replica, whose sessions continue", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: one.port }), 1_000);
@@ -337,7 +337,7 @@ describe("both ports", () => {
     expect(connector.report()).toMatchObject({ state: "offline", active: 0 });
   });
 
-  test("a port that is taken keeps the other one from nothing, and is opened once it is free", async () => {
+  test("open independently: one that is in use does not block the other, and is opened once it is free", async () => {
     const taken = await stage.server();
     const free = await stage.server();
     await free.server.close();
@@ -348,7 +348,7 @@ describe("both ports", () => {
     expect(await connector.start()).toEqual({ port: free.port, readOnlyPort: taken.port });
   });
 
-  test("a list of replicas means nothing to a connector without a port for readers", async () => {
+  test("a list of replicas is ignored by a connector without a port for readers", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(readers(1, { db1: serverPort }), 1_000);
@@ -359,7 +359,7 @@ describe("both ports", () => {
   });
 });
 
-test("a sticky client stays on its replica until that leaves the list, and then on the next", async () => {
+test("a sticky client stays on its replica until that leaves the list, and then sticks to the next", async () => {
   const [two, three] = [await answering(), await answering()];
   const { connector, port } = await stage.readOnlyConnector({ readOnlySticky: true });
   const both = { db2: two.port, db3: three.port };

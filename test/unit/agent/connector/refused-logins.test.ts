@@ -35,7 +35,7 @@ async function refusedLogin(port: number): Promise<void> {
   await inTime(client.closed, "the close");
 }
 
-test("an application with a wrong password asks for ever fewer polls, and a killed server for one at once", async () => {
+test("repeated wrong passwords trigger polls less and less often, but a killed server triggers one at once", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { server, port: serverPort } = await stage.server(refuseWrong);
   const { connector, port } = await stage.connector();
@@ -57,7 +57,7 @@ test("an application with a wrong password asks for ever fewer polls, and a kill
   expect(stage.troubles).toBe(before + 1);
 });
 
-test("under a new route the first refusal asks at once", async () => {
+test("after a route change, the first refused login triggers a poll at once", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { port: serverPort } = await stage.server(refuseWrong);
   const { connector, port } = await stage.connector();
@@ -70,7 +70,7 @@ test("under a new route the first refusal asks at once", async () => {
 });
 
 // Spec: READ-1
-test("a replica that refuses a login gets the next reader", async () => {
+test("a replica that refuses a login is not marked as failed, and gets further readers", async () => {
   const first = await stage.server(refuseWrong);
   const second = await stage.server(refuseWrong);
   const { connector, port } = await stage.readOnlyConnector();

@@ -21,14 +21,14 @@ const destination = { epoch: 4, target };
 
 describe("a route", () => {
   // Spec: DOOR-1
-  test("covers until its duration, counted from the sending of the request, is over", () => {
+  test("is valid until it expires, timed from when its request was sent", () => {
     const state = accept([route(4, 1, 500), 1_000]);
     expect(isCoveredByProof(state, destination, 1_499)).toBe(true);
     expect(isCoveredByProof(state, destination, 1_500)).toBe(false);
     expect(findDialableProof(state, 1_500)).toBe(null);
   });
 
-  test("that arrives late never shortens a longer proof of the same reign", () => {
+  test("that arrives late never shortens a longer proof of the same epoch", () => {
     const state = accept([route(4, 1, 500), 1_000], [route(4, 1, 500), 900]);
     expect(isCoveredByProof(state, destination, 1_499)).toBe(true);
   });
@@ -40,7 +40,7 @@ describe("a route", () => {
   });
 
   // Spec: DOOR-3
-  test("of a lower epoch counts once the higher one has had no proof for a minute", () => {
+  test("of a lower epoch is accepted once the higher one has had no proof for a minute", () => {
     const before = accept([route(4, 1), 0]);
     const endMs = before.proof!.validUntilMs;
     expect(acceptRoute(before, route(3, 2), endMs + 59_999).change).toBe("ignored");
@@ -48,7 +48,7 @@ describe("a route", () => {
   });
 
   // Spec: DOOR-3
-  test("of a higher epoch supersedes, with or without a primary, also at the same address", () => {
+  test("of a higher epoch supersedes the old one, with or without a primary, even at the same address", () => {
     for (const port of [1, 2, null]) {
       const state = accept([route(4, 1), 0], [route(5, port), 10]);
       expect(isSuperseded(state, destination)).toBe(true);
@@ -56,12 +56,12 @@ describe("a route", () => {
     }
   });
 
-  test("to another address in the same epoch supersedes, unless it is older", () => {
+  test("to another address in the same epoch supersedes the old one, unless it is older", () => {
     expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 20]), destination)).toBe(true);
     expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 5]), destination)).toBe(false);
   });
 
-  test("without a primary in the same epoch holds new connections and leaves open ones their proof", () => {
+  test("without a primary in the same epoch holds new connections, while open ones keep their proof", () => {
     const state = accept([route(4, 1, 500), 0], [route(4, null), 10]);
     expect(findDialableProof(state, 20)).toBe(null);
     expect(isCoveredByProof(state, destination, 499)).toBe(true);
@@ -80,7 +80,7 @@ describe("a route", () => {
     }
   });
 
-  test("that holds renews the proof of open sessions, and a late one holds nobody", () => {
+  test("that holds clients renews the proof of open sessions, and holds no client if it arrives late", () => {
     const held = acceptRoute(accept([route(4, 1, 500), 0]), holding(route(4, 1, 500)), 10);
     expect(held.change).toBe("changed");
     expect(isCoveredByProof(held.state, destination, 509)).toBe(true);
@@ -92,7 +92,7 @@ describe("a route", () => {
     expect(findDialableProof(late.state, 20)).toMatchObject({ epoch: 4 });
   });
 
-  test("that holds in a new reign cuts the old one and lets nobody in", () => {
+  test("that holds clients in a new epoch cuts the old sessions and admits no new ones", () => {
     const state = accept([route(4, 1), 0], [holding(route(5, 2)), 10]);
     expect(isSuperseded(state, destination)).toBe(true);
     expect(findDialableProof(state, 20)).toBe(null);
@@ -103,14 +103,14 @@ describe("a route", () => {
     });
   });
 
-  test("without numbers is ignored", () => {
+  test("with a time that is NaN is ignored", () => {
     expect(acceptRoute(NO_ROUTE, route(1, 1, Number.NaN), 0).change).toBe("ignored");
     expect(acceptRoute(NO_ROUTE, route(1, 1), Number.NaN).change).toBe("ignored");
   });
 });
 
 // Spec: DOOR-1
-test("in any order of arrival, a moment is covered only if a proof of the newest reign covers it", () => {
+test("permits forwarding only with a valid proof of the newest epoch, in any order of arrival", () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     port: fc.option(fc.integer({ min: 1, max: 2 }), { nil: null }),
@@ -139,21 +139,21 @@ describe("a primary whose server was found down", () => {
   const first = READ_WRITE.accept(NO_ROUTE, dated, 0).state;
   const down = READ_WRITE.foundDown?.(first, { epoch: 1, target }, 500) ?? first;
 
-  test("gets no new clients by a proof that rests on an earlier report, and keeps its sessions", () => {
+  test("gets no new clients from a proof that is based on an earlier report, but keeps its sessions", () => {
     const { state } = READ_WRITE.accept(down, { ...dated, heardMsAgo: 600 }, 1_000);
     expect(READ_WRITE.dialable(state, 1_000)).toEqual([]);
     expect(READ_WRITE.covers(state, { epoch: 1, target }, 1_000)).toBe(true);
   });
 
   test.each([
-    ["its agent was heard since", { ...dated, heardMsAgo: 400 }],
-    ["it is opened again", { ...dated, epoch: 2, heardMsAgo: 600 }],
-  ])("gets them again when %s", (_, next) => {
+    ["its agent has reported since", { ...dated, heardMsAgo: 400 }],
+    ["it is made writable again in a new epoch", { ...dated, epoch: 2, heardMsAgo: 600 }],
+  ])("gets new clients again when %s", (_, next) => {
     const { state, change } = READ_WRITE.accept(down, next, 1_000);
     expect([change, READ_WRITE.dialable(state, 1_000).length]).toEqual(["changed", 1]);
   });
 
-  test("keeps nobody from a later primary", () => {
+  test("does not keep clients from the primary of a later epoch", () => {
     const { state } = READ_WRITE.accept(first, { ...dated, epoch: 2 }, 100);
     expect(READ_WRITE.foundDown?.(state, { epoch: 1, target }, 500)).toBe(state);
   });

@@ -52,7 +52,7 @@ async function exchange(password: Buffer, edit: (body: Buffer, index: number) =>
   );
 }
 
-test("only the right password in undamaged messages lets a client in", async () => {
+test("a client is authenticated only with the right password and uncorrupted messages", async () => {
   expect(await exchange(PASSWORD, (body) => body)).toBe(true);
   await fc.assert(
     fc.asyncProperty(fc.boolean(), fc.nat(1), damage, async (isRight, which, changes) => {
@@ -75,7 +75,7 @@ test.each([
   ["SCRAM-SHA-256", "y,,", "c=eSws", "negotiation error"],
   ["SCRAM-SHA-256-PLUS", "n,,", "c=biws", "negotiation error"],
   ["SCRAM-SHA-256-PLUS", "p=tls-server-end-point,,", "c=biws", "binding check failed"],
-])("where the channel can be bound, %s with %s and %s is refused", async (mechanism, header, binding, why) => {
+])("when channel binding is available, %s with %s and %s is refused", async (mechanism, header, binding, why) => {
   const first = `${header}n=,r=own`;
   const client: Channel = channel(
     (bytes) => {

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { ThrottledSignal } from "../../../../agent/os/throttled-signal.ts";
 import { inTime } from "./peers.ts";
 
-test("the first signal passes at once, those that come too early follow as one", async () => {
+test("the first signal passes at once, and those that follow too soon are merged into one", async () => {
   const atMs: number[] = [];
   const second = Promise.withResolvers<void>();
   const signal = new ThrottledSignal(40, () => {

@@ -13,11 +13,11 @@ function taken(nowMs = 0, from = destinations): string | undefined {
   return spread.take(from, nowMs)?.target.member;
 }
 
-test("equals take turns", () => {
+test("equally loaded replicas are chosen in turn", () => {
   expect(Array.from({ length: 6 }, () => taken())).toEqual(["db1", "db2", "db3", "db1", "db2", "db3"]);
 });
 
-test("the least loaded takes the next", () => {
+test("the least loaded replica is chosen", () => {
   for (const member of ["db1", "db1", "db2", "db3", "db3"]) spread.began(member);
   expect([taken(), taken()]).toEqual(["db2", "db2"]);
   spread.ended("db3");
@@ -25,7 +25,7 @@ test("the least loaded takes the next", () => {
   expect(taken()).toBe("db3");
 });
 
-test("one that failed lately comes last, until it serves again or time has passed", () => {
+test("a replica that failed recently is chosen last, until it serves again or time has passed", () => {
   for (const member of ["db2", "db3"]) spread.began(member);
   spread.failed("db1", 0);
   expect(taken(1_999)).toBe("db2");
@@ -36,7 +36,7 @@ test("one that failed lately comes last, until it serves again or time has passe
   expect(taken(2_001)).toBe("db1");
 });
 
-test("there is nothing to take from nobody", () => {
+test("no replica is chosen from an empty list", () => {
   expect(taken(0, [])).toBe(undefined);
 });
 

@@ -65,7 +65,7 @@ describe("PostgreSQL", () => {
     'set "synchronous_commit" = off',
     "select set_config ( 'synchronous_commit' , 'off' , true )",
     "update pg_settings set setting = 'off' where name = 'synchronous_commit'",
-  ])("%s is known to make commits unsafe", (statement) => {
+  ])("%s is detected as making commits unsafe", (statement) => {
     const isNoticed = (text: string) => findSettingMentions(text).some((each) => classifyMention(each) === "unsynced");
     expect(findMissed(statement, isNoticed)).toBeNull();
   });
@@ -78,7 +78,7 @@ describe("PostgreSQL", () => {
     ["set seed to 0.5", "seed"],
     ["set local time zone 'UTC'", "timezone"],
     ["set datestyle = 'dmy'", "datestyle"],
-  ])("%s is known to set %s", (statement, name) => {
+  ])("%s is detected as setting %s", (statement, name) => {
     expect(findMissed(statement, (text) => sets(text, name))).toBeNull();
   });
 
@@ -87,7 +87,7 @@ describe("PostgreSQL", () => {
     "load 'auto_explain'",
     "select dblink_connect ( '' )",
     "do language plperl '1'",
-  ])("%s is known to leave hidden state", (statement) => {
+  ])("%s is detected as leaving hidden session state", (statement) => {
     expect(findMissed(statement, leavesHiddenState)).toBeNull();
   });
 
@@ -100,7 +100,7 @@ describe("PostgreSQL", () => {
     "select 1 into t",
     "declare c cursor with hold for select 1",
     "select pg_advisory_lock ( 1 )",
-  ])("%s outdates a snapshot", (statement) => {
+  ])("%s invalidates the session's snapshot", (statement) => {
     expect(findMissed(statement, (text) => mayRequestChangeState(stripNonCode(text)))).toBeNull();
   });
 
@@ -109,7 +109,7 @@ describe("PostgreSQL", () => {
     'update "public"."games" g\n  set seed = 4',
     "INSERT INTO users VALUES (1) ON CONFLICT (id) DO UPDATE SET timezone = 'UTC'",
     "/*action='update'*/ UPDATE users SET name = 'x' /* all */",
-  ])("%s is known to change nothing", (text) => {
+  ])("%s is detected as changing no session state", (text) => {
     expect([findSettingMentions(text), mayRequestChangeState(stripNonCode(text))]).toEqual([[], false]);
   });
 });
@@ -129,7 +129,7 @@ describe("MariaDB and MySQL", () => {
     ["select 1 into @a", ({ variables }) => variables.length > 0],
     ["select sys . format_path ( '' )", () => true],
     ["create temporary table t ( id int )", () => true],
-  ])("%s is noticed, and outdates a snapshot", (statement, isNoticed) => {
+  ])("%s is detected, and invalidates the session's snapshot", (statement, isNoticed) => {
     const missed = search(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
       const effects = findEffects(text, true);
       // The count of rows has a check of its own.

@@ -16,7 +16,7 @@ test.each([
   "explain analyze create temp table t as select 1",
   "select pg_catalog.pg_advisory_lock_shared(1)",
   "select query_to_xml($1, true, true, $2)",
-])("on PostgreSQL this may change the state: %j", (sql) => expect(mayChangeState(sql)).toBe(true));
+])("on PostgreSQL, %j may change the session's state", (sql) => expect(mayChangeState(sql)).toBe(true));
 
 test.each([
   "update t\n  set a = 1",
@@ -24,7 +24,7 @@ test.each([
   "select temp, hold, load from weather",
   "begin; set local role clerk; set transaction read only; set constraints all deferred",
   "select pg_advisory_xact_lock(1), pg_advisory_unlock_all()",
-])("on PostgreSQL this does not: %j", (sql) => expect(mayChangeState(sql)).toBe(false));
+])("on PostgreSQL, %j does not change the session's state", (sql) => expect(mayChangeState(sql)).toBe(false));
 
 test.each([
   ["/* app */ SELECT 1;", "select"],

@@ -12,7 +12,7 @@ describe("the first packet of a client", () => {
     ["startup", startup(), { kind: "startup", length: startup().length }],
     ["startup 3.2", request((3 << 16) | 2, Buffer.from("\0")), { kind: "startup", length: 9 }],
     [
-      "startup with more behind it",
+      "startup followed by more bytes",
       Buffer.concat([startup(), Buffer.from("Q")]),
       { kind: "startup", length: startup().length },
     ],
@@ -20,18 +20,18 @@ describe("the first packet of a client", () => {
     ["SSLRequest", request(SSL_REQUEST), { kind: "ssl-request", length: 8 }],
     ["GSSENCRequest", request(GSS_REQUEST), { kind: "gss-request", length: 8 }],
     ["CancelRequest", cancel, { kind: "cancel" }],
-    ["TLS at once", Buffer.from([0x16, 3, 1, 2, 0, 1]), { kind: "tls-hello" }],
+    ["direct TLS", Buffer.from([0x16, 3, 1, 2, 0, 1]), { kind: "tls-hello" }],
     ["HTTP", Buffer.from("GET / HTTP/1.1\r\n"), { kind: "other" }],
     ["protocol 2", request(2 << 16), { kind: "other" }],
-    ["a length below a header", Buffer.from([0, 0, 0, 7, 0, 3, 0, 0]), { kind: "other" }],
+    ["a length shorter than a header", Buffer.from([0, 0, 0, 7, 0, 3, 0, 0]), { kind: "other" }],
     ["nothing", Buffer.alloc(0), { kind: "incomplete" }],
     ["a length only", Buffer.from([0, 0, 0, 8, 4]), { kind: "incomplete" }],
-  ])("%s", (_name, bytes, expected) => {
+  ])("is classified: %s", (_name, bytes, expected) => {
     expect(readFirstPacket(bytes)).toEqual(expected);
   });
 
   // Spec: DOOR-4
-  test("only what starts nothing by itself may be sent again", () => {
+  test("may be resent only as far as it has no effect on the server", () => {
     const statement = Buffer.concat([startup(), Buffer.from("Q statement")]);
     expect(resendableBytes(readFirstPacket(statement), statement.length)).toBe(startup().length);
     expect(resendableBytes(readFirstPacket(startup().subarray(0, 9)), 9)).toBe(9);
@@ -42,14 +42,14 @@ describe("the first packet of a client", () => {
 });
 
 describe("the first answer of a server", () => {
-  test.each(["57P01", "57P02", "57P03"])("%s means not now", (sqlState) => {
+  test.each(["57P01", "57P02", "57P03"])("with SQLSTATE %s means that the connector should retry", (sqlState) => {
     expect(readFirstResponse(errorResponse(sqlState))).toEqual({ kind: "not-now", sqlState });
   });
 
   test.each([
-    ["a wrong password", errorResponse("28P01")],
-    ["too many clients", errorResponse("53300")],
-    ["an error that quotes the state", errorResponse("XX000", "C57P03")],
+    ["a wrong-password error", errorResponse("28P01")],
+    ["a too-many-clients error", errorResponse("53300")],
+    ["an error that only quotes a retryable SQLSTATE", errorResponse("XX000", "C57P03")],
     ["an authentication request", Buffer.from([0x52, 0, 0, 0, 8, 0, 0, 0, 0])],
     ["TLS accepted", Buffer.from("S")],
     ["TLS declined", Buffer.from("N")],
@@ -57,17 +57,17 @@ describe("the first answer of a server", () => {
     ["an error without fields", Buffer.from([0x45, 0, 0, 0, 4])],
     ["an error with a length below its own length word", Buffer.from([0x45, 0, 0, 0, 3])],
     ["an error with an unfinished field", Buffer.from([0x45, 0, 0, 0, 7, 0x43, 0x35, 0x37])],
-  ])("%s is for the client", (_name, bytes) => {
+  ])("is forwarded to the client if it is %s", (_name, bytes) => {
     expect(readFirstResponse(bytes)).toEqual({ kind: "answer" });
   });
 
-  test("cut anywhere, an error is waited for", () => {
+  test("counts as incomplete wherever an error is truncated", () => {
     const whole = errorResponse("57P03");
     for (let at = 0; at < whole.length; at += 1)
       expect(readFirstResponse(whole.subarray(0, at)).kind).toBe("incomplete");
   });
 
-  test("no bytes break it", () => {
+  test("is parsed without an exception, whatever its bytes", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (tail) => {
         const { kind } = readFirstResponse(Buffer.from([0x45, 0, 0, 0, ...tail]));
@@ -80,12 +80,12 @@ describe("the first answer of a server", () => {
 describe("the refusal", () => {
   const refusal = { message: "né", hint: "h" };
 
-  test("is an ErrorResponse of protocol 3 to the byte", () => {
+  test("is encoded exactly as an ErrorResponse of protocol 3", () => {
     const fields = ["53464154414c00", "56464154414c00", "43353750303300", "4d6ec3a900", "486800"].join("");
     expect(encodeRefusal(refusal).toString("hex")).toBe(`4500000022${fields}00`);
   });
 
-  test("declines encryption, however the packets are cut, before it answers the startup", () => {
+  test("declines encryption before it answers the startup packet, however the packets are split", () => {
     const wanted = Buffer.concat([Buffer.from("NN"), encodeRefusal(refusal)]);
     const bytes = Buffer.concat([request(GSS_REQUEST), request(SSL_REQUEST), startup()]);
     for (let cut = 0; cut <= bytes.length; cut += 1) {
@@ -97,7 +97,7 @@ describe("the refusal", () => {
     }
   });
 
-  test("is not spoken to a cancel request, TLS or another protocol", () => {
+  test("is not sent to a cancel request, direct TLS or another protocol", () => {
     for (const bytes of [cancel, Buffer.from([0x16, 3, 1, 0]), Buffer.from("GET /")]) {
       expect(computeRefusalStep(bytes, refusal)).toMatchObject({ next: "hang-up", response: Buffer.alloc(0) });
     }

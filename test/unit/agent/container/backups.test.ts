@@ -8,7 +8,7 @@ test.each([
   ['backup_tool = "clone"', "02:00:00", true],
   ['backup_tool = "clone"', "01:59:59", false],
   ["", "02:00:00", false],
-])("a container with '%s' has asked for a backup at %s: %s", async (key, time, isAsked) => {
+])("a container with '%s' requests the daily backup at %s: %s", async (key, time, isAsked) => {
   const host = fileHost();
   onTestFinished(host.remove);
   host.put("etc/interrex/agent.toml", `[server]\n${key}\n`);

@@ -38,26 +38,26 @@ const IMAGE = {
 };
 
 describe("a member that has not joined", () => {
-  test("initialises only as the first primary of a dataservice without data", () => {
+  test("initialises a database only as the first primary of a dataservice without data", () => {
     expect(chooseDataSource(volumeWith(["lost+found/1"]), IMAGE, viewOf("db1"))).toBe("initialise");
     expect(chooseDataSource(volumeWith(), IMAGE, viewOf("db2"))).toBe("copy");
     expect(() => chooseDataSource(volumeWith(), IMAGE, viewOf("db1", ["db2"]))).toThrow("db2 has a database");
   });
 
-  test("does not take a data directory that it cannot read for an empty one", () => {
+  test("does not mistake an unreadable data directory for an empty one", () => {
     const volume = volumeWith({ "server-data": "no directory" });
     expect(() => volume.begin()).toThrow("ENOTDIR");
     expect(readFileSync(volume.data, "utf8")).toBe("no directory");
   });
 
-  test("is refused under a name that has reported, also as the primary", () => {
+  test("is refused under the name of a member that has already reported, even as the primary", () => {
     expect(() => assertNewMember(viewOf("db1", ["db1"]), "line")).toThrow(
       /has lost its volume[^]*rex member replace db1/,
     );
     expect(() => assertNewMember(viewOf("db2", ["db1"]), "line")).not.toThrow();
   });
 
-  test("gives up what an unfinished start has made, and nothing else", () => {
+  test("discards the data of an unfinished first start, and no other data", () => {
     const volume = volumeWith();
     volume.begin();
     writeFileSync(join(volume.data, "PG_VERSION"), "");
@@ -70,7 +70,7 @@ describe("a member that has not joined", () => {
     expect(readdirSync(volume.data)).toEqual(["PG_VERSION"]);
   });
 
-  test("makes no database beside one that is mounted where the base image has it", () => {
+  test("refuses to create a database if one is mounted at the base image's default path", () => {
     const defaultDataDirectory = volumeWith(["PG_VERSION"]).path;
     expect(() => chooseDataSource(volumeWith(), { ...IMAGE, defaultDataDirectory }, viewOf("db1"))).toThrow(
       "mount its volume at",
@@ -80,9 +80,9 @@ describe("a member that has not joined", () => {
 
 describe("a volume of the base image", () => {
   test.each([
-    ["at its top", ["PG_VERSION", "base/1", ".hidden"]],
-    ["in a directory of PGDATA's", ["pgdata/PG_VERSION", "pgdata/base/1", "pgdata/.hidden"]],
-    ["as PostgreSQL 18 has it", ["18/docker/PG_VERSION", "18/docker/base/1", "18/docker/.hidden"]],
+    ["in the volume's root", ["PG_VERSION", "base/1", ".hidden"]],
+    ["in a PGDATA subdirectory", ["pgdata/PG_VERSION", "pgdata/base/1", "pgdata/.hidden"]],
+    ["in PostgreSQL 18's layout", ["18/docker/PG_VERSION", "18/docker/base/1", "18/docker/.hidden"]],
     ["half moved", ["server-data.moving/PG_VERSION", "base/1", ".hidden"]],
     ["beside an unfinished database", ["PG_VERSION", "base/1", ".hidden", "server-data.unfinished", "server-data/x"]],
   ])("is taken over with its data %s", (_, files) => {
@@ -104,7 +104,7 @@ describe("a volume of the base image", () => {
 });
 
 describe("the container's command", () => {
-  test("reaches the agent's starts of PostgreSQL, and the files that name old processes are gone", () => {
+  test("is passed to the agent's starts of PostgreSQL, and stale lock files are removed", () => {
     const volume = volumeWith({
       "server-data/PG_VERSION": "17",
       "agent-config/token": "",
@@ -123,7 +123,7 @@ describe("the container's command", () => {
   });
 
   test.each([[["-p", "1"]], [["-c", "port=1"]], [["-cport=1"]], [["-p2", "--port=1"]]])(
-    "names a port in %j",
+    "sets the port with %j",
     (words) => {
       expect(parseCommandSettings(words).get("port")).toBe("1");
     },

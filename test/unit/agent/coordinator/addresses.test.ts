@@ -19,14 +19,14 @@ function host() {
   return { directory, complaints, start };
 }
 
-test("the next start polls the one that replied last, unless its operator has named another", () => {
+test("after a restart the agent polls the coordinator that replied last, unless the configured address has changed", () => {
   const { start } = host();
   start().learn(MON2, { id: 3, addresses: [MON2, MON1] });
   expect([start().id, start().all]).toEqual([3, [MON2, { ...MON1, ca: "configured" }]]);
   expect(start("https://mon3").all).toEqual([{ url: "https://mon3", ca: "configured" }]);
 });
 
-test("a referral is not stored, and no token goes from TLS to plain http", () => {
+test("a referral is not stored, and one from https to plain http is ignored", () => {
   const { start } = host();
   const [addresses, plain] = [start(), { url: "http://mon3", ca: null }];
   addresses.learn(MON1, { id: 3, addresses: [MON1, plain] });
@@ -36,7 +36,7 @@ test("a referral is not stored, and no token goes from TLS to plain http", () =>
   expect(start().all).toHaveLength(1);
 });
 
-test("a damaged file is ignored, and what cannot be stored is used but not confirmed", () => {
+test("a damaged address file is ignored, and addresses that cannot be stored are used but not confirmed", () => {
   const { directory, complaints, start } = host();
   writeFileSync(join(directory, "coordinators.json"), "{");
   const addresses = start();

@@ -45,12 +45,12 @@ async function outcomeOf(listener: RequestListener): Promise<PollOutcome> {
   }
 }
 
-test("a reply of the protocol is a reply", async () => {
+test("a valid signed response is returned as a reply", async () => {
   const outcome = await outcomeOf(answering({}));
   expect(outcome).toEqual({ kind: "reply", reply: EMPTY_REPLY });
 });
 
-test("the poll goes to its dataservice with the token, and says who sends it", async () => {
+test("a poll is sent to its dataservice's path with the token and the user agent", async () => {
   let seen: unknown[] = [];
   await outcomeOf((request, response) => {
     seen = [request.method, request.url, request.headers.authorization, request.headers["user-agent"]];
@@ -60,7 +60,7 @@ test("the poll goes to its dataservice with the token, and says who sends it", a
 });
 
 // Spec: NET-1
-test("a poll has twice the time on a new connection: the coordinator may be on another continent", async () => {
+test("a poll has twice the timeout on a new connection, because the coordinator may be far away", async () => {
   const slowly = onPoll((poll, response) => {
     const text = replyTo(poll, {});
     setTimeout(() => response.writeHead(200, signedWith("t", poll, text)).end(text), 300);
@@ -76,7 +76,7 @@ test("a poll has twice the time on a new connection: the coordinator may be on a
 });
 
 // Spec: POLL-5
-test("a problem is told with its code", async () => {
+test("an error response is returned with its code", async () => {
   const outcome = await outcomeOf((_, response) =>
     response.writeHead(409).end(JSON.stringify({ code: "second-agent", detail: "start 1 ..." })),
   );
@@ -88,7 +88,7 @@ test.each([
   ["the agent's token", "t", "", true],
   ["another token", "u", "", false],
   ["the agent's token for another poll", "t", " ", false],
-])("an order to fence that is signed with %s", async (_, token, more, counts) => {
+])("a fence order is obeyed only if its signature is valid: signed with %s", async (_, token, more, counts) => {
   const outcome = await outcomeOf(
     onPoll((poll, response) => {
       const fenceOrder = createHmac("sha256", token)
@@ -107,7 +107,7 @@ test.each([
 });
 
 // Spec: ALONE-5, ONE-2
-test("a near coordinator does not keep a poll from hearing a higher installation, nor a lost one from hearing any", async () => {
+test("the reply with the higher installation number wins even if it is slower, and a lost coordinator blocks no reply", async () => {
   const replyOf = (number: number): PollOutcome => ({
     kind: "reply",
     reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },
@@ -126,7 +126,7 @@ test("a near coordinator does not keep a poll from hearing a higher installation
 });
 
 // Spec: POLL-3
-test("a poll times out, and its reply is still delivered", async () => {
+test("a reply that arrives after the poll's timeout is still delivered", async () => {
   server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const coordinator = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

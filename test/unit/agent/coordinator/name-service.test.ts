@@ -33,8 +33,8 @@ function inOurHands() {
   return { names, questions, troubles, pass, known };
 }
 
-describe("a name", () => {
-  test("is asked for once at a time, whoever wants it; another one is asked for beside it", async () => {
+describe("a host name", () => {
+  test("is looked up once for concurrent callers, and in parallel with other names", async () => {
     const { names, questions } = inOurHands();
     const wanted = [names.resolve(NAME), names.resolve(NAME), names.resolve("db3.internal")];
     expect(questions.map(({ name }) => name)).toEqual([NAME, "db3.internal"]);
@@ -43,7 +43,7 @@ describe("a name", () => {
     expect(await Promise.all(wanted)).toEqual([FIRST, FIRST, SECOND]);
   });
 
-  test("that was answered for a moment ago is not asked for", async () => {
+  test("that was just resolved is not looked up again", async () => {
     const { names, questions, pass, known } = inOurHands();
     await known();
     pass(-1);
@@ -51,7 +51,7 @@ describe("a name", () => {
     expect(questions).toEqual([]);
   });
 
-  test("whose question hangs has its last address, asked for no second time; the answer takes its place when it comes", async () => {
+  test("whose lookup hangs resolves to its last address, without a second lookup, until the answer arrives", async () => {
     const { names, questions, pass, known } = inOurHands();
     await known();
     expect(await names.resolve(NAME)).toEqual(FIRST);
@@ -63,7 +63,7 @@ describe("a name", () => {
     expect(await names.resolve(NAME)).toEqual(SECOND);
   });
 
-  test("whose question fails has its last address, which is told once, and a new one with the next answer", async () => {
+  test("whose lookup fails resolves to its last address, with one warning, until the next answer", async () => {
     const { names, questions, troubles, pass, known } = inOurHands();
     await known();
     for (let time = 0; time < 2; time += 1) {
@@ -78,7 +78,7 @@ describe("a name", () => {
     expect(await resolved).toEqual(SECOND);
   });
 
-  test("that was never answered for fails with its question, and is asked for again", async () => {
+  test("that was never resolved fails with its lookup, and is looked up again", async () => {
     const { names, questions } = inOurHands();
     const resolved = names.resolve(NAME);
     questions.shift()?.answer([]);
@@ -87,7 +87,7 @@ describe("a name", () => {
     expect(questions.length).toBe(1);
   });
 
-  test("leads a connection to its address, of the kind that is wanted", async () => {
+  test("resolves to an address of the family that a connection asks for", async () => {
     const { names, questions } = inOurHands();
     const server = await listenOn(createServer((socket) => socket.end(String(socket.localAddress))));
     try {
@@ -100,8 +100,8 @@ describe("a name", () => {
   });
 });
 
-describe("the system", () => {
-  test("knows this host, and not a name that nobody has", async () => {
+describe("the system's resolver", () => {
+  test("resolves localhost, and fails for an unknown name", async () => {
     const { signal } = new AbortController();
     expect(await resolveWithGetent("localhost", signal)).toContainEqual(FIRST[0]);
     await expect(resolveWithGetent("nobody.invalid", signal)).rejects.toMatchObject({ code: "ENOTFOUND" });
@@ -110,7 +110,7 @@ describe("the system", () => {
 
   // A name server that takes questions and answers none needs a network and a resolver's configuration of its own.
   test.skipIf(process.getuid?.() !== 0)(
-    "may hang for as long as it likes over one name: others are found, and the process can end",
+    "may hang on one name without blocking other names or the exit of the process",
     async () => {
       const program = new URL("hanging-names.ts", import.meta.url).pathname;
       const script = `ip link set lo up

@@ -346,7 +346,7 @@ function timeoutFor(cause: UnreachableCause): number {
 }
 
 // Spec: POLL-5
-test.concurrent.each(ALL)("%s is %s, and the lease runs on", async (_, cause, open) => {
+test.concurrent.each(ALL)("%s is classified as %s, and the lease is unaffected", async (_, cause, open) => {
   const place = await open();
   const { loop, lease, events, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
   expect(loop.state.phase.kind).toBe("open");
@@ -360,17 +360,20 @@ test.concurrent.each(ALL)("%s is %s, and the lease runs on", async (_, cause, op
   loop.stop();
 });
 
-test.concurrent.each(ALL)("%s is no answer through a peer either, and the lease runs on", async (_, cause, open) => {
-  const place = await open();
-  const { loop, lease, events, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
-  await until(() => outcomes.length >= 2);
-  expect(place.reached?.() ?? 1).toBeGreaterThan(0);
-  expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "unreachable"));
-  expect(loop.state.phase.kind).toBe("open");
-  expect(loop.state.durable.lease).toBe(lease);
-  expect(events.map(({ kind }) => kind)).toEqual(["started"]);
-  loop.stop();
-});
+test.concurrent.each(ALL)(
+  "%s through a peer also counts as unreachable, and the lease is unaffected",
+  async (_, cause, open) => {
+    const place = await open();
+    const { loop, lease, events, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
+    await until(() => outcomes.length >= 2);
+    expect(place.reached?.() ?? 1).toBeGreaterThan(0);
+    expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "unreachable"));
+    expect(loop.state.phase.kind).toBe("open");
+    expect(loop.state.durable.lease).toBe(lease);
+    expect(events.map(({ kind }) => kind)).toEqual(["started"]);
+    loop.stop();
+  },
+);
 
 test.concurrent.each(Object.keys(ERRORS) as ErrorCode[])(
   "a coordinator that refuses with %s ends no lease",
@@ -389,21 +392,21 @@ test.concurrent.each(Object.keys(ERRORS) as ErrorCode[])(
 describe.each([
   ["straight", straight],
   ["through a peer", throughPeer],
-])("what the coordinator has signed counts, %s", (_, way) => {
+])("a signed reply of the coordinator takes effect, %s", (_, way) => {
   /** Where a good coordinator answers; the peer dials it under another port than the agent. */
   const places: [string, (reply: Partial<Reply>) => Promise<Place>][] = [
-    ["in the clear", (reply) => web(answering(reply))],
+    ["without TLS", (reply) => web(answering(reply))],
     ["under TLS", (reply) => secure(GOOD, answering(reply))],
   ];
 
   // Spec: POLL-5
-  test.each(places)("%s: the end of the reign ends it", async (__, place) => {
+  test.each(places)("%s: the end of the current epoch ends the lease", async (__, place) => {
     const { loop, events, until } = await holder(await place(ENDED), way);
     await until(() => events.some(({ kind }) => kind === "fencing"));
     expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
   });
 
-  test.each(places)("%s: the end of another reign does not", async (__, place) => {
+  test.each(places)("%s: the end of another epoch does not end the lease", async (__, place) => {
     const { loop, lease, outcomes, until } = await holder(await place({ leaseEnded: { epoch: 1, mac: "mac" } }), way);
     await until(() => outcomes.length >= 2);
     expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "reply"));
@@ -411,7 +414,7 @@ describe.each([
     loop.stop();
   });
 
-  test.each(places)("%s: an extension extends it", async (__, place) => {
+  test.each(places)("%s: an extension extends the lease", async (__, place) => {
     const granted: Lease = { ...(leaseOf(EPOCH) as Lease), ttlMs: 700_000 };
     const { loop, lease, events, until } = await holder(await place({ lease: granted }), way);
     await until(() => events.some(({ kind }) => kind === "lease-extended"));
@@ -421,7 +424,7 @@ describe.each([
   });
 });
 
-test("a coordinator at an IPv6 address is known by its certificate through a peer too", async () => {
+test("the certificate of a coordinator at an IPv6 address is also verified through a peer", async () => {
   const { url } = await secure(GOOD, answering({}));
   const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", url)]);
   one.learn({ peers: [{ host: "db2", endpoint: two.endpoint }], peerKey: PEER_KEY });
@@ -434,7 +437,7 @@ test("a coordinator at an IPv6 address is known by its certificate through a pee
   expect(await client.poll(poll, one.detours())).toMatchObject({ kind: "reply" });
 });
 
-test("a peer that is merely quicker than the direct way is not used again", async () => {
+test("the detour through a peer is dropped if the direct connection was only slower", async () => {
   const asked = Promise.withResolvers<() => void>();
   const slow = await web((request, response) => asked.resolve(() => answering({})(request, response)));
   const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", (await web(answering({}))).url)]);
@@ -451,7 +454,7 @@ test("a peer that is merely quicker than the direct way is not used again", asyn
   await expect.poll(() => client.isDetoured, { timeout: TIMEOUT_MS.long }).toBe(false);
 });
 
-test("a lease that nobody extends ends by itself, whatever is answered meanwhile", async () => {
+test("a lease that is not extended expires, whatever errors the coordinator returns", async () => {
   const { loop, events, until } = await holder(await web(withStatus(503)), straight, { ttlMs: 700 });
   await until(() => events.some(({ kind }) => kind === "fencing"));
   expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
@@ -476,11 +479,11 @@ const CODES: [string, UnreachableCause][] = [
   ["ESOMETHING", "other"],
 ];
 
-test.each(CODES)("%s is %s", (code, cause) => {
+test.each(CODES)("the error code %s is classified as %s", (code, cause) => {
   expect(classifyFailure(Object.assign(new Error("words"), { code }))).toBe(cause);
 });
 
-test("whatever was thrown has a cause, and words", () => {
+test("any thrown value gets a cause and a description", () => {
   const both = ["ECONNREFUSED ::1", "ECONNREFUSED 127.0.0.1"].map((words) => new Error(words));
   expect(describeFailure(new AggregateError(both))).toBe("ECONNREFUSED ::1; ECONNREFUSED 127.0.0.1");
   expect(describeFailure(new BadAnswer("too-large", "words"))).toBe("words");
@@ -490,7 +493,7 @@ test("whatever was thrown has a cause, and words", () => {
   }
 });
 
-test("every cause has been brought about, or its code tried", () => {
+test("the tests cover every cause of an unreachable coordinator", () => {
   const tried = new Set([...ALL.map(([, cause]) => cause), ...CODES.map(([, cause]) => cause)]);
   expect([...tried].toSorted()).toEqual(Object.keys(UNREACHABLE).toSorted());
 });

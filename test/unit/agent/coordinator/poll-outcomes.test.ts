@@ -18,20 +18,20 @@ function heard(outcomes: PollOutcome[]): string[] {
 }
 
 // Spec: NET-1
-test("each trouble is told once in an outage, however often it comes and goes", () => {
+test("each kind of failure is logged once in an outage, however often it recurs", () => {
   const lines = heard([REPLY, REFUSED, TIMEOUT, REFUSED, TIMEOUT, REVOKED, REVOKED, REFUSED, REPLY, REPLY]);
   expect(lines).toHaveLength(5);
   expect(lines[0]).toBe("info coordinator answers");
   expect(lines[4]).toBe("info coordinator answers");
 });
 
-test("what is told names what it is, what it means and what to look at", () => {
+test("a logged failure has its cause, its detail and a remedy", () => {
   const [unreachable = "", refused = ""] = heard([REFUSED, REVOKED]);
   expect(unreachable).toContain('"cause":"refused","detail":"ECONNREFUSED","remedy":"start it');
   expect(unreachable).toContain("coordinator unreachable: nobody listens at its address");
   expect(refused).toContain('"code":"unauthorized","status":401,"detail":"no valid token"');
 });
 
-test("an outage after the next answer is told again", () => {
+test("a new outage after a successful poll is logged again", () => {
   expect(heard([REFUSED, REPLY, REFUSED])).toHaveLength(3);
 });

@@ -24,7 +24,7 @@ test.each([
   ["https://127.0.0.2", { HTTPS_PROXY: PROXY }, null],
   ["https://localhost", { HTTPS_PROXY: PROXY }, null],
   ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
-])("%s with %j: %s", (url, environment, order) => {
+])("for %s with the environment %j, the proxy's order is %s", (url, environment, order) => {
   expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
 });
 
@@ -39,7 +39,7 @@ test.each([
   ["10.1.2.3", "2.3,10.1.2.30,10.2.0.0/16,10.0.0.0/99,::/0", false],
   ["[fd00::1]", "fd00::/8", true],
   ["[fd00::1]", "[fd00::1]:443", true],
-])("%s with NO_PROXY=%s is exempt: %s", (host, NO_PROXY, isExempt) => {
+])("%s with NO_PROXY=%s bypasses the proxy: %s", (host, NO_PROXY, isExempt) => {
   expect(createHttpTarget(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
 });
 
@@ -69,7 +69,7 @@ async function coordinator({ key, cert }: typeof GOOD): Promise<{ port: number; 
 const unknownName: LookupFunction = (_name, _options, done) => setImmediate(done, new Error("unknown name"), "");
 const signal = () => AbortSignal.timeout(20_000);
 
-test("the environment's proxy and a direct connection stand in for each other, and a configured proxy has none", async () => {
+test("the environment's proxy and a direct connection fall back to each other, but a configured proxy has no fallback", async () => {
   const [{ port }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   const refusing = new URL(proxy.url.replace("p%40ss", "wrong"));
   const reached = async (host: string, url: URL, order: "only" | "first" | "second") => {
@@ -87,7 +87,7 @@ test("the environment's proxy and a direct connection stand in for each other, a
   await expect(reached("rex.test", refusing, "first")).rejects.toThrow(refusal);
 });
 
-test("a request keeps the prefix, checks the name through a proxy, and follows no redirect", async () => {
+test("a request keeps the URL's path prefix, verifies the host name through a proxy, and follows no redirect", async () => {
   const [{ url, port, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   const ask = (at: string, path: string) =>
     fetchFrom(createHttpTarget(at, { ca: AUTHORITY, proxy: proxy.url }), path, {
@@ -102,7 +102,7 @@ test("a request keeps the prefix, checks the name through a proxy, and follows n
   expect(proxy.asked).toHaveLength(3);
 });
 
-test("a joining host gets the CA of its line, also through a proxy, and sends no request", async () => {
+test("a joining host fetches the CA that its join line names, also through a proxy, without an HTTP request", async () => {
   const [{ url, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   expect(await fetchCa(url, FINGERPRINT)).toBe(AUTHORITY);
   expect(await fetchCa(url, FINGERPRINT, { proxy: proxy.url })).toBe(AUTHORITY);

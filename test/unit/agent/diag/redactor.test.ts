@@ -32,11 +32,11 @@ test.each([
   ["select name from accounts where id = 730519", "?"],
   ["db1 has failed: Zoë 山田 😀 ann@example.com", "db1 has failed: ?"],
   ["db1 has failed '/var/lib/mysql/ibdata1' '/home/ann/x'", "db1 has failed '/var/lib/mysql/ibdata1' '?'"],
-])("%s", (text, kept) => {
+])("keeps only the safe parts of %s", (text, kept) => {
   expect(sieveFor(text).text(text)).toBe(kept);
 });
 
-test("a document keeps its numbers and codes, and no key, however it looks", () => {
+test("a JSON document keeps its numbers and codes, but keys are redacted whatever they look like", () => {
   const document = { epoch: 7, code: "tool-failed", lsn: "0/1765D60", key: "1234", other: "ab12".repeat(16) };
   expect(sieveFor(JSON.stringify(document)).document(document)).toEqual({ ...document, key: "?", other: "?" });
 });
@@ -45,14 +45,14 @@ function shown(read: typeof parseOwnLog, ...texts: string[]): ReturnType<typeof 
   return redactLog(read(texts.map((text) => ({ time: "", text }))), sieveFor(texts.join(" ")));
 }
 
-test("the facts of an agent's sentence are sieved one by one", () => {
+test("the fields of an agent's log line are redacted one by one", () => {
   const line = `2026-01-02T03:04:05.000Z WARNING: the task db1 has failed (code=tool-failed, epoch=3, detail="Duplicate entry 'Ann'")`;
   expect(shown(parseOwnLog, line).lines).toEqual([
     `2026-01-02T03:04:05.000Z WARNING the task db1 has failed {"code":"tool-failed","epoch":3,"detail":"Duplicate entry '?'"}`,
   ]);
 });
 
-test("PostgreSQL's report of a crash loses its statement, and the prefix its user", () => {
+test("the statement in PostgreSQL's crash report is redacted, and so is the user in the log prefix", () => {
   const prefix = "2026-01-02 03:04:05.000 UTC [77]";
   const log = shown(
     (lines) => parseServerLog("postgres", lines),

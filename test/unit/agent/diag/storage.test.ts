@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { assertResponsive } from "../../../../agent/tools/diag/server.ts";
 
-test("a data directory whose files do not answer is given up, and one that is missing is not", async () => {
+test("a data directory whose files hang is reported as unresponsive, but a missing one is not", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-diag-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   writeFileSync(join(directory, "postgresql.conf"), "");

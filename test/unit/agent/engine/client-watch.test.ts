@@ -11,7 +11,7 @@ vi.mock(import("../../../../agent/os/awake-clock.ts"), async (original) => ({
 
 const group = (address: string) => ({ address, users: "app", count: 2, lasting: 1 });
 
-test("sessions on the socket are remembered for a minute, and others only until the next count", async () => {
+test("sessions on the Unix socket are remembered for a minute, and others only until the next count", async () => {
   const watch = new ClientWatch();
   const countAfter = async (ms: number, query: Parameters<ClientWatch["update"]>[0]) => {
     clock.ms += ms;
@@ -27,7 +27,7 @@ test("sessions on the socket are remembered for a minute, and others only until 
   expect(watch.groups).toEqual([]);
 });
 
-test("a connector's peak outlasts its sessions by at least 40 s", () => {
+test("a connector's peak session count is reported for at least 40 s", () => {
   const watch = new OriginWatch();
   const peakAfter = (ms: number, active: number) => {
     clock.ms += ms;

@@ -63,7 +63,7 @@ beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
 afterEach(() => void vi.useRealTimers());
 
 // Spec: WATCH-1
-test("what is the agent's own is a trouble until it is seen restored, and then a repair with its gap", async () => {
+test("a changed setting that the agent owns is a problem until it is restored, and then a repair with its duration", async () => {
   const { values, after } = watched();
   expect(await after(1_000)).toEqual(UNKNOWN_HEALTH);
   values.own = "off";
@@ -74,7 +74,7 @@ test("what is the agent's own is a trouble until it is seen restored, and then a
   expect(await after(200)).toMatchObject({ troubles: [], repairs });
 });
 
-test("a restoration that fails half-way is named and repeated, though the setting looks right", async () => {
+test("a restoration that fails half-way is reported and repeated, even if the setting looks right", async () => {
   const { values, restore, after } = watched();
   values.own = "off";
   restore.mockImplementationOnce(async () => {
@@ -88,7 +88,7 @@ test("a restoration that fails half-way is named and repeated, though the settin
   expect(await after(100)).toMatchObject({ troubles: [], repairs: [{ seq: 1 }] });
 });
 
-test("a survey is made every few seconds, and what it finds stands until the next", async () => {
+test("the periodic survey runs every few seconds, and its findings last until the next one", async () => {
   const { values, survey, after } = watched();
   values.theirs = "off";
   await after(100);
@@ -100,7 +100,7 @@ test("a survey is made every few seconds, and what it finds stands until the nex
 });
 
 // Spec: WATCH-2
-test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task", async () => {
+test("no setting is restored before the bootstrap, in MAINTENANCE, or during a task", async () => {
   const { values, agent, restore, after } = watched();
   values.own = "off";
   for (const orders of [BEFORE_BOOTSTRAP, null]) {
@@ -116,14 +116,14 @@ test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task
   expect(restore).not.toHaveBeenCalled();
 });
 
-test("--check fails for what breaks G2 only where commits wait", () => {
+test("--check fails for a setting that risks acknowledged commits (G2) only with synchronous durability", () => {
   const levels = (orders: DesiredState) =>
     evaluateConditions([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
   expect(levels(BEFORE_BOOTSTRAP)).toEqual(["ok", "warning"]);
   expect(levels({ ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } })).toEqual(["fail", "fail"]);
 });
 
-test("what would hurt only in another role is a warning of --check, and no problem", async () => {
+test("a setting that would matter only in another role is a warning of --check, not a problem", async () => {
   const { values, survey, after } = watched();
   values.theirs = "later";
   await after(1_000);

@@ -97,7 +97,7 @@ function serverWith(rules: Buffer): { dataDirectory: string; hba: string } {
 
 const AGENTS = "# Interrex: replicas\nhost replication interrex samenet md5\n# Interrex: end\n";
 
-test("the block stands below the agent's lines, and whichever write is the last, the host's own bytes come back", () => {
+test("the managed block goes below the agent's lines, and removing it restores the file even after an interrupted write", () => {
   const own = Buffer.from(`${AGENTS}# caf\u00E9\nlocal all postgres peer`, "latin1");
   const server = serverWith(own);
   const content = { settings: { "app.name": String.raw`é '\ #` }, hba: ["host all é all md5"] };
@@ -118,7 +118,7 @@ test("the block stands below the agent's lines, and whichever write is the last,
   );
 });
 
-test("an operator's own interrex.conf is neither taken for the agent's, nor replaced, nor deleted", () => {
+test("an operator's own interrex.conf is not read as the agent's, replaced or deleted", () => {
   const server = serverWith(Buffer.from(AGENTS));
   const path = join(server.dataDirectory, "interrex.conf");
   writeFileSync(path, "max_wal_senders = 20\n");
@@ -128,7 +128,7 @@ test("an operator's own interrex.conf is neither taken for the agent's, nor repl
   expect(readFileSync(path, "utf8")).toBe("max_wal_senders = 20\n");
 });
 
-test("the agent's interrex.conf is put back, whatever was written into it", () => {
+test("the agent's interrex.conf is restored after it was edited", () => {
   const server = serverWith(Buffer.from(AGENTS));
   const content = { settings: { work_mem: "2MB" }, hba: [] };
   for (const change of managedChanges(server, content)) void change.apply();
@@ -137,7 +137,7 @@ test("the agent's interrex.conf is put back, whatever was written into it", () =
   expect(readManaged(server).settings).toEqual(content.settings);
 });
 
-test("a rule does not open the Unix socket past the lease firewall", () => {
+test("a rule is refused if it would let clients bypass the lease firewall through the Unix socket", () => {
   const judge = (own: string) => () =>
     assertSocketStaysClosed(serverWith(Buffer.from(own)).hba, changeTo({ hba: ["local all app md5"] }), "postgres");
   expect(verdict(judge("local all postgres peer\n"))).toBe("refused");
@@ -151,6 +151,6 @@ test.for<[string, string, string | null, boolean]>([
   ["on", "TRUE", null, true],
   ["1.10", "1.1", null, true],
   ["a", "b", null, false],
-])("%s and %s in %s are the same: %s", ([a, b, unit, expected]) => {
+])("the values %s and %s with the unit %s are equal: %s", ([a, b, unit, expected]) => {
   expect(isSameValue(a, b, unit)).toBe(expected);
 });

@@ -12,7 +12,7 @@ test("idle sessions are spared until the transactions of the first scan have end
   expect(spared).toEqual([true, true, false]);
 });
 
-test("the last round spares nothing, and sees no stall", () => {
+test("the last round spares no idle session, and reports no stall", () => {
   const watch = new DrainWatch({ ...TASK, stallMs: undefined }, null);
   expect(watch.record(idle("a", 60_000)).stalledMs).toBeNull();
   expect(watch.sparesIdle).toBe(false);
@@ -31,7 +31,7 @@ test.each([
   expect(new DrainWatch({ ...TASK, drainMs }, first).record(idle(id))).toEqual(expected);
 });
 
-test("a repeater and the transactions after the drain time are each named once, if they were terminated", async () => {
+test("a session that stalls repeatedly and transactions past the drain time are each reported once, if terminated", async () => {
   const watch = new DrainWatch(TASK, null);
   const describe = (session: number) => ({
     session,

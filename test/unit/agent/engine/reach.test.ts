@@ -12,7 +12,7 @@ test("a closed port is not blamed on the name service", async () => {
 test.each<[string, (callback: (error: Error) => void) => void]>([
   ["fails", (callback) => setImmediate(callback, new Error("EAI_AGAIN"))],
   ["is silent", () => {}],
-])("a name service that %s is", async (_, answer) => {
+])("a name service that %s is reported as the cause", async (_, answer) => {
   const { lookup } = dns;
   onTestFinished(() => void Object.assign(dns, { lookup }));
   Object.assign(dns, { lookup: (...args: [string, object, (error: Error) => void]) => answer(args[2]) });

@@ -53,13 +53,13 @@ async function rebuild(
   return retention;
 }
 
-test("the newest stay, and so does an operator's", async () => {
+test("the newest saved directories are kept, and so is one made by an operator", async () => {
   mkdirSync(old(1));
   for (const n of [2, 3, 4, 5]) await rebuild(n);
   expect(left()).toEqual([1, 4, 5]);
 });
 
-test("lost writes stay until they are acknowledged, and are reported, also if the coordinator has forgotten them", async () => {
+test("saved lost writes are kept and reported until acknowledged, even if the coordinator has forgotten them", async () => {
   const losses = [{ incarnation: "1", wallMs: expect.any(Number), paths: [old(1)] }];
   expect((await rebuild(1, { held: ["1"] })).losses).toEqual(losses);
   for (const n of [2, 3, 4]) await rebuild(n);
@@ -68,12 +68,12 @@ test("lost writes stay until they are acknowledged, and are reported, also if th
   expect(left()).toEqual([4, 5]);
 });
 
-test("repeated attempts do not push out what the first has saved", async () => {
+test("repeated rebuild attempts do not expire the directory that the first has saved", async () => {
   for (const n of [1, 2, 3]) await rebuild(n, { incarnation: "same" });
   expect(left()).toEqual([1, 2, 3]);
 });
 
-test("a copy that does not fit is refused, and the newest stays", async () => {
+test("a copy that does not fit on the disk is refused, and the newest saved directory is kept", async () => {
   for (const n of [1, 2]) await rebuild(n);
   const { blocks, bsize } = statfsSync(home);
   writeFileSync(at("data/sparse"), "");
@@ -82,7 +82,7 @@ test("a copy that does not fit is refused, and the newest stays", async () => {
   expect(left()).toEqual([2]);
 });
 
-test("nothing is deleted by a damaged list, or outside its places", async () => {
+test("nothing is deleted on the basis of a damaged list, or outside the expected directories", async () => {
   await rebuild(1);
   writeFileSync(at("kept/automatic-rebuilds.json"), "[{");
   const path = at(`other.diverged-${moment(2)}`);
@@ -91,7 +91,7 @@ test("nothing is deleted by a damaged list, or outside its places", async () => 
   expect([left(), existsSync(path)]).toEqual([[1, 4, 5], true]);
 });
 
-test("tablespaces go with their copy, unless an operator has made them or the server uses them", async () => {
+test("tablespaces are deleted with their saved directory, unless an operator has made them or the server uses them", async () => {
   await rebuild(1);
   const spaces = [`cloned.${moment(1)}`, "original", `used.${moment(1)}`].map(at);
   for (const path of [...spaces, join(old(1), "pg_tblspc")]) mkdirSync(path);

@@ -22,7 +22,7 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     rmSync(disk, { recursive: true });
   });
 
-  test("that is full is named once, and is remembered until a server has repeated its write", () => {
+  test("that is full is reported once, and remembered for a while after space is freed", () => {
     const watch = new SpaceWatch(disk);
     const healthAfter = (ms: number) => {
       vi.advanceTimersByTime(ms);
@@ -37,7 +37,7 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     expect(healthAfter(10_000)).toEqual(UNOBSERVED_SERVER.health);
   });
 
-  test("counts against the server only as far as the server needs it", () => {
+  test("that is full counts against the server only if the server needs it", () => {
     fillDisk(disk);
     const troubles = [{ code: "disk-full", detail: expect.stringContaining(disk) }];
     const ofState = new SpaceWatch(disk).annotate(UNOBSERVED_SERVER, { essential: [], others: [] });

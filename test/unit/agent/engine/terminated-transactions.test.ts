@@ -70,13 +70,13 @@ describe.each([
     return { sessions, runRound };
   }
 
-  test("a session that stalls in its next transaction is named", async () => {
+  test("a session that stalls again in its next transaction is terminated and reported", async () => {
     const { runRound } = await afterStall();
     const named = [{ session: 7, user: "app", database: "shop", client: "web", ageMs: 2_000 }];
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: false, named });
   });
 
-  test("it is named once, also if its round ends in another stall", async () => {
+  test("a session that stalls repeatedly is reported only once, even if the round ends in another stall", async () => {
     const { sessions, runRound } = await afterStall();
     sessions.set(8, "43");
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: true, named: [{ session: 7 }] });

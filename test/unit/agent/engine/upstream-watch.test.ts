@@ -25,11 +25,11 @@ test("the loss of the upstream is reported when the receiver has ended, so that 
   expect(await looksUntilLost((looks) => looks === 2)).toBe(2);
 });
 
-test("it is reported also if the receiver continues", async () => {
+test("the loss of the upstream is also reported if the receiver keeps running", async () => {
   expect(await looksUntilLost(() => false)).toBeGreaterThan(0);
 });
 
-test("and if the server refuses the question, or never answers it", async () => {
+test("the loss of the upstream is also reported if the local server refuses the query or never answers", async () => {
   expect(await looksUntilLost(() => Promise.reject(new Error("refused")))).toBe(1);
   expect(await looksUntilLost(() => new Promise(() => {}))).toBe(1);
 });
@@ -49,7 +49,7 @@ test.each([
   ["refuses, and then falls silent", [accepts, refuses, hangs], true],
   ["has always refused", [refuses], false],
   ["was never reached", [hangs], false],
-])("whether an upstream that %s is reported as unreachable", async (_, attempts, isReported) => {
+])("decides whether an upstream that %s is reported as unreachable", async (_, attempts, isReported) => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const ends: (() => void)[] = [];

@@ -10,7 +10,7 @@ function line({ local = "0100007F:1538", state = "04", queue = "00000011", inode
 }
 
 // Spec: KERNEL-2
-test("are the sockets of the port that no process holds and that have bytes to send", () => {
+test("orphans are the port's sockets that no process holds and that have unsent bytes", () => {
   expect(
     countOrphansInTable(
       [HEAD, line(), line({ local: "00000000000000000000000001000000:1538", state: "09" })].join("\n"),
@@ -20,11 +20,11 @@ test("are the sockets of the port that no process holds and that have bytes to s
 });
 
 test.each([
-  ["one that a process holds", { inode: "24680" }],
-  ["one that has said everything", { queue: "00000000" }],
-  ["one that is only remembered", { state: "06" }],
-  ["one of another port", { local: "0100007F:1539" }],
+  ["held by a process", { inode: "24680" }],
+  ["without unsent bytes", { queue: "00000000" }],
+  ["in TIME_WAIT", { state: "06" }],
+  ["on another port", { local: "0100007F:1539" }],
   ["the client's end", { local: "0100007F:C350" }],
-])("%s is none", (_, socket) => {
+])("a socket is not an orphan if it is %s", (_, socket) => {
   expect(countOrphansInTable([HEAD, line(socket)].join("\n"), PORT)).toBe(0);
 });

@@ -44,7 +44,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 // Spec: KERNEL-2
-test("it goes when the kernel has nothing of the server's left to send, not before", () => {
+test("a dead server's firewall is removed only when its sockets have no unsent data", () => {
   const env = { ...process.env, PATH: `${directory}:${process.env["PATH"]}` };
   const program = ["--no-warnings", "--input-type=module", "-e", PROGRAM];
   const { stdout, stderr } = spawnSync(process.execPath, program, { encoding: "utf8", timeout: 20_000, env });

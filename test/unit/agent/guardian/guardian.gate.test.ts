@@ -129,7 +129,7 @@ function between(least: number, most: number): (value: number) => boolean {
   return (value) => value >= least && value < most;
 }
 
-test("an agent that is gone: the server ends with the lease that was told last, though it could not be written", async () => {
+test("after the agent exits, the server is killed when the last reported lease expires, even if that was never stored", async () => {
   const link = await meet();
   const first = renewable();
   new StateFile(stateDirectory).write(first, true);
@@ -142,7 +142,7 @@ test("an agent that is gone: the server ends with the lease that was told last, 
   expect(await deathAfter(renewed)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("an agent that had no time to tell what it kept: the file counts", async () => {
+test("the stored lease counts if the agent exited before reporting it", async () => {
   const link = await meet();
   const first = renewable();
   link.report({ durable: first, phase: OPEN });
@@ -162,7 +162,7 @@ test("a longer lease counts although it began before the one that it replaces", 
   expect(await deathAfter(long)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("a silent agent is woken at the lease's end, and given no more time than that takes", async () => {
+test("a silent agent is woken when the lease expires, and gets only a short grace period", async () => {
   const link = await meet();
   const durable = opened();
   link.report({ durable, phase: OPEN });
@@ -170,7 +170,7 @@ test("a silent agent is woken at the lease's end, and given no more time than th
   expect(looks).toBe(1);
 });
 
-test("an agent that is fencing has a part of its fence bound", async () => {
+test("an agent that is fencing gets a part of its fence bound before the guardian kills the server", async () => {
   const link = await meet();
   const durable = opened();
   link.report({ durable, phase: FENCING });
@@ -178,7 +178,7 @@ test("an agent that is fencing has a part of its fence bound", async () => {
 });
 
 // Spec: GUARD-1
-test("an agent that ended while it was fencing is waited for no longer", async () => {
+test("an agent that exits while fencing gets no grace period", async () => {
   const link = await meet({ fenceMs: LONG_FENCE_MS });
   const durable = opened();
   link.report({ durable, phase: FENCING });
@@ -187,7 +187,7 @@ test("an agent that ended while it was fencing is waited for no longer", async (
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("what is released, and what has no end, is left alone", async () => {
+test("the server is not killed if its epoch is released, or in MAINTENANCE", async () => {
   const link = await meet();
   link.report({ durable: opened(), phase: FENCING });
   link.report({ durable: opened({ released: 1 }), phase: { kind: "closed", running: null, queued: null } });
@@ -200,7 +200,7 @@ test("what is released, and what has no end, is left alone", async () => {
   expect(server.signalCode).toBeNull();
 });
 
-test("the next agent meets the same guardian; one that is killed is replaced, and knows what was told", async () => {
+test("a restarted agent reconnects to the same guardian, and a killed guardian is replaced and gets the lease", async () => {
   const link = await meet();
   const first = guardianPid();
   link.stop();
@@ -218,7 +218,7 @@ test("the next agent meets the same guardian; one that is killed is replaced, an
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("a guardian that hangs is named, and met once it continues", async () => {
+test("a hanging guardian is reported, and the agent connects once it resumes", async () => {
   (await meet()).stop();
   const pid = guardianPid()!;
   process.kill(pid, "SIGSTOP");
@@ -235,7 +235,7 @@ test("a guardian that hangs is named, and met once it continues", async () => {
   expect(guardianPid()).toBe(pid);
 });
 
-test("an agent that has lost its state does not end a reign; one that begins to count again is guarded like any other", async () => {
+test("an agent that has lost its state does not cancel the guarded lease, and one that restarts its epochs is guarded as usual", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
   link.report({ durable, phase: { ...OPEN, epoch: 7 } });
@@ -250,7 +250,7 @@ test("an agent that has lost its state does not end a reign; one that begins to 
 });
 
 // Spec: GUARD-1
-test("an epoch that no lease covers is ended at once, also right after another", async () => {
+test("a server in an epoch without a lease is killed at once, even right after another kill", async () => {
   const link = await meet();
   const first = opened();
   link.report({ durable: first, phase: OPEN });
@@ -262,7 +262,7 @@ test("an epoch that no lease covers is ended at once, also right after another",
   expect(server.signalCode).toBe("SIGKILL");
 });
 
-test("an older build's guardian goes when the newer one stands, and hands over what it knows", async () => {
+test("an older version's guardian exits once the new one runs, and hands over its lease", async () => {
   const lease = { epoch: 1, ttlMs: 3_000, base: readClocks(), bootId: readBootId(), hasLeaseDoor: false };
   const held = { attempted: 1, released: 0, policy: "automatic", policyVersion: 0, lease };
   const known = JSON.stringify({ kind: "told", dataDirectory, fenceMs: FENCE_MS, held, isFencing: false });
@@ -304,7 +304,7 @@ function olderGuardian(known: string): string {
   `;
 }
 
-test("what is said in no known words ends the conversation, not the guardian", async () => {
+test("an invalid message closes the connection, but the guardian keeps running", async () => {
   await meet();
   const pid = guardianPid();
   for (const words of ["junk\n", '{"kind":"told","held":{}}\n', "x".repeat(70_000)]) {
@@ -316,7 +316,7 @@ test("what is said in no known words ends the conversation, not the guardian", a
   expect(isAlive(pid!)).toBe(true);
 });
 
-test("a look that fails is followed by another", async () => {
+test("the guardian keeps checking after a check has thrown an error", async () => {
   const events: string[] = [];
   const broken = { ...opened({ lease: { ...opened().lease!, base: null as never } }) };
   const guardian = new Guardian({
@@ -333,7 +333,7 @@ test("a look that fails is followed by another", async () => {
   expect(server.signalCode).toBe("SIGKILL");
 });
 
-test("it ends with its state directory", async () => {
+test("the guardian exits when its state directory is deleted", async () => {
   const link = await meet();
   const pid = guardianPid();
   link.stop();

@@ -45,14 +45,14 @@ function isMaster(pid: number): void {
 const living = (pids: number[]): number[] => pids.filter((pid) => isAlive(pid));
 const always = (): boolean => true;
 
-test("all of the tree is killed, the postmaster's children with it", async () => {
+test("the whole process tree is killed, including the postmaster's children", async () => {
   const pids = [start(), start(), start()];
   isMaster(pids[1] ?? 0);
   expect(await killAll(dataDirectory, always)).toBe(3);
   expect(living(pids)).toEqual([]);
 });
 
-test("what a dead postmaster has left is killed: it may acknowledge yet", async () => {
+test("the orphans of a dead postmaster are killed, because they could still acknowledge commits", async () => {
   const pids = [start(), start()];
   expect(await killAll(dataDirectory, always)).toBe(2);
   expect(living(pids)).toEqual([]);
@@ -77,7 +77,7 @@ test("kills nothing if cancelled after the scan", async () => {
   expect(living(pids)).toEqual(pids);
 });
 
-test("one look that finds nothing is not believed: a child may have been born behind it", async () => {
+test("one empty scan is not trusted, because a child may have been forked during it", async () => {
   const first = start();
   const born: number[] = [];
   const mayGoOn = (): boolean => {

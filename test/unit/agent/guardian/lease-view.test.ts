@@ -29,23 +29,23 @@ function verdict(known: LeaseView, agentStatus: AgentStatus, clocks: Clocks) {
   return decideGuardianAction(known, { agentStatus, fenceMs: FENCE_MS }, { bootId: BOOT, clocks });
 }
 
-describe("the lease's end", () => {
+describe("when the lease expires,", () => {
   test.each([
     ["gone", 0],
     ["silent", SILENCE_MS],
     ["fencing", 900],
-  ] as const)("an agent that is %s is given %i ms past it", (attendance, patienceMs) => {
+  ] as const)("an agent that is %s gets a grace period of %i ms", (attendance, patienceMs) => {
     const endMs = TTL_MS + patienceMs;
     expect(verdict(held(), attendance, after(endMs - 1))).toEqual({ kind: "wait", forMs: 1, isOver: patienceMs > 0 });
     expect(verdict(held(), attendance, after(endMs))).toEqual({ kind: "kill" });
   });
 
-  test.each(["monoMs", "bootMs", "wallMs"] as const)("counts by %s when that is the largest", (clock) => {
+  test.each(["monoMs", "bootMs", "wallMs"] as const)("the clock %s decides if it has advanced the most", (clock) => {
     expect(verdict(held(), "gone", after(TTL_MS, clock))).toEqual({ kind: "kill" });
   });
 
   // Spec: GUARD-1
-  test("who wakes up late has had his patience", () => {
+  test("a guardian that wakes up late gives no further grace period", () => {
     for (const attendance of ["gone", "silent", "fencing"] as const) {
       expect(verdict(held(), attendance, after(TTL_MS + FENCE_MS))).toEqual({ kind: "kill" });
     }
@@ -59,22 +59,22 @@ describe("the lease's end", () => {
       { lease: { epoch: 3, ttlMs: TTL_MS, base: BASE, bootId: "another", hasLeaseDoor: false } },
     ],
     ["maintenance, but no lease", { policy: "maintenance", lease: null }],
-  ] as [string, Partial<LeaseView>][])("with %s nothing covers the server", (_, patch) => {
+  ] as [string, Partial<LeaseView>][])("the server is killed at once with %s", (_, patch) => {
     expect(verdict(held(patch), "gone", after(0))).toEqual({ kind: "kill" });
   });
 
   // Spec: POLICY-2, GUARD-3
-  test("in maintenance no time ends it; with nothing attempted that is not released there is nothing to end", () => {
+  test("the server is not killed in MAINTENANCE, or if every attempted epoch is released", () => {
     expect(verdict(held({ policy: "maintenance" }), "gone", after(1_000_000))).toEqual({ kind: "rest" });
     expect(verdict(held({ released: 3 }), "gone", after(1_000_000))).toEqual({ kind: "rest" });
   });
 });
 
 // Spec: GUARD-2
-describe("what is known from two sources", () => {
+describe("merging two views of the lease", () => {
   const later = { epoch: 3, ttlMs: TTL_MS, base: after(10), bootId: BOOT, hasLeaseDoor: false };
 
-  test("the later lease counts, whichever way round; one of another boot never", () => {
+  test("the later lease wins in either order, and a lease from another boot never does", () => {
     expect(mergeLeaseViews(held(), held({ lease: later }), BOOT).lease).toEqual(later);
     expect(mergeLeaseViews(held({ lease: later }), held(), BOOT).lease).toEqual(later);
     const foreign = { ...later, bootId: "another", epoch: 9 };
@@ -83,13 +83,13 @@ describe("what is known from two sources", () => {
     expect(mergeLeaseViews(held(), held({ lease: null }), BOOT).lease).toEqual(held().lease);
   });
 
-  test("news of a lease counts if that ends later, and also if it only began later", () => {
+  test("a newly reported lease wins if it ends later, or if it began later", () => {
     const long = { ...later, base: BASE, ttlMs: 30_000 };
     expect(mergeLeaseViews(held({ lease: later }), held({ lease: long }), BOOT).lease).toEqual(long);
     expect(mergeLeaseViews(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
   });
 
-  test("the newer policy counts, and numbers only grow", () => {
+  test("the newer policy wins, and epoch numbers only grow", () => {
     const count = fc.nat({ max: 5 });
     const arbitrary = fc.record({ attempted: count, released: count, policyVersion: count });
     fc.assert(

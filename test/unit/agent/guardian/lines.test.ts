@@ -16,7 +16,7 @@ const LEASE = {
 const HELD = { attempted: 3, released: 2, policy: "maintenance", policyVersion: 4, lease: LEASE } as const;
 const TOLD: GuardianMessage = { kind: "told", dataDirectory: "/data", fenceMs: 1_500, held: HELD, isFencing: true };
 
-test("a line comes as it was said, in however many pieces", () => {
+test("a message is decoded unchanged, however it is split", () => {
   const lines: GuardianMessage[] = [
     { kind: "hello", version: 1, pid: 7 },
     TOLD,
@@ -30,7 +30,7 @@ test("a line comes as it was said, in however many pieces", () => {
   expect(new GuardianMessageReader().push(text)).toEqual(lines);
 });
 
-describe("a line is not understood", () => {
+describe("a message is rejected", () => {
   const numbers = [-1, 1.5, "1", null];
   const broken: [string, object][] = [
     ...numbers.flatMap((number): [string, object][] => [
@@ -42,11 +42,11 @@ describe("a line is not understood", () => {
       [`fence bound ${String(number)}`, { ...TOLD, fenceMs: number }],
     ]),
     ["a lease without clocks", { ...TOLD, held: { ...HELD, lease: { ...LEASE, base: { monoMs: 1, bootMs: 2 } } } }],
-    ["a lease of no boot", { ...TOLD, held: { ...HELD, lease: { ...LEASE, bootId: null } } }],
-    ["a policy that there is not", { ...TOLD, held: { ...HELD, policy: "none" } }],
-    ["nothing held", { ...TOLD, held: null }],
-    ["no directory", { ...TOLD, dataDirectory: 5 }],
-    ["a kind that there is not", { kind: "kill" }],
+    ["a lease without a boot id", { ...TOLD, held: { ...HELD, lease: { ...LEASE, bootId: null } } }],
+    ["an unknown policy", { ...TOLD, held: { ...HELD, policy: "none" } }],
+    ["no lease view", { ...TOLD, held: null }],
+    ["an invalid data directory", { ...TOLD, dataDirectory: 5 }],
+    ["an unknown kind", { kind: "kill" }],
     ["a list", []],
   ];
 
@@ -55,7 +55,7 @@ describe("a line is not understood", () => {
     expect(() => new GuardianMessageReader().push(`${JSON.stringify(line)}\n`)).toThrow(/^not an? |^no such line/);
   });
 
-  test("that never ends", () => {
+  test("that exceeds the length limit", () => {
     const reader = new GuardianMessageReader();
     expect(() => {
       for (let length = 0; length <= 65_536; length += 1_024) reader.push("x".repeat(1_024));

@@ -42,16 +42,16 @@ function keep(patch: Partial<MemberDurable> = {}): void {
   new StateFile(directory).write({ ...durable, ...patch }, true);
 }
 
-test("what the agent has kept is known", () => {
+test("the guardian reads the lease that the agent has stored", () => {
   keep();
   expect(readStoredLeaseView(directory)).toEqual(HELD);
 });
 
 test.each([
   ["torn", '{"lease":{"epoch":3,"tt'],
-  ["of no known form", '{"lease":{"epoch":"three"}}'],
+  ["of an unknown format", '{"lease":{"epoch":"three"}}'],
   ["empty", ""],
-])("a lease file that is %s holds no lease, and what is released is known all the same", (_, text) => {
+])("a lease file that is %s yields no lease, but the released epoch is still read", (_, text) => {
   keep({ released: 3 });
   writeFileSync(join(directory, "lease.json"), text);
   expect(readStoredLeaseView(directory)).toEqual({ ...HELD, released: 3, lease: null });
@@ -68,7 +68,7 @@ test.each([
   ["torn", '{"attempted":3,"rele'],
   ["without its numbers", '{"attempted":3}'],
   ["a list", "[1]"],
-])("a state file that is %s says nothing: what was told last stands", (_, text) => {
+])("a state file that is %s is ignored, so that the agent's last report stays in force", (_, text) => {
   keep();
   if (text === null) rmSync(join(directory, "state.json"));
   else writeFileSync(join(directory, "state.json"), text);

@@ -52,7 +52,7 @@ async function ask(url: string, method = "GET"): Promise<{ status: number; body:
   return { status: response.status, body: text === "" ? "" : JSON.parse(text) };
 }
 
-test("GET and OPTIONS say why, HEAD says the status alone", async () => {
+test("GET and OPTIONS return the reason in the body, and HEAD only the status", async () => {
   const { url } = await open();
   const body = { dataservice: "alpha", host: "db1", code: "not-the-primary", detail: "db1 is not the primary" };
   expect(await ask(`${url}/primary`)).toEqual({ status: 503, body });
@@ -61,7 +61,7 @@ test("GET and OPTIONS say why, HEAD says the status alone", async () => {
   expect(await ask(`${url}/health`)).toMatchObject({ status: 200, body: { code: "ok" } });
 });
 
-test("the names that load balancers know are the same question", async () => {
+test("the path aliases that load balancers use give the same answer", async () => {
   const { url } = await open();
   for (const path of ["", "/", "/master", "/leader", "/read-write", "/Primary/", "/primary?lag=1MB"]) {
     expect(await ask(`${url}${path}`)).toMatchObject({ status: 503, body: { code: "not-the-primary" } });
@@ -78,18 +78,21 @@ test.each([
   ["host-replaced", 503],
   // A coordinator with a wrong secret says this to all.
   ["unauthorized", 200],
-])("a replica that is refused with %s answers readers' checks with %i, until it is admitted", async (code, status) => {
-  const { url, monitoring } = await open();
-  const datasource = { state: "online", isReadable: true, isSync: false, primaryEnd: null };
-  const admitted = { kind: "reply", reply: { datasource } } as PollOutcome;
-  monitoring.recordPoll(admitted);
-  monitoring.recordPoll({ kind: "problem", status: 401, code, detail: "" });
-  monitoring.recordPoll({ kind: "unreachable" } as PollOutcome);
-  for (const path of ["/replica", "/read-only", "/async"]) expect(await ask(url + path)).toMatchObject({ status });
-  expect(await ask(`${url}/liveness`)).toMatchObject({ status: 200 });
-  monitoring.recordPoll(admitted);
-  expect(await ask(`${url}/replica`)).toMatchObject({ status: 200 });
-});
+])(
+  "a replica that the coordinator refuses with %s answers read checks with %i, until it is admitted",
+  async (code, status) => {
+    const { url, monitoring } = await open();
+    const datasource = { state: "online", isReadable: true, isSync: false, primaryEnd: null };
+    const admitted = { kind: "reply", reply: { datasource } } as PollOutcome;
+    monitoring.recordPoll(admitted);
+    monitoring.recordPoll({ kind: "problem", status: 401, code, detail: "" });
+    monitoring.recordPoll({ kind: "unreachable" } as PollOutcome);
+    for (const path of ["/replica", "/read-only", "/async"]) expect(await ask(url + path)).toMatchObject({ status });
+    expect(await ask(`${url}/liveness`)).toMatchObject({ status: 200 });
+    monitoring.recordPoll(admitted);
+    expect(await ask(`${url}/replica`)).toMatchObject({ status: 200 });
+  },
+);
 
 test("a load balancer that was set up for Patroni finds the primary and the replicas that it asks for", async () => {
   const [primary, replica] = [memberPhases.open(), memberPhases["closed-idle"]()];
@@ -119,7 +122,7 @@ test("a load balancer that was set up for Patroni finds the primary and the repl
   for (const [path, isSync, ...wanted] of cases) expect(await statuses(path, isSync)).toEqual([path, ...wanted]);
 });
 
-test("what is asked wrongly is refused with a remedy", async () => {
+test("an invalid request is refused with a remedy", async () => {
   const { url } = await open();
   expect(await ask(`${url}/replica?lag=ten`)).toEqual({
     status: 400,
@@ -130,7 +133,7 @@ test("what is asked wrongly is refused with a remedy", async () => {
   expect(await ask(`${url}/primary`, "POST")).toMatchObject({ status: 405, body: { code: "method-not-allowed" } });
 });
 
-test("a check of HTTP 1.1 that names no host is answered, as HAProxy sends it", async () => {
+test("an HTTP/1.1 check without a Host header, as HAProxy sends it, is answered", async () => {
   const { url } = await open();
   const socket = connect(Number(new URL(url).port), "127.0.0.1");
   socket.setTimeout(DEADLINE_MS, () => socket.destroy(new Error("no answer")));
@@ -140,14 +143,14 @@ test("a check of HTTP 1.1 that names no host is answered, as HAProxy sends it", 
   expect(first.toString()).toMatch(/^HTTP\/1\.1 200 OK\r\n/);
 });
 
-test("an agent that is ending sends everybody away", async () => {
+test("an agent that is shutting down answers 503", async () => {
   const shell = { state: memberPhases["closed-idle"]().state, isStopped: false };
   const { url } = await open({ shell });
   shell.isStopped = true;
   expect(await ask(`${url}/health`)).toMatchObject({ status: 503, body: { code: "ending" } });
 });
 
-test("the answer is of this moment", async () => {
+test("a health check reflects the current state, without caching", async () => {
   const member = memberPhases["closed-idle"]();
   const { url } = await open({ shell: member as unknown as ShellView });
   expect(await ask(`${url}/health`)).toMatchObject({ status: 200 });
@@ -157,7 +160,7 @@ test("the answer is of this moment", async () => {
   expect(await ask(`${url}/health`)).toMatchObject({ status: 200 });
 });
 
-test("a host without a server speaks for its connector", async () => {
+test("a host without a server reports the state of its connector", async () => {
   const { url } = await open({ hasServer: false });
   expect(await ask(`${url}/readiness`)).toMatchObject({ status: 503, body: { code: "connector-on-hold" } });
   expect(await ask(`${url}/connector`)).toMatchObject({ status: 200 });
@@ -165,7 +168,7 @@ test("a host without a server speaks for its connector", async () => {
   expect(await ask(`${url}/primary`)).toMatchObject({ status: 503, body: { code: "no-server" } });
 });
 
-test("a port that is taken keeps no agent from its work", async () => {
+test("a monitoring port in use is logged, and does not stop the agent", async () => {
   const other = createServer().listen(0, "127.0.0.1");
   await once(other, "listening");
   const { port } = other.address() as AddressInfo;
@@ -185,7 +188,7 @@ describe("a lag", () => {
     ["0", 0],
   ])("%s is %d bytes", (text, bytes) => expect(parseLag(text, "bytes")).toBe(bytes));
 
-  test.each(["", "MB", "-1", "1e3", "10 apples", "1,5MB"])("%j is none", (text) =>
+  test.each(["", "MB", "-1", "1e3", "10 apples", "1,5MB"])("%j is invalid", (text) =>
     expect(parseLag(text, "bytes")).toBe(null),
   );
 

@@ -41,13 +41,13 @@ function opening(options: Partial<PortOptions>): Promise<void> {
   });
 }
 
-test("an agent that may not run without a port refuses to start, and says why", async () => {
+test("an agent refuses to start if a required port is in use, and says why", async () => {
   const refused = opening({ mayWait: false });
   await expect(refused).rejects.toThrow(ConfigError);
   await expect(refused).rejects.toThrow(`port ${port}: EADDRINUSE`);
 });
 
-test("an agent that may continues, and listens once the port is free", async () => {
+test("an agent that may wait for a port in use starts, and listens once the port is free", async () => {
   const complaint = `port ${port}: EADDRINUSE`;
   const over = Promise.withResolvers<object>();
   const error = (fields: object) => void logged.push(fields);

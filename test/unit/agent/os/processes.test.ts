@@ -73,7 +73,7 @@ function probe(): Probe {
   return new Probe({ dataDirectory, target, timeoutMs: 500, onLost: () => {} });
 }
 
-test("a lock file that is not there names nobody; one that cannot be read is an error", () => {
+test("a missing lock file means no postmaster, but an unreadable one is an error", () => {
   expect(readLockFile(dataDirectory)).toBeNull();
   lock();
   expect(findRunningPostmaster(dataDirectory)?.pid).toBe(pid);
@@ -90,7 +90,7 @@ test("a server whose lock file cannot be read is unresponsive, not stopped", asy
   blind.close();
 });
 
-test("a data directory that is gone has no processes but those that were left in it", () => {
+test("processes are still found in a data directory that was deleted, but not in one that never existed", () => {
   expect(serverProcesses(dataDirectory)).toEqual([pid]);
   rmSync(dataDirectory, { recursive: true });
   expect(serverProcesses(dataDirectory)).toEqual([pid]);
@@ -98,7 +98,7 @@ test("a data directory that is gone has no processes but those that were left in
 });
 
 // Spec: PROOF-2
-test("nobody vouches for the server of a data directory that cannot be looked at", async () => {
+test("a fence fails if the data directory cannot be inspected", async () => {
   lock();
   spoilDirectory();
   expect(() => serverProcesses(dataDirectory)).toThrow(CannotSeeProcesses);
@@ -107,7 +107,7 @@ test("nobody vouches for the server of a data directory that cannot be looked at
   expect(isAlive(pid)).toBe(true);
 });
 
-test("whoever must end a server does so without its lock file too", async () => {
+test("a fence stops the server even if its lock file is unreadable", async () => {
   spoilLock();
   expect(await fenceServer(dataDirectory, FENCE)).toEqual({ ok: true });
   expect(isAlive(pid)).toBe(false);
@@ -129,7 +129,7 @@ test.each(["mariadbd", "mysqld"])(
 test.each([
   ["dd", false],
   ["mysqld", true],
-])("whether a %s that is exiting in the data directory is the server: %s", async (program, isServer) => {
+])("an exiting %s process in the data directory counts as the server: %s", async (program, isServer) => {
   copyFileSync("/bin/dd", join(directory, program));
   const verdicts = await until(
     "a look at it while it frees its memory",

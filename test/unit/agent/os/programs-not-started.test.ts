@@ -56,18 +56,18 @@ describe("the lease firewall", () => {
   const SET = `await set({ kind: "lease", lease });`;
   const TAKE_AWAY = `await set({ kind: "none" });`;
 
-  test("that cannot be set without files is refused by a code, and is set when there are some again", () => {
+  test("fails with an error code if no file descriptors are left, and is set once there are some again", () => {
     const answers = answersOf(`${FIREWALL} ${WITHOUT_FILES} ${SET} ${WITH_FILES} ${SET}`);
     const refusal = { ok: false, code: "nft-not-started", detail: "spawn nft EMFILE" };
     expect(answers).toEqual([refusal, { ok: true, value: "" }]);
   });
 
-  test("that cannot be set without memory is refused by a code", () => {
+  test("fails with an error code if nft cannot be started for lack of memory", () => {
     const answers = answersOf(`process.env["PATH"] += ${TOO_MUCH}; ${FIREWALL} ${SET}`);
     expect(answers).toEqual([{ ok: false, code: "nft-not-started", detail: "spawn E2BIG" }]);
   });
 
-  test("stays where nobody can see what a dead server has left to say", () => {
+  test("is not removed while a dead server's sockets cannot be inspected", () => {
     const answers = answersOf(
       `${FIREWALL} lease.ttlMs = 0; ${SET} ${WITHOUT_FILES} ${TAKE_AWAY} ${WITH_FILES} ${TAKE_AWAY}`,
     );
@@ -79,7 +79,7 @@ describe("the lease firewall", () => {
   });
 });
 
-describe("a program of the server's", () => {
+describe("a server program", () => {
   const RUN = `answers.push(await runProgram({
     path: "/bin/sh", args: ["-c", "echo words"], owner: { dataDirectory: "/", runAs: null }, workingDirectory: "/",
     deadline: new Deadline(10_000),
@@ -88,7 +88,7 @@ describe("a program of the server's", () => {
     const { runProgram } = await import("${AGENT}engine/postgres/host/programs.ts");
     const { Deadline } = await import("${AGENT}os/deadline.ts");`;
 
-  test("that cannot be started without files or memory has ended with these words", () => {
+  test("that cannot be started for lack of file descriptors or memory fails with that reason", () => {
     const answers = answersOf(`
       ${PROGRAM} ${WITHOUT_FILES} ${RUN} ${WITH_FILES} ${RUN} process.env["HOME"] = ${TOO_MUCH}; ${RUN}`);
     expect(answers).toMatchObject([

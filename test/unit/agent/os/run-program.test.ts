@@ -44,16 +44,22 @@ function endOf(script: string, deadlineMs: number): { ok: boolean; how: string; 
 }
 
 // Only root can start a program that the agent may not kill.
-test.runIf(process.getuid?.() === 0)("what a program has left behind as another account is left alone", () => {
-  const end = endOf(`sleep 60 >/dev/null 2>&1 & echo $!; while [ -e "$WAIT" ]; do sleep 0.01; done`, PROGRAM_MS);
-  expect(end).toMatchObject({ ok: true, how: "exit status 0" });
-});
+test.runIf(process.getuid?.() === 0)(
+  "a background process that a program has left under another account is not killed",
+  () => {
+    const end = endOf(`sleep 60 >/dev/null 2>&1 & echo $!; while [ -e "$WAIT" ]; do sleep 0.01; done`, PROGRAM_MS);
+    expect(end).toMatchObject({ ok: true, how: "exit status 0" });
+  },
+);
 
-test.runIf(process.getuid?.() === 0)("a program that survives its deadline is named, and no longer waited for", () => {
-  const end = endOf(`echo $$; exec sleep 60`, 2_000);
-  expect(end).toMatchObject({
-    ok: false,
-    how: `process ${end.output.trim()} does not end, even by SIGKILL`,
-    output: end.output,
-  });
-});
+test.runIf(process.getuid?.() === 0)(
+  "a program that cannot be killed at its deadline is reported, and no longer waited for",
+  () => {
+    const end = endOf(`echo $$; exec sleep 60`, 2_000);
+    expect(end).toMatchObject({
+      ok: false,
+      how: `process ${end.output.trim()} does not end, even by SIGKILL`,
+      output: end.output,
+    });
+  },
+);

@@ -18,12 +18,12 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
-test("an account is known by its name, with its home", () => {
+test("an account is looked up by name, with its home directory", () => {
   expect(lookUpAccount("root")).toMatchObject({ uid: 0, gid: 0, name: "root", home: "/root" });
   expect(() => lookUpAccount("nobody-of-that-name")).toThrow("getent");
 });
 
-test("another account has its own home, and nothing of the agent's that is not named", () => {
+test("a program run as another account gets that account's home, and only listed variables of the agent", () => {
   process.env["INTERREX_TEST_TOKEN"] = "secret";
   try {
     const account = { uid: 7, gid: 8, name: "server", home: "/srv/home" };
@@ -41,7 +41,7 @@ test("another account has its own home, and nothing of the agent's that is not n
   }
 });
 
-test("a process that takes on the account counts as the server that it is about to be, and no other does", async () => {
+test("a process that is switching account to start the server counts as the server, and no other does", async () => {
   mkdirSync(join(directory, "data"));
   const start = (program: string) => {
     const { args } = buildServerCommand({ dataDirectory: directory, runAs: { uid: 7, gid: 8 } }, program, []);
@@ -63,7 +63,7 @@ test("a process that takes on the account counts as the server that it is about 
 
 const maySpare = spawnSync("sh", ["-c", `echo -500 > ${ORDER}`], { stdio: "ignore" }).status === 0;
 
-test("an agent that is spared when memory runs out spares no program for that, and a server if it may", () => {
+test("an agent's protection from the OOM killer is not inherited by programs, but is given to a server if permitted", () => {
   const program = `
     import { spawnSync } from "node:child_process";
     import { readFileSync, writeFileSync } from "node:fs";
@@ -78,7 +78,7 @@ test("an agent that is spared when memory runs out spares no program for that, a
   expect(JSON.parse(stdout)).toEqual(maySpare ? [0, -900, -500] : [0, 0, 0]);
 });
 
-test("an agent that may spare nobody starts its programs all the same, and keeps its place", () => {
+test("an agent that may not lower OOM scores still starts its programs, and keeps its own score", () => {
   const before = readFileSync(ORDER, "utf8");
   expect(withOomScore(true, () => "started")).toBe("started");
   expect(readFileSync(ORDER, "utf8")).toBe(before);

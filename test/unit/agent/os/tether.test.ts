@@ -12,7 +12,7 @@ const OS = new URL("../../../../agent/os/", import.meta.url).href;
 test.each([
   ["KILL", ""],
   ["QUIT", "in order\n"],
-])("it gets SIG%s", async (signal, note) => {
+])("a tethered program gets SIG%s when its agent is killed", async (signal, note) => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-tether-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const script =

@@ -12,7 +12,7 @@ test("returns the first truthy value, and makes one attempt even when no time is
   expect(await until({ everyMs: HOUR_MS, deadline: new Deadline(0) }, () => null)).toBeUndefined();
 });
 
-test("a signal ends the pause, and no attempt follows", async () => {
+test("an abort signal ends the pause, and no attempt follows", async () => {
   const ending = new AbortController();
   let attempts = 0;
   const patience = { everyMs: HOUR_MS, signal: ending.signal };
@@ -28,13 +28,13 @@ test("a task that runs out of time says what it has waited for", async () => {
   await expect(waiting).rejects.toMatchObject({ code: "not-in-time", message: "the reload did not come in time" });
 });
 
-test("only a passing error is tried again, and the last one is thrown", async () => {
+test("only a transient error is retried, and the last error is thrown", async () => {
   const fail = (before: number) => Promise.reject(new Error(`attempt ${before}`));
   await expect(retry({ everyMs: 1, times: 3 }, fail, () => true)).rejects.toThrow("attempt 2");
   await expect(retry({ everyMs: HOUR_MS }, fail, () => false)).rejects.toThrow("attempt 0");
 });
 
-test("work beside a promise ends with it, and the error of either is thrown", async () => {
+test("polling ends when its promise settles, and an error of either is thrown", async () => {
   const fail = () => Promise.reject(new Error("beside"));
   expect(await pollWhilePending(Promise.resolve(1), HOUR_MS, fail)).toBe(1);
   await expect(pollWhilePending(Promise.reject(new Error("own")), HOUR_MS, fail)).rejects.toThrow("own");

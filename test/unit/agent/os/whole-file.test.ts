@@ -35,7 +35,7 @@ function sayWithLittleRoom(module: string, expression: string): string {
 
 const DURABLE = freshDurable({ dataservice: "alpha", host: "db1" }, "x".repeat(2 * ROOM_BYTES));
 
-test("a configuration that does not fit takes nothing from the one that is there", () => {
+test("a configuration write that runs out of space leaves the existing file intact", () => {
   const path = join(directory, "postgresql.auto.conf");
   const settings = Array.from({ length: 90 }, (_, n) => ({ name: `ext.number_${n}`, value: "x".repeat(40) }));
   const before = renderSettings([...settings, { name: "synchronous_standby_names", value: 'ANY 1 ("db2", "db3")' }]);
@@ -51,7 +51,7 @@ test("a configuration that does not fit takes nothing from the one that is there
   expect(readdirSync(directory)).toEqual(["pgsql_tmp.interrex.conf", "postgresql.auto.conf"]);
 });
 
-test("a state that does not fit is refused, and leaves the one before and the room that it took", () => {
+test("a state write that runs out of space fails, keeps the previous state, and leaves no temporary file", () => {
   const kept = freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation");
   new StateFile(directory).write(kept, true);
   const said = sayWithLittleRoom("member/state/state-file.ts", `new agent.StateFile(directory).write(durable, true)`);

@@ -35,7 +35,7 @@ function bookIn(place: string): { book: AddressBook; complaints: string[] } {
 const path = () => join(directory, "peers.json");
 
 describe("an address book", () => {
-  test("holds nothing at first, and then what was kept", () => {
+  test("is empty at first, and then returns what was stored", () => {
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();
     book.write(KNOWN);
@@ -43,12 +43,12 @@ describe("an address book", () => {
     expect(complaints).toEqual([]);
   });
 
-  test("is readable by its owner only: it holds the key", () => {
+  test("is readable only by its owner, because it holds the key", () => {
     bookIn(directory).book.write(KNOWN);
     expect(statSync(path()).mode & 0o077).toBe(0);
   });
 
-  test("is written when something has changed, and otherwise not", () => {
+  test("is written only when something has changed", () => {
     bookIn(directory).book.write(KNOWN);
     const { book } = bookIn(directory);
     book.read();
@@ -62,11 +62,11 @@ describe("an address book", () => {
   test.each([
     ["no JSON", "{"],
     ["of another format", JSON.stringify({ format: 3, ...KNOWN })],
-    ["without a key", JSON.stringify({ format: 1, ...KNOWN, key: "" })],
-    ["with a port that is none", JSON.stringify({ format: 1, ...KNOWN, port: 0 })],
-    ["with a host that is none", JSON.stringify({ format: 1, ...KNOWN, peers: [{ host: "", endpoint: {} }] })],
+    ["missing its key", JSON.stringify({ format: 1, ...KNOWN, key: "" })],
+    ["stored with an invalid port", JSON.stringify({ format: 1, ...KNOWN, port: 0 })],
+    ["stored with an invalid host", JSON.stringify({ format: 1, ...KNOWN, peers: [{ host: "", endpoint: {} }] })],
     ["empty", ""],
-  ])("that is %s is passed over with one word, and written again", (_, text) => {
+  ])("that is %s is ignored with one warning, and rewritten", (_, text) => {
     writeFileSync(path(), text);
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();
@@ -75,14 +75,14 @@ describe("an address book", () => {
     expect(bookIn(directory).book.read()).toEqual(KNOWN);
   });
 
-  test("that cannot be written is told once, and breaks nothing", () => {
+  test("that cannot be written causes one warning, and no error", () => {
     const { book, complaints } = bookIn(join(directory, "gone"));
     book.write(KNOWN);
     book.write(KNOWN);
     expect(complaints).toEqual([expect.stringContaining("cannot be written (ENOENT)")]);
   });
 
-  test("names the newest first, and each host once", () => {
+  test("lists the newest address first, and each host once", () => {
     const at = (host: string, port: number) => ({ host, endpoint: { host: `${host}.example`, port } });
     expect(withNewest([at("db3", 2)], [at("db2", 1), at("db3", 1)])).toEqual([at("db3", 2), at("db2", 1)]);
     const many = Array.from({ length: 300 }, (_, index) => at(`db${index}`, 1));
@@ -90,7 +90,7 @@ describe("an address book", () => {
   });
 });
 
-describe("an agent that begins while the coordinator is away", () => {
+describe("an agent that starts while the coordinator is down", () => {
   async function open(self: string, parts: Partial<PeerChannelOptions> = {}): Promise<PeerChannel> {
     const { book } = bookIn(join(directory));
     const channel = await PeerChannel.open({
@@ -111,7 +111,7 @@ describe("an agent that begins while the coordinator is away", () => {
     routes: [ROUTE],
   });
 
-  test("asks for promises where the one before it knew the others to be", async () => {
+  test("asks for promises at the stored addresses of its peers", async () => {
     const two = await open("db2", { handlers: { onPromise: () => Promise.resolve(null) } });
     two.learn({ peers: [], peerKey: KEY });
     const before = await open("db1");
@@ -123,7 +123,7 @@ describe("an agent that begins while the coordinator is away", () => {
     expect(after.writers).toBe("db2");
   });
 
-  test("is found where the one before it was, and believes who has its key", async () => {
+  test("listens on its previous port, and accepts peers with the stored key", async () => {
     const two = await open("db2");
     const before = await open("db1", { handlers: { onPromise: () => Promise.resolve(null) } });
     before.learn(said(["db2", two]));
@@ -135,14 +135,14 @@ describe("an agent that begins while the coordinator is away", () => {
     expect(await new Promise((resolve) => two.askPromises(["db1"], request, resolve))).toBe("db1");
   });
 
-  test("listens elsewhere where its place was taken meanwhile", async () => {
+  test("listens on another port if its previous one is in use", async () => {
     const before = await open("db1");
     before.learn(said());
     const after = await open("db1");
     expect(after.endpoint.port).not.toBe(before.endpoint.port);
   });
 
-  test("hints to nobody before it is told who is there", async () => {
+  test("nudges no peer until the coordinator has sent the list of peers", async () => {
     const two = await open("db2");
     let nudges = 0;
     const three = await open("db3", {

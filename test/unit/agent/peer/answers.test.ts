@@ -82,19 +82,19 @@ async function deadPort(): Promise<number> {
 
 const OTHER_MAC = "A".repeat(43);
 const NO_ANSWER: [string, (body: string) => Promise<number>][] = [
-  ["nobody listening", () => deadPort()],
+  ["a closed port", () => deadPort()],
   ["silence", () => raw("")],
-  ["a connection cut", () => raw("", (socket) => socket.destroy())],
-  ["another protocol that is switched to", () => raw("HTTP/1.1 101 Sw\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n")],
+  ["a connection that is cut", () => raw("", (socket) => socket.destroy())],
+  ["a response that switches protocols", () => raw("HTTP/1.1 101 Sw\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n")],
   ["no HTTP", () => raw("hello\r\n\r\n")],
-  ["half an answer", () => raw("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{", (socket) => socket.destroy())],
-  ["the very answer, unsigned", (body) => web(saying(200, body, null))],
-  ["the very answer, signed with another key", (body) => web(saying(200, body, { key: "the key of beta" }))],
-  ["the very answer, signed for another request", (body) => web(saying(200, body, { asked: OTHER_MAC }))],
-  ["the very answer, signed with another status", (body) => web(saying(200, body, { status: 409 }))],
-  ["an answer that was changed on its way", (body) => web(saying(200, `${body} `, { body }))],
-  ["an answer without an end", () => web((_, response) => void response.writeHead(200).write("x".repeat(100_000)))],
-  ["a signed answer that is too long", () => web(saying(200, "x".repeat(65_537), {}))],
+  ["half a response", () => raw("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{", (socket) => socket.destroy())],
+  ["the right response, unsigned", (body) => web(saying(200, body, null))],
+  ["the right response, signed with another key", (body) => web(saying(200, body, { key: "the key of beta" }))],
+  ["the right response, signed for another request", (body) => web(saying(200, body, { asked: OTHER_MAC }))],
+  ["the right response, signed with another status", (body) => web(saying(200, body, { status: 409 }))],
+  ["a response that was altered in transit", (body) => web(saying(200, `${body} `, { body }))],
+  ["an endless response", () => web((_, response) => void response.writeHead(200).write("x".repeat(100_000)))],
+  ["a signed response that is too long", () => web(saying(200, "x".repeat(65_537), {}))],
   ["a redirect", () => web((_, response) => response.writeHead(307, { location: "http://127.0.0.1:1/" }).end())],
   ...[204, 400, 401, 404, 409, 500, 503].map((status): [string, (body: string) => Promise<number>] => [
     `a signed ${status}`,
@@ -103,12 +103,12 @@ const NO_ANSWER: [string, (body: string) => Promise<number>][] = [
 ];
 
 describe("a promise", () => {
-  test("that is signed counts", async () => {
+  test("that is signed is accepted", async () => {
     const { channel } = await askerOf(await web(saying(200, "", {})));
     expect(await new Promise((resolve) => channel.askPromises(["db2"], REQUEST, resolve))).toBe("db2");
   });
 
-  test.each(NO_ANSWER)("is none from %s, and the next one can be asked for", async (_, place) => {
+  test.each(NO_ANSWER)("is not accepted from %s, and can be requested again", async (_, place) => {
     const { channel, failed } = await askerOf(await place(""));
     const given: string[] = [];
     channel.askPromises(["db2"], REQUEST, (by) => given.push(by));
@@ -120,12 +120,12 @@ describe("a promise", () => {
 describe("a route", () => {
   const body = JSON.stringify(ROUTE);
 
-  test("that is signed counts", async () => {
+  test("that is signed is accepted", async () => {
     const { channel } = await askerOf(await web(saying(200, body, {})));
     expect(await channel.askRoute("db2")).toEqual(ROUTE);
   });
 
-  test.each(NO_ANSWER)("is none from %s", async (_, place) => {
+  test.each(NO_ANSWER)("is not accepted from %s", async (_, place) => {
     const { channel } = await askerOf(await place(body));
     expect(await channel.askRoute("db2")).toBe(null);
   });
@@ -134,8 +134,8 @@ describe("a route", () => {
     ["nothing", ""],
     ["junk", "hello"],
     ["another document", '{"service":"read-write"}'],
-    ["a time that is none", JSON.stringify({ ...ROUTE, validMs: -1 })],
-  ])("that is signed and says %s is none", async (_, said) => {
+    ["an invalid duration", JSON.stringify({ ...ROUTE, validMs: -1 })],
+  ])("that is signed but contains %s is rejected", async (_, said) => {
     const { channel } = await askerOf(await web(saying(200, said, {})));
     expect(await channel.askRoute("db2")).toBe(null);
   });
@@ -143,17 +143,17 @@ describe("a route", () => {
 
 describe("a tunnel", () => {
   const AWAY: [string, () => Promise<number>][] = [
-    ["nobody listening", () => deadPort()],
+    ["a closed port", () => deadPort()],
     ["silence", () => raw("")],
-    ["a connection cut", () => raw("", (socket) => socket.destroy())],
+    ["a connection that is cut", () => raw("", (socket) => socket.destroy())],
     ["no HTTP", () => raw("hello\r\n\r\n")],
-    ["a peer that believes nobody", () => raw("HTTP/1.1 401 refused\r\n\r\n")],
-    ["a peer that carries enough", () => raw("HTTP/1.1 503 busy\r\n\r\n")],
-    ["another protocol that is switched to", () => raw("HTTP/1.1 101 Sw\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n")],
-    ["a peer that knows no tunnels", () => raw("HTTP/1.1 404 no\r\ncontent-length: 0\r\n\r\n")],
+    ["a peer that answers 401", () => raw("HTTP/1.1 401 refused\r\n\r\n")],
+    ["a peer that is busy", () => raw("HTTP/1.1 503 busy\r\n\r\n")],
+    ["a peer that switches protocols", () => raw("HTTP/1.1 101 Sw\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n")],
+    ["a peer that does not support tunnels", () => raw("HTTP/1.1 404 no\r\ncontent-length: 0\r\n\r\n")],
   ];
 
-  test.each(AWAY)("is none through %s, within the time given", async (_, place) => {
+  test.each(AWAY)("through %s fails within its timeout", async (_, place) => {
     const { channel } = await askerOf(await place());
     const [detour] = channel.detours();
     await expect(detour?.(AbortSignal.timeout(300))).rejects.toThrow(Error);

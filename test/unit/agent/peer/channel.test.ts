@@ -94,7 +94,7 @@ function post(port: number, headers: Record<string, string>, options: { path?: s
 const signedNudge = { method: "POST", path: "/nudge", from: "db2", to: "db1", body: "" };
 
 test.each([90_000, -86_400_000])(
-  "a peer whose clock is %i ms off is heard inside TLS, and only there",
+  "a peer whose clock is %i ms off is accepted over TLS, but not without it",
   async (offMs) => {
     const { channel } = await open("db1");
     channel.learn({ peers: [], peerKey: KEY });
@@ -117,7 +117,7 @@ test.each([90_000, -86_400_000])(
 );
 
 describe("a nudge", () => {
-  test("makes those peers poll that it is for, and no others", async () => {
+  test("makes only the addressed peers poll", async () => {
     const [one, two, three] = [await open("db1"), await open("db2"), await open("app1")];
     const other = await open("db3");
     const all = [one, two, three, other].map((heard, at) => ({ name: ["db1", "db2", "app1", "db3"][at] ?? "", heard }));
@@ -130,7 +130,7 @@ describe("a nudge", () => {
     expect(one.failures).toEqual([]);
   });
 
-  test("to a peer that is away fails in silence, and the next one is sent", async () => {
+  test("to a peer that is down fails without an exception, and the next one is sent", async () => {
     const [one, two] = [await open("db1"), await open("db2")];
     acquaint({ name: "db1", heard: one }, { name: "db2", heard: two });
     await two.channel.close();
@@ -143,7 +143,7 @@ describe("a nudge", () => {
     expect(one.failures).toEqual(["db2"]);
   });
 
-  test("before any reply there is nobody to tell, and nobody is believed", async () => {
+  test("is neither sent nor accepted before the coordinator's first reply", async () => {
     const { channel, nudgedAtMs } = await open("db1");
     channel.nudge(["db2"]);
     const header = sign("", { ...signedNudge, atWallMs: Date.now() });
@@ -153,7 +153,7 @@ describe("a nudge", () => {
     expect(nudgedAtMs).toEqual([]);
   });
 
-  test("a flood of them is one poll for each spacing, and the last of them counts", async () => {
+  test("received in a flood causes at most one poll per interval, and the last one is not dropped", async () => {
     const [one, two] = [await open("db1"), await open("db2")];
     acquaint({ name: "db1", heard: one }, { name: "db2", heard: two });
     const header = sign(KEY, { ...signedNudge, atWallMs: Date.now() });
@@ -168,7 +168,7 @@ describe("a nudge", () => {
     expect(one.nudgedAtMs.length).toBeLessThanOrEqual(Math.ceil((tookMs + SPACING_MS * 2) / SPACING_MS));
   });
 
-  test("wanted a hundred times at once, a sender sends two", async () => {
+  test("requested a hundred times at once is sent at most twice", async () => {
     const [one, two] = [await open("db1"), await open("db2")];
     acquaint({ name: "db1", heard: one }, { name: "db2", heard: two });
     const nudged = two.nudged();
@@ -179,19 +179,22 @@ describe("a nudge", () => {
   });
 });
 
-describe("who is not believed", () => {
+describe("the peer channel rejects", () => {
   const good = { ...signedNudge, atWallMs: Date.now() };
   test.each([
-    ["no header", () => ({})],
+    ["a request without a signature header", () => ({})],
     ["junk", () => ({ [SIGNATURE_HEADER]: "v1 db2 db1 now mac" })],
-    ["another key", () => ({ [SIGNATURE_HEADER]: sign("another key", good) })],
+    ["a request signed with another key", () => ({ [SIGNATURE_HEADER]: sign("another key", good) })],
     ["an old request", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, atWallMs: Date.now() - 61_000 }) })],
-    ["a request of the future", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, atWallMs: Date.now() + 61_000 }) })],
+    [
+      "a request dated in the future",
+      () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, atWallMs: Date.now() + 61_000 }) }),
+    ],
     ["a request for another host", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, to: "db3" }) })],
-    ["another path", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, path: "/other" }) })],
-    ["another method", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, method: "PUT" }) })],
-    ["another body", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, body: "else" }) })],
-    ["another sender", () => ({ [SIGNATURE_HEADER]: sign(KEY, good).replace("db2", "db3") })],
+    ["a signature for another path", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, path: "/other" }) })],
+    ["a signature for another method", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, method: "PUT" }) })],
+    ["a signature for another body", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, body: "else" }) })],
+    ["a signature for another sender", () => ({ [SIGNATURE_HEADER]: sign(KEY, good).replace("db2", "db3") })],
   ] as [string, () => Record<string, string>][])("%s", async (_, headers) => {
     const one = await open("db1");
     one.channel.learn({ peers: [], peerKey: KEY });
@@ -200,7 +203,7 @@ describe("who is not believed", () => {
     expect(one.nudgedAtMs).toEqual([]);
   });
 
-  test("an authentic request that there is not, and a body that is too large", async () => {
+  test("an authentic request for an unknown path, and a body that is too large", async () => {
     const one = await open("db1");
     one.channel.learn({ peers: [], peerKey: KEY });
     const { port } = one.channel.endpoint;
@@ -215,7 +218,7 @@ describe("who is not believed", () => {
     expect(one.nudgedAtMs).toEqual([]);
   });
 
-  test("a connection on which nothing comes is closed", async () => {
+  test("a connection that stays silent", async () => {
     const one = await open("db1");
     const socket = connect(one.channel.endpoint.port, "127.0.0.1");
     const closed = new Promise<void>((resolve) => socket.once("close", () => resolve()));
@@ -226,7 +229,7 @@ describe("who is not believed", () => {
 });
 
 describe("a signature", () => {
-  test("holds for exactly what was signed, for a minute", () => {
+  test("is valid only for exactly what was signed, and for a minute", () => {
     const signed = { ...signedNudge, atWallMs: 1_000_000 };
     const claim = readClaim(sign(KEY, signed));
     if (!claim) throw new Error("no claim");

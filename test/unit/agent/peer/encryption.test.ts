@@ -78,7 +78,7 @@ function olderAgent(): HttpServer {
   });
 }
 
-test("neither the tail, nor a promise, nor a carried poll can be read on the wire", async () => {
+test("neither a log tail, a promise nor a tunnelled poll can be read on the wire", async () => {
   const coordinator = await listen(createServer((socket) => socket.pipe(socket)));
   const relay = await relayTo((await open("db2", { coordinator: () => coordinator })).endpoint);
   const peer = { host: "db2", endpoint: relay.endpoint };
@@ -95,7 +95,7 @@ test("neither the tail, nor a promise, nor a carried poll can be read on the wir
     expect(relay.seen()).not.toContain(text);
 });
 
-test("a handshake that is broken on the wire does not make two new agents speak plain", async () => {
+test("a handshake that is corrupted on the wire does not downgrade two current agents to plain text", async () => {
   const relay = await relayTo((await open("db2")).endpoint, { breaksTls: true });
   const db1 = await open("db1");
   const fetched = db1.fetchTail({ host: "db2", endpoint: relay.endpoint }, WANTED, WITHIN_MS);
@@ -104,7 +104,7 @@ test("a handshake that is broken on the wire does not make two new agents speak 
   expect(relay.seen()).not.toContain("/tail");
 });
 
-test("an agent is followed through a downgrade and an upgrade, with no coordinator to tell of them", async () => {
+test("the channel adapts to a peer's downgrade and upgrade without the coordinator", async () => {
   const before = await open("db2");
   const relay = await relayTo(before.endpoint);
   const db1 = await open("db1");
@@ -122,7 +122,7 @@ test("an agent is followed through a downgrade and an upgrade, with no coordinat
   expect(await plainTails()).toBe(1);
 });
 
-test("the connection is there before it is needed", async () => {
+test("the connection to a peer is opened in advance and reused", async () => {
   const relay = await relayTo((await open("db2")).endpoint);
   const peer = { host: "db2", endpoint: relay.endpoint };
   const db1 = await open("db1", { staysConnectedTo: "all" });
@@ -137,7 +137,7 @@ test("the connection is there before it is needed", async () => {
 });
 
 // Spec: PEER-3
-test("a handshake that never ends is closed", async () => {
+test("a handshake that never completes is closed", async () => {
   const socket = connect((await open("db2")).endpoint);
   socket.on("error", () => {}).write(Buffer.from([TLS_HANDSHAKE, 3, 1, 2, 0]));
   await new Promise((resolve) => socket.resume().once("close", resolve));

@@ -113,8 +113,8 @@ function reply({ seq }: Poll, patch: Partial<Reply> = {}): PollOutcome {
 
 const UNREACHABLE: PollOutcome = { kind: "unreachable", cause: "refused", detail: "nobody there" };
 
-describe("the peers are told", () => {
-  test("of what is polled out of turn when the coordinator has heard it; of a poll in turn not", async () => {
+describe("the peers are nudged", () => {
+  test("after an unscheduled poll has reached the coordinator, but not after a scheduled one", async () => {
     const { sent, nudges, polls } = run((poll) => reply(poll, { nextPollMs: 600 }));
     expect(nudges()).toBe(0);
     await sent(1);
@@ -126,7 +126,7 @@ describe("the peers are told", () => {
     expect(nudges()).toBe(1);
   });
 
-  test("when the pace quickens", async () => {
+  test("when the poll interval gets shorter", async () => {
     const pace = (seq: number) => (seq === 1 ? 300 : 60);
     const { sent, nudges } = run((poll) => reply(poll, { nextPollMs: pace(poll.seq) }));
     await sent(1);
@@ -136,7 +136,7 @@ describe("the peers are told", () => {
     expect(nudges()).toBe(before + 1);
   });
 
-  test("not of a poll that a peer's own hint has asked for, though the pace quickens with it", async () => {
+  test("never after a poll that a peer's nudge has caused, even if the interval gets shorter", async () => {
     const { loop, sent, nudges } = run((poll) => reply(poll, { nextPollMs: poll.seq === 1 ? 1_000 : 60 }));
     await sent(1);
     await pause(20);
@@ -148,8 +148,8 @@ describe("the peers are told", () => {
   });
 });
 
-describe("a coordinator that does not answer is asked again", () => {
-  test("soon while clients are let through on a proof, and slowly when it has run out", async () => {
+describe("a coordinator that does not answer is polled again", () => {
+  test("quickly while the connector has a valid proof, and slowly once that has expired", async () => {
     const target = { member: "db1", host: "127.0.0.1", port: 5_432 };
     const validMs = 2_000;
     const routes: Reply["routes"] = [{ service: "read-write", epoch: 1, target, hold: false, validMs }];
@@ -166,7 +166,7 @@ describe("a coordinator that does not answer is asked again", () => {
     expect(Math.min(...slow)).toBeGreaterThan(900);
   });
 
-  test("slowly without one", async () => {
+  test("slowly if the connector has no proof", async () => {
     const { sent, polls } = run(() => UNREACHABLE);
     await sent(2);
     expect((polls[1]?.atMs ?? 0) - (polls[0]?.atMs ?? 0)).toBeGreaterThan(900);
@@ -174,7 +174,7 @@ describe("a coordinator that does not answer is asked again", () => {
 });
 
 // Spec: DOOR-6
-test("a coordinator that answers without a route for writers is made up for by the primary's agent", async () => {
+test("if the coordinator's reply has no route for writers, the route is fetched from the primary's agent", async () => {
   const target = { member: "db1", host: "127.0.0.1", port: 5_432 };
   const writers = { service: "read-write", epoch: 2, target, hold: false, validMs: 400 } as const;
   const { routes } = run((poll) => reply(poll, { routes: poll.seq === 1 ? [writers] : [], nextPollMs: 50 }), {
@@ -198,7 +198,7 @@ describe("without a coordinator the readers' port", () => {
   const once = (poll: Poll) =>
     poll.seq === 1 ? reply(poll, { routes: [writers, readers], nextPollMs: 50 }) : UNREACHABLE;
 
-  test("uses what the replicas of the last list say, as long as the primary's agent proves its reign", async () => {
+  test("asks the replicas of the last list directly, as long as the primary's agent confirms its epoch", async () => {
     const asked: unknown[] = [];
     const { routes } = run(once, {
       askRoute: () => Promise.resolve(writers),
@@ -220,7 +220,7 @@ describe("without a coordinator the readers' port", () => {
     ]);
   });
 
-  test("loses a replica at once that has become the primary", async () => {
+  test("drops a replica at once when it becomes the primary", async () => {
     const promoted = { ...writers, epoch: 3, target: at("db2") };
     const { routes } = run((poll) =>
       poll.seq === 1 ? once(poll) : reply(poll, { routes: [promoted], nextPollMs: 50 }),
@@ -229,7 +229,7 @@ describe("without a coordinator the readers' port", () => {
     await expect.poll(next, SOON).toMatchObject({ targets: [at("db3")] });
   });
 
-  test("is told nothing when nobody proves a reign, and by nobody who speaks for another", async () => {
+  test("gets no replicas if no primary confirms its epoch, and ignores a peer that answers for another member", async () => {
     const alone = run(once, { askReader: (member) => Promise.resolve(at(member)) });
     const lateMs = performance.now() + readers.validMs;
     // The second poll after the list has run out: what followed the first one is over then.

@@ -56,7 +56,7 @@ async function firstOf(failures: string[]): Promise<string> {
 }
 
 describe("a promise", () => {
-  test("that is given is heard of, with the request as it was sent", async () => {
+  test("that is given reaches the requester, and the peer sees the request unchanged", async () => {
     const heard: PromiseRequest[] = [];
     const one = await open("db1");
     const two = await open("db2", {
@@ -70,8 +70,8 @@ describe("a promise", () => {
   // Spec: NET-2, ALONE-4
   test.each([
     ["refused", () => Promise.resolve("epoch-superseded"), "epoch-superseded"],
-    ["not kept", () => Promise.reject(new Error("disk full")), "no promise"],
-  ])("that is %s is none", async (_, onPromise, why) => {
+    ["not stored by the peer", () => Promise.reject(new Error("disk full")), "no promise"],
+  ])("that is %s does not count", async (_, onPromise, why) => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise, route: () => null } });
     acquaint(one.channel, two.channel);
@@ -81,7 +81,7 @@ describe("a promise", () => {
     expect(count).toBe(0);
   });
 
-  test("is given by no agent that looks after no server", async () => {
+  test("is not given by an agent without a server", async () => {
     const one = await open("db1");
     const two = await open("db2");
     acquaint(one.channel, two.channel);
@@ -91,7 +91,7 @@ describe("a promise", () => {
     expect(count).toBe(0);
   });
 
-  test("is asked for by its holder itself only", async () => {
+  test("can be requested only by its holder", async () => {
     const heard: PromiseRequest[] = [];
     const three = await open("db3");
     const two = await open("db2", {
@@ -105,7 +105,7 @@ describe("a promise", () => {
   });
 
   // Spec: ALONE-4
-  test("said by somebody who does not hold the key is none", async () => {
+  test("that is not signed with the peer key does not count", async () => {
     const { port } = await serve((_, response) => response.writeHead(200).end());
     const { channel, failures } = await open("db1");
     channel.learn({ peers: [{ host: "db2", endpoint: { host: "127.0.0.1", port } }], peerKey: KEY });
@@ -115,7 +115,7 @@ describe("a promise", () => {
     expect(count).toBe(0);
   });
 
-  test("can still be asked for when a coordinator that has just begun names nobody", async () => {
+  test("can still be requested when a newly started coordinator lists no peers", async () => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise: () => Promise.resolve(null), route: () => null } });
     acquaint(one.channel, two.channel);
@@ -126,7 +126,7 @@ describe("a promise", () => {
 
 describe("a route", () => {
   // Spec: DOOR-6
-  test("is what the primary's own agent proves, or nothing", async () => {
+  test("is returned only if the primary's own agent has one", async () => {
     const known: { route: Route | null } = { route: ROUTE };
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise: () => Promise.resolve(null), route: () => known.route } });
@@ -143,7 +143,7 @@ describe("a replica", () => {
   const TARGET = { member: "db2", host: "127.0.0.1", port: 5_432 };
 
   // Spec: READ-2
-  test("says itself whether it may be read from, under the reign that it is asked about", async () => {
+  test("answers whether it may be read from in the given epoch", async () => {
     const asked: ReaderRequest[] = [];
     const one = await open("db1");
     const readable = (question: ReaderRequest) => (asked.push(question), question.epoch === 3 ? TARGET : null);
@@ -155,7 +155,7 @@ describe("a replica", () => {
     expect(await one.channel.askReader("db9", QUESTION)).toBe(null);
   });
 
-  test("is asked nothing that is no such question", async () => {
+  test("rejects an invalid read request", async () => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { readable: () => TARGET } });
     acquaint(one.channel, two.channel);
@@ -184,7 +184,7 @@ async function deadPort(): Promise<number> {
 
 // Spec: ALONE-5
 describe("a poll", () => {
-  test("reaches the coordinator by way of a peer when the direct way is shut, unchanged", async () => {
+  test("reaches the coordinator unchanged through a peer when the direct connection fails", async () => {
     const seen: { authorization: string | undefined; body: string }[] = [];
     const { port } = await serve(
       onPoll((body, response, { headers }) => {
@@ -207,7 +207,7 @@ describe("a poll", () => {
     client.close();
   });
 
-  test("that no way answers is unreachable", async () => {
+  test("counts as unreachable if it fails both directly and through peers", async () => {
     const one = await open("db1");
     const port = await deadPort();
     const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
@@ -218,7 +218,7 @@ describe("a poll", () => {
     client.close();
   });
 
-  test("is carried for nobody without the key, and to nowhere but the coordinator", async () => {
+  test("is tunnelled only with the peer key, and only to the coordinator", async () => {
     const reached: string[] = [];
     const { port } = await serve((incoming, response) => (reached.push(incoming.url ?? ""), response.end()));
     const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
@@ -245,6 +245,6 @@ test.each([
   ["https://interrex.example", { host: "interrex.example", port: 443 }],
   ["http://interrex.example:8787/base", { host: "interrex.example", port: 8787 }],
   ["http://[::1]", { host: "::1", port: 80 }],
-])("the coordinator at %s is carried to", (url, destination) => {
+])("is tunnelled to the host and port of %s", (url, destination) => {
   expect(resolveTunnelDestination(url)).toEqual(destination);
 });

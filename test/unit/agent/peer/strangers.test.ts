@@ -12,7 +12,7 @@ const ASK_AGAIN_MS = 100;
 
 const REQUESTS = {
   "for a tunnel": "CONNECT coordinator:0 HTTP/1.1\r\nhost: x\r\n\r\n",
-  "with an expectation": "POST /promise HTTP/1.1\r\nhost: x\r\nexpect: much\r\ncontent-length: 0\r\n\r\n",
+  "with an Expect header": "POST /promise HTTP/1.1\r\nhost: x\r\nexpect: much\r\ncontent-length: 0\r\n\r\n",
   "without a signature": "POST /promise HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\n\r\n",
 };
 
@@ -41,29 +41,35 @@ async function stranger(at: Endpoint, words: string): Promise<{ socket: Socket; 
 }
 
 // Spec: PEER-3
-describe("a stranger", () => {
+describe("a client without the peer key", () => {
   test.each(Object.entries(REQUESTS))("that asks %s is refused", async (_, words) => {
     const { endpoint } = await open("db1");
     expect((await stranger(endpoint, words)).heard).toMatch(/^HTTP\/1\.1 4(01|17) /);
   });
 
-  test.each(Object.entries(REQUESTS))("that asked %s and stays is not waited for at the end", async (_, words) => {
-    const channel = await open("db1");
-    const { socket } = await stranger(channel.endpoint, words);
-    await channel.close();
-    expect(socket.writableEnded).toBe(false);
-  });
+  test.each(Object.entries(REQUESTS))(
+    "that asked %s and stays connected does not delay closing the channel",
+    async (_, words) => {
+      const channel = await open("db1");
+      const { socket } = await stranger(channel.endpoint, words);
+      await channel.close();
+      expect(socket.writableEnded).toBe(false);
+    },
+  );
 
-  test.each(Object.entries(REQUESTS))("however many asked %s and stay, promises are given", async (_, words) => {
-    const [db1, db2] = [await open("db1"), await open("db2")];
-    db1.learn({ peers: [{ host: "db2", endpoint: db2.endpoint }], peerKey: KEY });
-    db2.learn({ peers: [{ host: "db1", endpoint: db1.endpoint }], peerKey: KEY });
-    await Promise.all(Array.from({ length: MAX_CONNECTIONS }, () => stranger(db2.endpoint, words)));
-    const promised: string[] = [];
-    while (promised.length === 0) {
-      db1.askPromises(["db2"], REQUEST, (by) => promised.push(by));
-      await pause(ASK_AGAIN_MS);
-    }
-    expect(promised[0]).toBe("db2");
-  });
+  test.each(Object.entries(REQUESTS))(
+    "that asked %s and stays connected does not block promises, even at the connection limit",
+    async (_, words) => {
+      const [db1, db2] = [await open("db1"), await open("db2")];
+      db1.learn({ peers: [{ host: "db2", endpoint: db2.endpoint }], peerKey: KEY });
+      db2.learn({ peers: [{ host: "db1", endpoint: db1.endpoint }], peerKey: KEY });
+      await Promise.all(Array.from({ length: MAX_CONNECTIONS }, () => stranger(db2.endpoint, words)));
+      const promised: string[] = [];
+      while (promised.length === 0) {
+        db1.askPromises(["db2"], REQUEST, (by) => promised.push(by));
+        await pause(ASK_AGAIN_MS);
+      }
+      expect(promised[0]).toBe("db2");
+    },
+  );
 });

@@ -26,8 +26,8 @@ async function open(self: string, giveTail: (wanted: TailRequest) => Promise<Buf
 const nothing = () => Promise.resolve(null);
 
 // Spec: PEER-2
-describe("a piece of the tail", () => {
-  test("comes as it is there, for what was asked", async () => {
+describe("a piece of a dead primary's log", () => {
+  test("is returned unchanged for the requested range", async () => {
     const asked: TailRequest[] = [];
     const dead = await open("db1", async (wanted) => {
       asked.push(wanted);
@@ -40,14 +40,14 @@ describe("a piece of the tail", () => {
   });
 
   // Spec: CHOOSE-10
-  test("is waited for beyond its time while the agent that reads it answers", async () => {
+  test("is waited for beyond its timeout while the sending agent still answers", async () => {
     const dead = await open("db1", ({ bytes }) => pause(1.5 * WITHIN_MS, Buffer.alloc(bytes)));
     const successor = await open("db2", nothing);
     const piece = await successor.fetchTail({ host: "db1", endpoint: dead.endpoint }, WANTED, WITHIN_MS);
     expect(piece.length).toBe(WANTED.bytes);
   });
 
-  test("is given up for the silence of an agent that answers nothing", async () => {
+  test("times out if the sending agent answers nothing", async () => {
     const silent = createServer().on("clientError", () => {});
     await new Promise<void>((resolve) => silent.listen(0, "127.0.0.1", resolve));
     opened.push({ close: async () => silent.close().closeAllConnections() });
@@ -56,14 +56,14 @@ describe("a piece of the tail", () => {
     await expect(successor.fetchTail({ host: "db1", endpoint }, WANTED, 300)).rejects.toThrow("the agent of 'db1'");
   });
 
-  test("is not given by an agent that may not", async () => {
+  test("is refused by an agent that has none to offer", async () => {
     const dead = await open("db1", nothing);
     const successor = await open("db2", nothing);
     const peer = { host: "db1", endpoint: dead.endpoint };
     await expect(successor.fetchTail(peer, WANTED, WITHIN_MS)).rejects.toThrow("HTTP 409");
   });
 
-  test("is given to nobody without the key, and by nobody under another name", async () => {
+  test("is refused without the peer key, or if the request names another host", async () => {
     const dead = await open("db1", async ({ bytes }) => Buffer.alloc(bytes));
     const stranger = await open("db2", nothing);
     stranger.learn({ peers: [], peerKey: "another key" });
@@ -74,7 +74,7 @@ describe("a piece of the tail", () => {
     await expect(successor.fetchTail(asDb3, WANTED, WITHIN_MS)).rejects.toThrow("HTTP 401");
   });
 
-  test("longer than one may be is refused", async () => {
+  test("is refused if the request exceeds the size limit", async () => {
     const dead = await open("db1", async ({ bytes }) => Buffer.alloc(bytes));
     const successor = await open("db2", nothing);
     const peer = { host: "db1", endpoint: dead.endpoint };
@@ -82,7 +82,7 @@ describe("a piece of the tail", () => {
     await expect(successor.fetchTail(peer, tooMuch, WITHIN_MS)).rejects.toThrow("HTTP 400");
   });
 
-  test("from one who cannot sign it is not taken", async () => {
+  test("is rejected if the response is not signed", async () => {
     const impostor: Server = createServer((request, response) => {
       request.resume();
       response.end(Buffer.alloc(WANTED.bytes));

@@ -42,7 +42,7 @@ async function ask(): Promise<{ asker: Socket; heard: string }> {
 }
 
 // Spec: ALONE-5
-describe("a peer", () => {
+describe("a peer's tunnel", () => {
   test("carries bytes both ways", async () => {
     const { asker, heard } = await ask();
     expect(heard).toBe("HTTP/1.1 200 carried");
@@ -52,7 +52,7 @@ describe("a peer", () => {
     expect(String((await once(asker, "data"))[0])).toBe("a reply");
   });
 
-  test("carries no more at one time than a few, and others again when those are done", async () => {
+  test("is refused beyond a few at a time, and accepted again when those have closed", async () => {
     const first = await Promise.all(Array.from({ length: MOST }, () => ask()));
     expect(new Set(first.map(({ heard }) => heard))).toEqual(new Set(["HTTP/1.1 200 carried"]));
     expect((await ask()).heard).toBe("HTTP/1.1 503 busy");
@@ -66,7 +66,7 @@ describe("a peer", () => {
   });
 
   // Spec: PEER-3
-  test("cuts off whom it does not carry, also one that never ends its own side", async () => {
+  test("closes a refused connection, even if the client never closes its side", async () => {
     await Promise.all(Array.from({ length: MOST }, () => ask()));
     const asker = connect({ port: door.port, host: "127.0.0.1", allowHalfOpen: true });
     askers.push(asker);
@@ -76,7 +76,7 @@ describe("a peer", () => {
     expect(asker.writableEnded).toBe(false);
   });
 
-  test("ends what carries more than a poll and its answer could be", async () => {
+  test("is closed after more bytes than a poll and its reply can have", async () => {
     const { asker } = await ask();
     const socket = arrived[0] as Socket;
     socket.resume();
@@ -87,7 +87,7 @@ describe("a peer", () => {
     expect(socket.bytesRead).toBeLessThanOrEqual(4 << 20);
   });
 
-  test("ends what takes longer than a poll may", async () => {
+  test("is closed after more time than a poll may take", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { asker } = await ask();
     const ended = once(asker, "close");

@@ -16,7 +16,7 @@ const ENDPOINT = { host: "127.0.0.1", port: 4_321 };
 let loop: AgentShell | null = null;
 afterEach(() => loop?.stop());
 
-test("a step that breaks a rule changes nothing, is told once, and is the last", () => {
+test("a step that breaks an invariant changes no state, is reported once, and stops the loop", () => {
   const told: string[] = [];
   const broken: unknown[] = [];
   const tell = (what: string) => () => void told.push(what);
@@ -60,7 +60,7 @@ test("a step that breaks a rule changes nothing, is told once, and is the last",
   expect(loop.state).toBe(before);
 });
 
-describe("an agent that ends for a broken rule", () => {
+describe("an agent that exits because of a broken invariant", () => {
   async function end(isFounded: boolean, fence: () => Promise<EngineOutcome>) {
     const told: string[] = [];
     let fences = 0;
@@ -70,13 +70,13 @@ describe("an agent that ends for a broken rule", () => {
     return { told, fences };
   }
 
-  test("fences its server, once, and says so", async () => {
+  test("fences its server once, and logs that", async () => {
     const done = async (): Promise<EngineOutcome> => ({ ok: true });
     expect(await end(true, done)).toEqual({ told: ["broken rule: fencing and ending"], fences: 1 });
   });
 
   // Spec: FOUND-1
-  test("leaves the server alone as long as it is not bootstrapped", async () => {
+  test("does not fence its server before the bootstrap", async () => {
     const done = async (): Promise<EngineOutcome> => ({ ok: true });
     expect(await end(false, done)).toEqual({ told: ["broken rule: ending"], fences: 0 });
   });
@@ -84,7 +84,7 @@ describe("an agent that ends for a broken rule", () => {
   test.each<[string, () => Promise<EngineOutcome>]>([
     ["fails", async () => ({ ok: false, code: "processes-left", detail: "" })],
     ["breaks, too", () => Promise.reject(new Error("no more files"))],
-  ])("ends although the fence %s", async (_, fence) => {
+  ])("exits even if the fence %s", async (_, fence) => {
     const told = [
       "broken rule: fencing and ending",
       "the server could not be fenced: the guardian ends it with its lease",

@@ -41,7 +41,7 @@ async function checkout(): Promise<Bundled> {
 }
 
 describe("a bundle", () => {
-  test("is fresh until a source changes, be it to an older one", async () => {
+  test("is fresh until a source file changes, even to an older timestamp", async () => {
     const { isBundleFresh } = await checkout();
     expect(isBundleFresh()).toBe(true);
     write("shared/lease.ts", "two");
@@ -49,7 +49,7 @@ describe("a bundle", () => {
     expect(isBundleFresh()).toBe(false);
   });
 
-  test("is not fresh when a source is gone, or when nobody says what it was made from", async () => {
+  test("is not fresh if a source file or the list of sources is missing", async () => {
     const { isBundleFresh } = await checkout();
     rmSync(join(root, "shared/lease.ts"));
     expect(isBundleFresh()).toBe(false);
@@ -74,7 +74,7 @@ test("the bundle is small: `import { z }` would add all of zod to it, where `imp
 test.each([
   ["", "cannot be read (ENOENT)"],
   ['dataservice = "alpha"\nhots = "db1"\n', "did you mean host?"],
-])("what is wrong with a configuration (%j) is said alike by the bundle and by the sources", (text, complaint) => {
+])("the bundle and the sources report the same error for the configuration %j", (text, complaint) => {
   const config = join(root, "agent.toml");
   if (text !== "") writeFileSync(config, text);
   const run = (words: string[]) => {

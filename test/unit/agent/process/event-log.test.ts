@@ -13,14 +13,14 @@ function lineOf(reason: MemberLogEvent, format: "json" | "text" = "json"): { lev
 test.each([
   [["db3"], "db3 has not promised; start its agent in time"],
   [["db2", "db3"], "db2, db3 have not promised; start their agents in time"],
-])("the agent's log says whose promise is missing (%s), and what that will mean when", (of, who) => {
+])("the agent's log names the members whose promise is missing (%s), and when writes will stop", (of, who) => {
   expect(lineOf({ kind: "promise-missing", epoch: 4, of, leftMs: 2_830 })).toEqual({
     level: "warn",
     text: `the right to write ends in 3 s, and the server is then closed until all members or the coordinator answer: ${who}, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`,
   });
 });
 
-test("in JSON an event is its kind; as text it is a sentence, and a warning unless an operator has caused it", () => {
+test("an event is logged by its kind in JSON, and in text as a sentence, which is a warning unless an operator caused it", () => {
   const fencing = { kind: "fencing", releases: 4, cause: "lease-lost" } as const;
   expect(lineOf(fencing)).toEqual({ level: "info", text: "fencing" });
   expect(lineOf(fencing, "text")).toEqual({
@@ -49,14 +49,14 @@ function logged(format: string, journal: string): string[] {
   return stderr.trimEnd().split("\n");
 }
 
-test("text has one line for each entry, with a priority for the journal, and else with time and level", () => {
+test("text logs have one line per entry, with a priority prefix in the journal, and time and level elsewhere", () => {
   const [started, warned] = ["agent started (peer.host=db2, peer.port=7)", 'two lines (why="no route\\n<0>to host")'];
   expect(logged("text", "own")).toEqual([`<6>${started}`, `<4>${warned}`]);
   const elsewhere = logged("text", '"8:1"').map((line) => line.replace(/^\d{4}-[\d:.T-]+Z /, "TIME "));
   expect(elsewhere).toEqual([`TIME INFO: ${started}`, `TIME WARNING: ${warned}`]);
 });
 
-test("JSON is the same in the journal as anywhere", () => {
+test("JSON logs get no priority prefix in the journal", () => {
   expect(logged("json", "own").map((line) => JSON.parse(line) as unknown)).toMatchObject([
     { level: 30, host: "db1", msg: "agent started" },
     { level: 40, host: "db1" },

@@ -31,7 +31,7 @@ function logging(lines: number, stderr: "pipe" | number) {
   });
 }
 
-test("a log that nobody reads holds nobody up: the oldest lines are kept, and the last words; what was dropped is counted", async () => {
+test("an unread log pipe does not block the agent: the oldest and the final lines are kept, and dropped lines are counted", async () => {
   const child = logging(300, "pipe");
   try {
     expect(String((await once(child.stdout!, "data"))[0])).toBe("continues");
@@ -56,7 +56,7 @@ test("a log that nobody reads holds nobody up: the oldest lines are kept, and th
   }
 });
 
-test("a log that nobody reads does not keep a process that ends", async () => {
+test("an unread log pipe does not keep the process from exiting", async () => {
   const child = logging(300, "pipe");
   try {
     await once(child.stdout!, "data");
@@ -67,7 +67,7 @@ test("a log that nobody reads does not keep a process that ends", async () => {
   }
 });
 
-test("a disk without room for the log loses lines and nothing else", async () => {
+test("a full log disk loses lines, but the process continues", async () => {
   const full = openSync("/dev/full", "w");
   const child = logging(3, full);
   closeSync(full);

@@ -48,7 +48,7 @@ port = 0
 }
 
 // Spec: PEER-3
-test("an agent that is told to end ends, whoever holds on to a connection that was refused", async () => {
+test("an agent exits on SIGTERM even if a refused client keeps its connection open", async () => {
   const { peer } = await startAgent();
   const stranger = connect({ ...peer, allowHalfOpen: true });
   sockets.push(stranger);

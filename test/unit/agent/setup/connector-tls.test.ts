@@ -37,7 +37,7 @@ test.each<[ConfigTable, Typed, ConfigTable]>([
   [{ ...ENDING, tls_names: "db.example" }, FILES, OWN],
   [OWN, { tlsCert: "none" }, ENDING],
   [OWN, { clientTls: "passthrough", keepSessions: "/passwords" }, { ...PASSING, client_tls: "passthrough" }],
-])("%j with %j is a table that the agent takes", (before, typed, wanted) => {
+])("the connector table %j with the flags %j becomes a valid table", (before, typed, wanted) => {
   expect(after(before, typed)).toEqual(wanted);
   expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();
 });
@@ -52,11 +52,11 @@ test.each<[ConfigTable, Typed, string]>([
   [ENDING, { tlsName: "db.example:6432" }, "--tls-name has 'db.example:6432'"],
   [ENDING, { tlsName: "," }, "--tls-name has ','"],
   [OWN, { tlsName: "db.example" }, "--tls-cert none"],
-])("%j with %j is refused: %s", (before, typed, said) => {
+])("the connector table %j with the flags %j is refused: %s", (before, typed, said) => {
   expect(() => after(before, typed)).toThrow(said);
 });
 
-test("the plan speaks of clients when they are to see another's certificate, and only then", () => {
+test("the plan has a note about clients only if they will see a different certificate", () => {
   const notes = (before: ConfigTable, next: ConfigTable) =>
     clientTlsNotes({ top: {}, tables: { connector: before } }, { top: {}, tables: { connector: next } }).join(" ");
   expect(notes(ENDING, OWN)).toContain(`the CA of ${FILES.tlsCert}`);

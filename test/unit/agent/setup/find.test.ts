@@ -20,7 +20,7 @@ const CLUSTERS = `15  main    5432 online          postgres /var/lib/postgresql/
 `;
 
 describe("a server of Red Hat's packages that is down", () => {
-  test("is found with its unit, and told from its files", async () => {
+  test("is found with its unit, and its settings are read from its files", async () => {
     host = fileHost({ id: "postgres\n" });
     layOutRedHat(host);
     const [server, ...more] = await findServers(host);
@@ -41,7 +41,7 @@ describe("a server of Red Hat's packages that is down", () => {
     });
   });
 
-  test("is where its administrator has put it", async () => {
+  test("is found in the data directory that a unit drop-in sets", async () => {
     host = fileHost();
     layOutRedHat(host);
     host.put("/data/15/PG_VERSION", "15\n");
@@ -51,14 +51,14 @@ describe("a server of Red Hat's packages that is down", () => {
 });
 
 describe("several clusters of Debian's", () => {
-  test("are told apart, with a log file that the agent can continue with", () => {
+  test("are distinguished, each with a log file that the agent can use", () => {
     expect(parseClusters(CLUSTERS).map(({ name, dataDirectory, logFile }) => [name, dataDirectory, logFile])).toEqual([
       ["15/main", "/var/lib/postgresql/15/main", "/var/log/postgresql/postgresql-15-main.log"],
       ["15/reports", "/srv/reports", "/var/log/postgresql/postgresql-15-reports.log"],
     ]);
   });
 
-  test("are listed, each as it is chosen, unless only one runs or one was named", () => {
+  test("are listed with the option that selects each, unless only one runs or one was named", () => {
     const files = (host = fileHost());
     const servers = parseClusters(CLUSTERS);
     const choose = (words: object, from = servers) => chooseServer(files, from, words, null)?.name;
@@ -69,7 +69,7 @@ describe("several clusters of Debian's", () => {
     expect(choose({}, [{ ...servers[0]!, mainProcess: 1 }, servers[1]!])).toBe("15/main");
   });
 
-  test("are passed over for a host with applications only", () => {
+  test("are ignored on a host that gets only a connector", () => {
     const files = (host = fileHost());
     expect(chooseServer(files, parseClusters(CLUSTERS), { isWithoutServer: true }, null)).toBeNull();
     expect(chooseServer(files, [], { connectorPort: 6432 }, null)).toBeNull();
@@ -88,35 +88,35 @@ describe("the address of a host", () => {
     docker0: [face("172.17.0.1", 16)],
   };
 
-  test("is where its replicas reach it", () => {
+  test("is the one that its replicas connect to", () => {
     const primary = { port: 5432, role: "primary", replicas: [{ role: "r", address: "10.0.0.12", port: 40_000 }] };
     expect(findAddresses(primary as unknown as ServerFacts, parseSocketTable(LINKS), OWN)).toEqual([
       { address: "10.0.0.11", from: "where its replicas reach it" },
     ]);
   });
 
-  test("is where its primary sees it", () => {
+  test("is the one from which it connects to its primary", () => {
     const replica = { port: 5433, role: "replica", upstream: { host: "10.0.0.12", port: 40_000 }, replicas: [] };
     const [found] = findAddresses(replica as unknown as ServerFacts, parseSocketTable(LINKS), OWN);
     expect(found?.from).toBe("where its primary sees it");
   });
 
-  test("is asked for where nothing tells", () => {
+  test("is left to the operator's choice if no connection reveals it", () => {
     expect(findAddresses(null, [], OWN).map(({ address }) => address)).toEqual(OWN);
   });
 
-  test("is none of containers, and has a network that a rule can name", () => {
+  test("excludes container interfaces, and has a network for a pg_hba.conf rule", () => {
     expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11", "10.0.0.12"]);
     expect(findNetwork("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
     expect(findNetwork("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");
     expect(findNetwork("fd00::1", INTERFACES)).toBe("fd00::/64");
   });
 
-  test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("shows no network of other hosts: %s", (address) => {
+  test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("has no usable network if it is %s", (address) => {
     expect(findNetwork(address, INTERFACES)).toBeNull();
   });
 
-  test("without a network has a rule for each other host", () => {
+  test("without a usable network needs one pg_hba.conf rule for each other host", () => {
     const facts = {
       role: "primary",
       replicationUser: { name: "streamer", from: "" },

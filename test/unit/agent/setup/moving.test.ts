@@ -18,7 +18,7 @@ function keysOf(text: string) {
   return zAgentKeys.parse(keysToPassOn(file));
 }
 
-test("what listened on the old address moves, and a virtual address stays", () => {
+test("listeners on the old address move to the new one, and a virtual address stays", () => {
   const tables = {
     server: { host: "10.0.0.1" },
     monitoring: { host: "10.0.0.1", port: 9187 },
@@ -36,7 +36,7 @@ test("a router's connector on loopback stays there", () => {
   expect(replaceAddress(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
 });
 
-test("no token, proxy or command is told to the coordinator", () => {
+test("no token, proxy or command is sent to the coordinator", () => {
   const keys = keysOf(`token = "secret"\nproxy = "http://u:secret@p"\n[server]\nbackup_tool = "command"
 backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hooks]\non_role_change = "/secret"`);
   expect(JSON.stringify(keys)).not.toContain("secret");
@@ -50,7 +50,7 @@ backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hook
   ]);
 });
 
-test("a new host takes no command, and no key whose file it lacks, whatever it is told", () => {
+test("a replacement host inherits no command, and no key whose file it lacks", () => {
   const keys = {
     "server.clone_command": "true",
     "server.rebuild": "clone",
@@ -70,6 +70,6 @@ test.each([
   ["ANY 2 (a, b)", 2],
   ["2(a,b)", 2],
   ["*", 1],
-])("'%s' waits for %i standbys", (names, count) => {
+])("synchronous_standby_names = '%s' waits for %i standbys", (names, count) => {
   expect(parseSyncStandbyCount(names)).toBe(count);
 });

@@ -74,7 +74,7 @@ function found(identity = { dataservice: "alpha", host: "db1" }): void {
 }
 
 describe("a first setup", () => {
-  test("tells what is left to do, and changes nothing unless it is asked to", async () => {
+  test("prints the remaining tasks, and changes nothing without --apply", async () => {
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
     expect(text).toContain("PostgreSQL /var/lib/pgsql/15/data is down.");
@@ -85,7 +85,7 @@ describe("a first setup", () => {
   });
 
   // Spec: PROVISION-1
-  test("takes an empty data directory, which is filled later", async () => {
+  test("accepts an empty data directory, which is filled later", async () => {
     const data = "/var/lib/pgsql/new";
     mkdirSync(join(host.root, data), { recursive: true });
     expect(await setupMain(words({ dataDirectory: data, host: "db4" }), APPLY, host)).toBe(0);
@@ -111,7 +111,7 @@ describe("a first setup", () => {
     ]);
   });
 
-  test("leaves the start to the agent, too, when the dataservice was bootstrapped meanwhile", async () => {
+  test("hands the server's start to the agent if the dataservice was bootstrapped during setup", async () => {
     const again = "systemctl restart --no-block interrex-takeover.service";
     const working = host.run;
     host.run = async (program, args) => {
@@ -137,7 +137,7 @@ describe("a first setup", () => {
     expect(commands()).toEqual([]);
   });
 
-  test("names everything at once that only a person knows", async () => {
+  test("lists all missing options at once", async () => {
     expect(await setupMain({ tokenFile: join(host.root, "token") }, APPLY, host)).toBe(1);
     expect(said()).toMatch(/--dataservice.*\n.*--host.*\n.*--coordinator/);
     expect(existsSync(host.configuration)).toBe(false);
@@ -146,7 +146,7 @@ describe("a first setup", () => {
   test.each([
     ["two tokens", "rex_agent_alpha_1_2\nrex_agent_alpha_3_4\n", "holds no token, or more than one"],
     ["nothing", "", "holds no token"],
-  ])("does not take a token file with %s, and does not quote it", async (_, content, why) => {
+  ])("refuses a token file with %s, without showing its content", async (_, content, why) => {
     writeFileSync(join(host.root, "token"), content);
     expect(await setupMain(words(), APPLY, host)).toBe(1);
     const text = said();
@@ -162,7 +162,7 @@ describe("a first setup", () => {
     expect(existsSync(host.configuration)).toBe(false);
   });
 
-  test("takes the token out of all that its creation has printed", async () => {
+  test("extracts the token from the whole output of its creation", async () => {
     host.put("token", "Token a1 created. It is shown this once:\nrex_agent_alpha_1_2\n");
     expect(await setupMain(words(), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("token"), "utf8")).toBe("rex_agent_alpha_1_2\n");
@@ -178,7 +178,7 @@ describe("a first setup", () => {
     expect(said()).toContain(`${named} can be changed by accounts other than root`);
   });
 
-  test("does not take another host's memory for this one's", async () => {
+  test("refuses a state directory that belongs to another host", async () => {
     found({ dataservice: "alpha", host: "db2" });
     expect(await setupMain(words(), APPLY, host)).toBe(1);
     expect(said()).toContain("holds the agent state of 'db2' in 'alpha'");
@@ -193,7 +193,7 @@ describe("once the dataservice is bootstrapped", () => {
     commands();
   });
 
-  test("the same command, without its words, has the server's unit ask the agent, after the agent has been enabled", async () => {
+  test("setup without options enables the agent, and then makes the server's unit start through the agent", async () => {
     expect(await setupMain({}, APPLY, host)).toBe(0);
     const asked = commands();
     const dropIn = readFileSync(join(host.units, "postgresql-15.service.d/zz-interrex.conf"), "utf8");
@@ -216,7 +216,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(commands()).toContain("systemctl enable postgresql-15.service");
   });
 
-  test("other words change the file, and are told by their keys", async () => {
+  test("new options change agent.toml, and the plan lists the changed keys", async () => {
     expect(await setupMain({ address: "db1.example.com", connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(
       0,
     );
@@ -230,7 +230,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(said()).toContain("this host does not have that address. Nothing was changed.");
   });
 
-  test("a restart of the agent is said to cut the sessions through its connector", async () => {
+  test("the plan warns that a restart of the agent cuts the sessions through its connector", async () => {
     const run = host.run;
     host.run = async (program, args) =>
       args[0] === "is-active" ? { status: 0, stdout: "active\n", stderr: "" } : run(program, args);
@@ -240,7 +240,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(said()).toContain("the server continues, but sessions through this host's connector are cut");
   });
 
-  test("sessions are kept by a connector, with the passwords in the named file", async () => {
+  test("--keep-sessions needs a connector, and sets its password file", async () => {
     const [keepSessions, shown] = ["/etc/interrex/applications", { ...APPLY, apply: false }];
     expect(await setupMain({ keepSessions }, shown, host)).toBe(1);
     expect(said()).toContain("--keep-sessions is for a connector: give --connector-port, too");
@@ -252,7 +252,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(text).toContain("rex agent setup --client-tls terminate");
   });
 
-  test("without a file TLS ends in the connector, and the plan says what that means for clients", async () => {
+  test("--keep-sessions without a file terminates TLS in the connector, and the plan says what that means for clients", async () => {
     expect(await setupMain({ keepSessions: true, connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
     expect(text).toContain("connector.keep_sessions: (unset) becomes true");
@@ -261,33 +261,33 @@ describe("once the dataservice is bootstrapped", () => {
     expect(text).toContain("fail until they trust the dataservice's CA: `rex router ca` prints it");
   });
 
-  test("load balancers reach this host where its clients do", async () => {
+  test("the monitoring port listens on the server's address", async () => {
     expect(await setupMain({ monitoringPort: 8008 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
     expect(text).toContain('monitoring.host: (unset) becomes "10.0.0.11"');
     expect(text).toContain("monitoring.port: (unset) becomes 8008");
   });
 
-  test("an agent that shares its network with another can be given another port", async () => {
+  test("the peer port can be changed, for agents that share a network", async () => {
     expect(await setupMain({ peerPort: 17_433 }, { ...APPLY, apply: false }, host)).toBe(0);
     expect(said()).toMatch(/peer.port: \d+ becomes 17433/);
   });
 
-  test("another server of the host is not taken in its place", async () => {
+  test("setup refuses to change to another server of the host", async () => {
     host.put("/data/15/PG_VERSION", "15\n");
     host.put("/data/15/postmaster.opts", "/usr/pgsql-15/bin/postgres -D /data/15\n");
     expect(await setupMain({ dataDirectory: "/data/15" }, APPLY, host)).toBe(1);
     expect(said()).toContain("`rex agent remove` first");
   });
 
-  test("its server stays the same, however the file writes its data directory", async () => {
+  test("a trailing slash in data_directory does not count as a different server", async () => {
     const path = fileOf("agent.toml");
     writeFileSync(path, readFileSync(path, "utf8").replace('/15/data"', '/15/data/"'));
     expect(await setupMain({}, { ...APPLY, apply: false }, host)).toBe(0);
     expect(said()).not.toContain("data_directory");
   });
 
-  test("paths that somebody wrote relative to the file are tried out as the agent reads them", async () => {
+  test("relative paths in agent.toml are checked as the agent resolves them", async () => {
     const path = fileOf("agent.toml");
     const server = { log_file: "pg.log", password_file: "pgpass", keep_directory: "kept", socket_directory: "run" };
     const text = readFileSync(path, "utf8").replaceAll(/^(?:log_file|password_file|socket_directory) = .*\n/gm, "");
@@ -303,7 +303,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(tried).toMatchObject({ server: Object.fromEntries(placed) });
   });
 
-  test("a backup tool gets a timer, which is not enabled, and goes with the agent", async () => {
+  test("a backup tool gets a disabled timer, which is removed with the agent", async () => {
     const path = fileOf("agent.toml");
     const keys = 'backup_tool = "pgbackrest"\nbackup_stanza = "alpha"\n';
     writeFileSync(path, readFileSync(path, "utf8").replace("[server]\n", `[server]\n${keys}`));
@@ -315,7 +315,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(existsSync(join(host.units, "interrex-backup.timer"))).toBe(false);
   });
 
-  test("a removal gives the unit back and takes every file away", async () => {
+  test("a removal restores the server's unit and deletes the agent's configuration", async () => {
     host.run = withAnswer(host.run, "systemctl is-enabled postgresql-15.service", "masked\n");
     expect(await removeMain(APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl unmask postgresql-15.service");
@@ -337,7 +337,7 @@ describe("a host of Debian's MariaDB", () => {
     host.put("/usr/lib/systemd/system/mariadb.service", "[Service]\nExecStart=/usr/sbin/mariadbd\n");
   });
 
-  test("whose server is down is asked to start it, because nobody can see whether it is fit", async () => {
+  test("is asked to start its stopped server, because setup cannot check it otherwise", async () => {
     host.put(`${DATA}/mysql/db.frm`, "");
     expect(await setupMain(words(), APPLY, host)).toBe(1);
     expect(said()).toContain("systemctl start mariadb.service");
@@ -345,20 +345,20 @@ describe("a host of Debian's MariaDB", () => {
   });
 
   // Spec: PROVISION-1
-  test("takes an empty data directory, which is filled later", async () => {
+  test("accepts an empty data directory, which is filled later", async () => {
     mkdirSync(join(host.root, DATA), { recursive: true });
     expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mariadb"/);
   });
 
-  test("must say what an empty directory is for where PostgreSQL is installed, too", async () => {
+  test("needs --engine for an empty directory if PostgreSQL is installed too", async () => {
     host.put("/usr/lib/postgresql/15/bin/postgres", "");
     mkdirSync(join(host.root, "/srv/data"), { recursive: true });
     expect(await setupMain(words({ dataDirectory: "/srv/data" }), APPLY, host)).toBe(1);
     expect(said()).toContain("--engine mariadb");
   });
 
-  test("has a connector that speaks its protocol", async () => {
+  test("gets a connector with the MySQL protocol", async () => {
     expect(await setupMain(words({ connectorPort: 3307, engine: "mariadb" }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/\[connector\][^]*protocol = "mysql"/);
   });
@@ -378,7 +378,7 @@ describe("a host of MySQL's packages", () => {
     mkdirSync(join(host.root, DATA), { recursive: true });
   }
 
-  test("whose server is down is asked to start it, by its unit's own name", async () => {
+  test("is asked to start its stopped server, by the unit's real name", async () => {
     layOut("mysqld.service");
     symlinkSync("mysqld.service", join(units(), "mysql.service"));
     for (const name of ["mysql.ibd", "mysql/general_log.CSV"]) host.put(`${DATA}/${name}`, "");
@@ -392,7 +392,7 @@ describe("a host of MySQL's packages", () => {
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mysql"[^]*socket_name = "mysql.sock"/);
   });
 
-  test("is not one whose mysqld and mysql.service are links to MariaDB's", async () => {
+  test("is detected as MariaDB if mysqld and mysql.service are links to MariaDB's", async () => {
     layOut("mariadb.service");
     renameSync(join(host.root, "usr/sbin/mysqld"), join(host.root, "usr/sbin/mariadbd"));
     symlinkSync("mariadbd", join(host.root, "usr/sbin/mysqld"));
@@ -402,7 +402,7 @@ describe("a host of MySQL's packages", () => {
   });
 });
 
-test("what was interrupted continues with the next try", async () => {
+test("an interrupted setup continues on the next run", async () => {
   const working = host.run;
   host.run = async (program, args) =>
     args[0] === "enable" ? { status: 1, stdout: "", stderr: "no bus" } : working(program, args);
@@ -431,7 +431,7 @@ describe("a coordinator's setup", () => {
 
   afterEach(() => coordinator.close());
 
-  test("fails when none answers, and says where to look", async () => {
+  test("fails if the coordinator does not answer, and says where to look", async () => {
     coordinator.removeAllListeners("request").on("request", (_, response) => response.destroy());
     const why = `no coordinator answers at http://[::1]:${WORDS.port}: journalctl --unit interrex-coordinator.service`;
     expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
@@ -443,14 +443,14 @@ describe("a coordinator's setup", () => {
     expect(said()).toContain(why);
   });
 
-  test("does not take another program for it", async () => {
+  test("fails if another program has the port", async () => {
     await once(coordinator.listen(WORDS.port, WORDS.host), "listening");
     expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(1);
     expect(said()).toContain("EADDRINUSE");
     expect(commands()).toEqual([]);
   });
 
-  test("starts it by a unit, once", async () => {
+  test("starts the coordinator through a unit, and only once", async () => {
     expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl enable interrex-coordinator.service");
     host.run = withAnswer(host.run, "systemctl is-enabled interrex-coordinator.service", "enabled\n");
@@ -473,7 +473,7 @@ describe("a coordinator's setup", () => {
     expect(await setupCoordinatorMain(elsewhere, { ...APPLY, apply: false }, host)).toBe(0);
   });
 
-  test("refuses what its account could not run", async () => {
+  test("refuses a program that the coordinator's account could not read", async () => {
     mkdirSync(join(host.root, "private"), { mode: 0o700 });
     Object.assign(host, { rex: join(host.root, "private", "rex.mjs") });
     writeFileSync(host.rex, "", { mode: 0o644 });
@@ -483,7 +483,7 @@ describe("a coordinator's setup", () => {
 });
 
 describe("while another command changes the host", () => {
-  test("setup waits for its end, and plans only then", async () => {
+  test("setup waits for that command to end, and plans only then", async () => {
     host.startTimeoutMs = 30_000;
     host.hasSystemd = false;
     const statuses = await Promise.all([setupMain(words(), APPLY, host), setupMain(words(), APPLY, host)]);
@@ -493,7 +493,7 @@ describe("while another command changes the host", () => {
     expect(text.split(`write ${fileOf("agent.toml")}`)).toHaveLength(2);
   });
 
-  test("setup and removal give up in time, and a plan is still shown", async () => {
+  test("setup and removal time out, but a plan is still shown", async () => {
     const unlock = await lockHost(host);
     expect([await setupMain(words(), APPLY, host), await removeMain(APPLY, host)]).toEqual([1, 1]);
     expect(said()).toContain("Nothing was changed. Run this command again when that has ended.");
@@ -504,14 +504,14 @@ describe("while another command changes the host", () => {
   });
 });
 
-test("a data directory that cannot be read is not taken for an empty one", async () => {
+test("an unreadable data directory is not mistaken for an empty one", async () => {
   // Root reads whatever the mode says, so the error comes from a link to itself.
   symlinkSync("loop", join(host.root, "loop"));
   expect(await setupMain(words({ dataDirectory: "/loop" }), APPLY, host)).toBe(1);
   expect(said()).toContain("/loop cannot be read (ELOOP), so it may hold data");
 });
 
-test("only root may", async () => {
+test("setup refuses to run without root", async () => {
   host.isRoot = false;
   expect(await setupMain(words(), APPLY, host)).toBe(1);
   expect(said()).toContain("run it as root");

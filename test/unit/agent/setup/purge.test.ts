@@ -37,7 +37,7 @@ test.for([
   [401, "unauthorized", true],
   [404, "unknown-dataservice", true],
   [500, "internal", false],
-] as const)("a purge after the answer %i %s may proceed: %s", async ([status, code, mayProceed]) => {
+] as const)("after the coordinator's response %i %s, a purge may proceed: %s", async ([status, code, mayProceed]) => {
   const coordinator = createServer((request, response) => {
     response.statusCode = request.url === "/healthz" ? 200 : status;
     response.end(JSON.stringify({ code, detail: "" }));

@@ -31,7 +31,7 @@ async function takenOver(lines: string[]): Promise<{ commands: string[]; isDone:
 
 const OURS = ["ExecStart=+/bin/sh /bin/sh agent service start", "ExecStop=+/bin/sh /bin/sh agent service stop"];
 
-test("none of Red Hat's scripts runs beside the agent", async () => {
+test("the unit's drop-in disables all of Red Hat's start and stop scripts", async () => {
   const lines = [
     "ExecStartPre=/usr/libexec/mysql-check-socket",
     "ExecStart=/usr/libexec/mysqld --basedir=/usr",
@@ -41,7 +41,7 @@ test("none of Red Hat's scripts runs beside the agent", async () => {
   expect(await takenOver(lines)).toEqual({ commands: OURS, isDone: true });
 });
 
-test("Debian's script stays, which upgrades the system tables", async () => {
+test("the unit's drop-in keeps Debian's script that upgrades the system tables", async () => {
   const upgrade = "ExecStartPost=/etc/mysql/debian-start";
   expect(await takenOver(["ExecStart=/usr/sbin/mariadbd", upgrade])).toEqual({
     commands: [upgrade, ...OURS],
@@ -49,7 +49,7 @@ test("Debian's script stays, which upgrades the system tables", async () => {
   });
 });
 
-test("the directory of a copy gets the label of the data directory, if that has one", () => {
+test("the directory of a copy gets the SELinux label of the data directory, if that has one", () => {
   const { root } = hostOfFiles();
   const [data, copy] = [join(root, "data"), join(root, "data.clone")];
   for (const path of [data, copy]) mkdirSync(path);

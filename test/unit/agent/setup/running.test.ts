@@ -40,7 +40,7 @@ afterEach(async () => {
   host.remove();
 });
 
-test.each(["link", "data/", "link/"])("setup takes the one that serves %s", async (path) => {
+test.each(["link", "data/", "link/"])("setup recognises the running server by the path %s", async (path) => {
   host.put("token", "rex_agent_alpha_1_2\n");
   const words = {
     dataservice: "alpha",
@@ -54,7 +54,7 @@ test.each(["link", "data/", "link/"])("setup takes the one that serves %s", asyn
   expect(host.said.join("")).toContain(`PostgreSQL ${join(at, "data")} runs and accepts writes.`);
 });
 
-test.each(["link", "data/"])("removal is refused on the primary of %s", async (path) => {
+test.each(["link", "data/"])("removal is refused on a primary whose data directory is given as %s", async (path) => {
   const identity = { dataservice: "alpha", host: "db1" };
   mkdirSync(host.state, { recursive: true });
   new StateFile(host.state).write({ ...freshDurable(identity, "incarnation"), founded: true }, true);

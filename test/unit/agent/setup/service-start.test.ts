@@ -8,7 +8,7 @@ import { OrderFiles } from "../../../../agent/member/service/order.ts";
 import { thisHost } from "../../../../agent/tools/setup/host.ts";
 import { runServiceCommand } from "../../../../agent/tools/setup/service.ts";
 
-test("a short process before the server's, as that of `postgres -C`, is no failed start", async () => {
+test("a short-lived process before the server's, such as `postgres -C`, does not count as a failed start", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-service-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   writeFileSync(

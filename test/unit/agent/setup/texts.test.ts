@@ -57,7 +57,7 @@ function values(files: FileHost): ConfigValues {
 }
 
 describe("agent.toml", () => {
-  test("says what each key is, and is read as it was meant", () => {
+  test("has a comment on each key, and is read back with the same values", () => {
     const files = (host = fileHost());
     mkdirSync(files.configuration, { recursive: true });
     writeFileSync(join(files.configuration, "token"), "a-token\n", { mode: 0o600 });
@@ -72,7 +72,7 @@ describe("agent.toml", () => {
     expect(silent).toEqual([]);
   });
 
-  test("keeps what somebody has added, and a change is told by its key", () => {
+  test("keeps keys that an operator has added, and a change is listed by its key", () => {
     const files = (host = fileHost());
     const before = toConfigValues(parse(`log_level = "debug"\n${renderConfig(values(files))}member_slots = "off"\n`));
     expect(before.top["log_level"]).toBe("debug");
@@ -131,13 +131,13 @@ describe("a server's settings after the removal", () => {
   ];
   const conninfo = { name: "primary_conninfo", value: "host=db2" };
 
-  test("are those of before, in whatever order", () => {
+  test("are those from before the setup, in any order", () => {
     const ours = applyManagedSettings(own, { kind: "none" });
     expect(restoreSettings(ours, own, true)).toEqual(expect.arrayContaining(own));
     expect(restoreSettings(ours, own, true)).toHaveLength(own.length);
   });
 
-  test("of a replica still name its primary, and a frozen one has its archive again", () => {
+  test("still name a replica's primary, and restore a frozen replica's restore_command", () => {
     const ours = [
       ...applyManagedSettings(own, { kind: "frozen" }).filter(({ name }) => name !== conninfo.name),
       conninfo,
@@ -148,7 +148,7 @@ describe("a server's settings after the removal", () => {
     expect(after.filter(({ name }) => name.startsWith("interrex."))).toEqual([]);
   });
 
-  test("go without the agent's own files, but for a password file that a replica still needs", () => {
+  test("need none of the agent's files, except a password file that a replica still uses", () => {
     const needed = { name: "primary_conninfo", value: "host=db2 passfile=/data/interrex.passwords.conf" };
     expect(listUnusedAgentFiles([conninfo])).toEqual([
       "interrex.upstream.conf",
@@ -167,7 +167,7 @@ test.each([
   expect(withoutPasswords(conninfo)).toBe(shown);
 });
 
-test("a block in the operator's file is written once, and changed in its place", () => {
+test("a managed block in the operator's file is written once, and updated in place", () => {
   const block = { title: "rules", lines: ["a"], place: "first" } as const;
   const moved = `mine\n${withBlock("theirs", block)}`;
   expect(withBlock(moved, block)).toBe(moved);
@@ -175,7 +175,7 @@ test("a block in the operator's file is written once, and changed in its place",
   expect(withBlock("theirs", { ...block, place: "last" })).toBe("theirs\n# Interrex: rules\na\n# Interrex: end\n");
 });
 
-test("a block that has lost its end takes none of the operator's lines, and no other block", () => {
+test("a managed block without its end marker swallows neither the operator's lines nor another block", () => {
   const block = { title: "rules", lines: ["a"], place: "last" } as const;
   const open = "# Interrex: rules\na\nmine\n";
   for (const text of [open, withBlock(open, { ...block, title: "other" })]) {
@@ -194,6 +194,6 @@ test.each([
   ["local app all reject\nlocal all postgres,app trust", false],
   ["local replication,app all peer", false],
   ["include_dir rules.d\nlocal all all reject", false],
-])("%j leaves the socket to the administrator: %s", (rules, isSo) => {
+])("the rules %j admit only the administrator on the Unix socket: %s", (rules, isSo) => {
   expect(rulesAdmitOnly(rules, "postgres")).toBe(isSo);
 });

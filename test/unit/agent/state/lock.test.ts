@@ -51,7 +51,7 @@ async function taken(words: (directory: string) => string, before: string[] = []
 }
 
 describe.each(LOCKS)("%s", (_, lock, words) => {
-  test("is locked by one process, and free again when that was killed, also while a child of it lives on", async () => {
+  test("is locked by one process, and is free once that is killed, even if its child still runs", async () => {
     expect(await taken(words)).toBe("true");
     expect(lock(directory)).toBe(false);
     child?.kill("SIGKILL");
@@ -60,23 +60,23 @@ describe.each(LOCKS)("%s", (_, lock, words) => {
     expect(lock(directory)).toBe(false);
   });
 
-  test.skipIf(!isRoot)("is locked for whoever is in another network, too", async () => {
+  test.skipIf(!isRoot)("is also locked against a process in another network namespace", async () => {
     expect(lock(directory)).toBe(true);
     expect(await taken(words, ["unshare", "--net"])).toBe("false");
   });
 
-  test("that is not there is named, with the remedy", () => {
+  test("that does not exist is reported with the remedy", () => {
     const missing = join(directory, "missing");
     expect(() => lock(missing)).toThrow(LockError);
     expect(() => lock(missing)).toThrow(/missing.* cannot be locked \(ENOENT\): name the directory that is there$/);
   });
 });
 
-describe("an agent that finds another one on its state", () => {
+describe("an agent that finds its state directory locked by another", () => {
   const waiting = (onWait: (holder: string) => void = () => {}, signal = new AbortController().signal) =>
     waitForStateLock(directory, { onWait, signal });
 
-  test("waits for its end, says at once who it is, and is let in then", async () => {
+  test("names the other's process at once, and gets the lock when that exits", async () => {
     expect(findRunningAgent(directory)).toBe(null);
     expect(await taken(LOCKS[0][2])).toBe("true");
     const holder = `process ${child?.pid}`;
@@ -92,7 +92,7 @@ describe("an agent that finds another one on its state", () => {
     expect(findRunningAgent(directory)).toBe(`process ${process.pid}`);
   });
 
-  test("is told to end while it waits, and does", async () => {
+  test("stops waiting when it is told to exit", async () => {
     expect(await taken(LOCKS[0][2])).toBe("true");
     const ending = new AbortController();
     expect(await waiting(() => setImmediate(() => ending.abort()), ending.signal)).toBe(false);
@@ -100,27 +100,24 @@ describe("an agent that finds another one on its state", () => {
   });
 });
 
-test("an agent and its guardian do not keep each other out", () => {
+test("an agent and its guardian do not lock each other out", () => {
   expect(lockState(directory, "agent")).toBe(true);
   expect(lockState(directory, "guardian")).toBe(true);
 });
 
-test.skipIf(!isRoot)(
-  "an account that may not open what is the agent's cannot lock it, though it may look into the directory",
-  () => {
-    chmodSync(directory, 0o755);
-    expect(lockState(directory, "agent")).toBe(true);
-    const files = readdirSync(directory);
-    expect(files).toEqual(["agent.lock"]);
-    for (const file of files) {
-      const words = ["--shared", "--nonblock", "--conflict-exit-code", "75", join(directory, file), "true"];
-      const { status, stderr } = spawnSync("flock", words, { uid: NOBODY, gid: NOBODY, encoding: "utf8" });
-      expect([status === 75, stderr.includes("Permission denied")]).toEqual([false, true]);
-    }
-  },
-);
+test.skipIf(!isRoot)("another account cannot take the agent's lock, even if it can list the directory", () => {
+  chmodSync(directory, 0o755);
+  expect(lockState(directory, "agent")).toBe(true);
+  const files = readdirSync(directory);
+  expect(files).toEqual(["agent.lock"]);
+  for (const file of files) {
+    const words = ["--shared", "--nonblock", "--conflict-exit-code", "75", join(directory, file), "true"];
+    const { status, stderr } = spawnSync("flock", words, { uid: NOBODY, gid: NOBODY, encoding: "utf8" });
+    expect([status === 75, stderr.includes("Permission denied")]).toEqual([false, true]);
+  }
+});
 
-test("an agent whose data directory is not there says so and ends", () => {
+test("an agent whose data directory is missing reports that and exits", () => {
   const config = join(directory, "agent.toml");
   const server = `data_directory = "data"\nbin_directory = "."\nsocket_directory = "."\nport = 5432\nlog_file = "log"`;
   const agent = `dataservice = "alpha"\nhost = "db1"\ncoordinator = "http://127.0.0.1:9"\ntoken = "x"\nstate_directory = "state"`;

@@ -27,7 +27,7 @@ function contentOf(directory: string, file: string): Content {
 }
 
 describe.each(RELEASED)("version %s", (version) => {
-  test.each(SHOWN)("the state of the one that is %s", (name, shown) => {
+  test.each(SHOWN)("the stored state '%s' is read completely", (name, shown) => {
     const directory = releasedPath(version, "agents", name);
     const [state, lease] = [contentOf(directory, "state.json"), contentOf(directory, "lease.json")];
     const durable = new StateFile(directory).read();
@@ -44,13 +44,13 @@ describe.each(RELEASED)("version %s", (version) => {
     });
   });
 
-  test("the primary holds its lease", () => {
+  test("the primary's stored lease and sync set are read", () => {
     const durable = new StateFile(releasedPath(version, "agents", "primary")).read();
     expect(durable?.lease).toMatchObject({ epoch: 1, ttlMs: Number(version) < 5 ? 5_000 : 12_000 });
     expect(durable?.syncSet).toMatchObject({ k: 1, members: ["db2", "db3"] });
   });
 
-  test.each(SHOWN)("whom the one that is %s can speak to", (name) => {
+  test.each(SHOWN)("the address book of the stored state '%s' is read", (name) => {
     const directory = releasedPath(version, "agents", name);
     const complaints: string[] = [];
     const known = new AddressBook(directory, (complaint) => complaints.push(complaint)).read();
@@ -60,6 +60,6 @@ describe.each(RELEASED)("version %s", (version) => {
   });
 });
 
-test("version 1: a rebuild that has begun has left the data directory damaged", () => {
+test("version 1: an unfinished rebuild marks the data directory as damaged", () => {
   expect(new StateFile(releasedPath("1", "agents", "rebuilding")).read()?.isDamaged).toBe(true);
 });

@@ -35,11 +35,11 @@ function durable(patch: Partial<MemberDurable> = {}): MemberDurable {
   return { ...freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation"), ...patch };
 }
 
-test("nothing was kept yet", () => {
+test("a missing state file is read as null", () => {
   expect(new StateFile(directory).read()).toBeNull();
 });
 
-test("what was written is read, lease and all", () => {
+test("the written state is read back, including the lease", () => {
   const file = new StateFile(directory);
   const kept = durable({ epochSeen: 3, opSeen: 9, attempted: 3, lease: LEASE, frozenOp: 7, version: 12, mac: "m" });
   file.write(kept, true);
@@ -47,7 +47,7 @@ test("what was written is read, lease and all", () => {
 });
 
 // Spec: RECOVER-2
-test("a state without the newer fields may hold writes of its last epoch, and is not damaged", () => {
+test("a state without the newer fields defaults to possible writes in its last epoch, and to undamaged data", () => {
   const file = new StateFile(directory);
   file.write(durable({ epochSeen: 4, attempted: 4, ownEpoch: 0, isDamaged: true }), true);
   expect(file.read()).toMatchObject({ ownEpoch: 0, isDamaged: true });
@@ -58,7 +58,7 @@ test("a state without the newer fields may hold writes of its last epoch, and is
 });
 
 // Spec: ONE-2
-test("has format 3 once a coordinator has taken over, and keeps its number", () => {
+test("the state has format 3 once a coordinator has taken over, and keeps the installation number", () => {
   const installation = { number: 2 ** 51, mac: "signed" };
   new StateFile(directory).write(
     { ...freshDurable({ dataservice: "alpha", host: "db1" }, "first"), installation },
@@ -68,7 +68,7 @@ test("has format 3 once a coordinator has taken over, and keeps its number", () 
   expect(new StateFile(directory).read()?.installation).toEqual(installation);
 });
 
-test("has format 2 only while there is something that format 1 cannot say", () => {
+test("the state has format 2 only while it has a field that format 1 lacks", () => {
   const file = new StateFile(directory);
   const written = () => JSON.parse(readFileSync(join(directory, "state.json"), "utf8")) as Record<string, unknown>;
   file.write(durable({ wroteOutsideReign: true }), true);
@@ -82,7 +82,7 @@ test("has format 2 only while there is something that format 1 cannot say", () =
 });
 
 // Spec: ID-5
-test("a write without fsync changes only the lease, the version and what was opened", () => {
+test("a write without fsync changes only the lease, the version and the opened epoch", () => {
   const file = new StateFile(directory);
   file.write(durable({ version: 1 }), true);
   const before = readFileSync(join(directory, "state.json"), "utf8");
@@ -101,7 +101,7 @@ function extended(n: number): MemberDurable {
 }
 
 // Spec: ID-5
-test("of several extensions the newest is written, after the call has returned", async () => {
+test("of several lease extensions the newest is written, in the background", async () => {
   const file = new StateFile(directory);
   file.write(extended(0), true);
   for (const n of [1, 2, 3]) file.write(extended(n), false);
@@ -116,7 +116,7 @@ test("of several extensions the newest is written, after the call has returned",
 });
 
 // Spec: ID-5
-test("an extension that is still being written never replaces what came after it", async () => {
+test("a lease extension that is still being written never overwrites a later state", async () => {
   const file = new StateFile(directory);
   file.write(extended(0), true);
   const over = durable({ version: 9, attempted: 3, epochSeen: 3, released: 3, lease: null });
@@ -132,7 +132,7 @@ test("an extension that is still being written never replaces what came after it
   }
 });
 
-test("a shorter extension leaves nothing of the longer one", async () => {
+test("a shorter lease record leaves no bytes of the longer one", async () => {
   const file = new StateFile(directory);
   file.write({ ...extended(0), mac: "m".repeat(100) }, true);
   file.write(extended(1), false);
@@ -140,7 +140,7 @@ test("a shorter extension leaves nothing of the longer one", async () => {
   expect(file.read()).toEqual(extended(1));
 });
 
-test("an extension that cannot be written is reported, and the next one is tried", async () => {
+test("a lease extension that cannot be written is reported, and the next one is tried", async () => {
   const failures: string[] = [];
   const file = new StateFile(directory, ({ message }) => failures.push(message));
   file.write(extended(0), true);
@@ -157,7 +157,7 @@ test("an extension that cannot be written is reported, and the next one is tried
 });
 
 // Spec: ID-5
-test("without its lease file no lease is held, and nothing else is lost", () => {
+test("a missing or torn lease file loses the lease, and nothing else", () => {
   const file = new StateFile(directory);
   file.write(durable({ epochSeen: 5, lease: LEASE }), true);
   unlinkSync(join(directory, "lease.json"));
@@ -167,7 +167,7 @@ test("without its lease file no lease is held, and nothing else is lost", () => 
 });
 
 // Spec: ID-14
-test("how far the log was seen to reach is the further of two words, of the same data directory", async () => {
+test("the furthest log position is the later one of the two files, within the same data incarnation", async () => {
   const at = (lsn: string): Position => ({ engine: "postgres", systemId: "7", timeline: 1, lsn, history: [] });
   const file = new StateFile(directory);
   file.write(durable({ furthest: at("0/3000128") }), true);
@@ -185,7 +185,7 @@ test("how far the log was seen to reach is the further of two words, of the same
 });
 
 // Spec: ID-3
-test("damaged state is refused by name, never guessed at", () => {
+test("a damaged state file is refused with its path", () => {
   const path = join(directory, "state.json");
   writeFileSync(path, '{"format":1}');
   expect(() => new StateFile(directory).read()).toThrow(StateFileError);
@@ -197,7 +197,7 @@ test("the state is readable by its owner only", () => {
   expect(statSync(join(directory, "state.json")).mode & 0o077).toBe(0);
 });
 
-test("a directory that is gone is named with the remedy", () => {
+test("a missing state directory is reported with the remedy", () => {
   const file = new StateFile(join(directory, "gone"));
   expect(() => file.write(durable(), true)).toThrow(/cannot be written \(ENOENT\): make its directory writable/);
 });
@@ -229,7 +229,7 @@ test.each<[Partial<MemberDurable>, number]>([
 });
 
 // Spec: ALONE-11
-test("forgets the members if an earlier release has run since, which does not update them", () => {
+test("the stored members are dropped if an earlier release, which does not update them, has run since", () => {
   new StateFile(directory).write(durable({ startCount: 3, members: ["db1", "db2"] }), true);
   new StateFile(directory).write(durable({ startCount: 4 }), true);
   expect(new StateFile(directory).read()?.members).toBeUndefined();

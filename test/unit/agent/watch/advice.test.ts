@@ -6,7 +6,7 @@ import { adaptCheckForWatchOnly } from "../../../../agent/engine/watcher.ts";
 const shown = (code: string) =>
   checkToJson(adaptCheckForWatchOnly(toEngineCheck({ code }, warning("found", "ALTER SYSTEM ..."))));
 
-test("the manager's synchronous standbys are left alone", () => {
+test("a watch-only agent does not advise changing the other manager's synchronous standbys", () => {
   expect(shown("own-standby-names")).toMatchObject({
     level: "warning",
     detail: expect.stringMatching(/^found: leave/),
@@ -14,10 +14,13 @@ test("the manager's synchronous standbys are left alone", () => {
   expect(JSON.stringify(shown("own-standby-names"))).not.toContain("ALTER SYSTEM");
 });
 
-test.each(["rewinding-from", "rewind-rights", "replication-account"])("%s is left to the takeover", (code) => {
-  expect(shown(code)).toMatchObject({ level: "ok", detail: "found; `rex agent setup --take-over` sees to that" });
-});
+test.each(["rewinding-from", "rewind-rights", "replication-account"])(
+  "the finding %s is deferred to the takeover",
+  (code) => {
+    expect(shown(code)).toMatchObject({ level: "ok", detail: "found; `rex agent setup --take-over` sees to that" });
+  },
+);
 
-test("other advice stays", () => {
+test("other findings keep their remedies", () => {
   expect(shown("archive-timeout")).toMatchObject({ level: "warning", remedy: "ALTER SYSTEM ..." });
 });

@@ -22,7 +22,7 @@ function replyTo({ seq }: Poll): Reply {
 test.each([
   [true, false],
   [false, true],
-])("with watchesOnly %s, a fence founds the member: %s", async (watchesOnly, isFounded) => {
+])("with watchesOnly %s, a fence command bootstraps the member: %s", async (watchesOnly, isFounded) => {
   const observe = async () => view;
   const engine = makeWatchOnlyEngine(() => ({
     endpoint,

@@ -6,14 +6,14 @@ import {
 } from "../../../../../agent/engine/binlog/replication/acknowledgers.ts";
 import { isLoginRefused } from "../../../../../agent/engine/binlog/replication/login.ts";
 
-test("a member's own account is traced to the common one, and any other is its own", () => {
+test("a member's own account maps to the shared replication account, and any other account to itself", () => {
   const accounts = ["other", "repl.icator", acknowledgerAccountName("repl.icator", "db1.example.com"), "repl.icator"];
   expect(findCommonAccount("repl.icator.db1.example.com", accounts)).toBe("repl.icator");
   for (const account of ["other", "repl.icator", "replicator", ""])
     expect(findCommonAccount(account, accounts)).toBe(account);
 });
 
-test("a name that is too long for an account is shortened, and stays apart from its like", () => {
+test("an account name that is too long is shortened, and stays distinct from similar names", () => {
   const names = ["west", "east"].map((site) =>
     acknowledgerAccountName("replicator", `db3.datacenter.example.com.${site}`, 32),
   );
@@ -25,6 +25,6 @@ test("a name that is too long for an account is shortened, and stays apart from 
 });
 
 // MySQL 8.4 gives one of these at random for an account that was dropped.
-test.each([1_045, 1_524])("a replica with the error %i was refused, and so changes its account", (errno) => {
+test.each([1_045, 1_524])("the replica error %i counts as a refused login", (errno) => {
   expect(isLoginRefused({ Last_IO_Errno: errno })).toBe(true);
 });

@@ -16,7 +16,7 @@ test.each([
   "--innodb_data_home_dir= --innodb_data_file_path=ibdata1:12M;/disk/ibdata2:12M:autoextend",
   "--aria_log_dir_path=/disk",
   "--rocksdb_datadir=/disk",
-])("%s puts data files where a copy has none", (options) => {
+])("%s is detected as placing data files outside the data directory", (options) => {
   expect(outside(options)).toHaveLength(1);
 });
 
@@ -26,12 +26,12 @@ test.each([
   "--innodb_data_home_dir= --innodb_data_file_path=/srv/my data/ibdata1:12M;ibdata2:12M:autoextend",
   "--rocksdb_datadir=./#rocksdb",
   "--innodb --innodb-doublewrite=1 --innodb-undo-tablespaces=3 --log-bin=/disk/binlog --tmpdir=/disk",
-])("%s does not", (options) => {
+])("%s keeps the data files inside the data directory", (options) => {
   expect(outside(options)).toEqual([]);
 });
 
 // Spec: PROVISION-1
-test("the check names a data directory that is a mount point, also where only `provision` could copy", () => {
+test("the check warns of a data directory that is a mount point, even if automatic rebuilds are off", () => {
   const check = (dataDirectory: string) =>
     DATA_FILES.evaluate({ options: { dataDirectory, rebuild: null } as BinlogOptions, defaults: new Map() });
   expect(check("/proc")).toMatchObject({ level: "warning", found: expect.stringContaining("mount point") as string });

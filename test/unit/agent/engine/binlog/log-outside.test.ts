@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { ExternalBinlog } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
 import { updateMetadata } from "../../../../../agent/engine/binlog/server/metadata.ts";
 
-test("is where it was when the rebuild has failed after it was deleted", async () => {
+test("a binary log outside the data directory is put back if the rebuild fails", async () => {
   const home = mkdtempSync(join(tmpdir(), "interrex-log-"));
   const [data, logs, kept] = ["data", "logs", "kept"].map((name) => join(home, name)) as [string, string, string];
   for (const folder of [data, logs]) mkdirSync(folder);

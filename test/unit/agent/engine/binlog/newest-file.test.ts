@@ -91,7 +91,7 @@ function transaction(sequence: number): Buffer {
 }
 
 // Spec: SWITCH-4
-test("what was read while the server lived is not read again when it is dead", async () => {
+test("the part that was read while the server ran is not read again after its death", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   const bytes = Buffer.concat([START, transaction(5), transaction(6), transaction(7), END]);
   const looks = [START.length, START.length + 9, 1_500_000, 2_500_000];
@@ -122,8 +122,8 @@ test("a new file of the same name, as after RESET MASTER, is read from its start
 test.each([
   ["beside an index that was moved with it", "logs", "./binlog.000002", "logs/binlog.000002"],
   ["in the data directory, with an index elsewhere", "elsewhere", "./binlog.000002", "binlog.000002"],
-  ["where a whole path says", "logs", "/other/binlog.000002", "/other/binlog.000002"],
-])("a file of the log is %s", async (_, folder, line, expected) => {
+  ["at the absolute path in the index", "logs", "/other/binlog.000002", "/other/binlog.000002"],
+])("a binary log file is located %s", async (_, folder, line, expected) => {
   writeFileSync(file, START);
   mkdirSync(join(dataDirectory, "elsewhere"));
   const index = join(dataDirectory, folder, "binlog.index");
@@ -131,7 +131,7 @@ test.each([
   expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
 });
 
-test("the log is soon read unless much of its newest file is left", async () => {
+test("the log counts as quick to read unless much of its newest file is unread", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, ...Array.from({ length: 9 }, (_, index) => transaction(5 + index))]));
   expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(false);
@@ -139,7 +139,7 @@ test("the log is soon read unless much of its newest file is left", async () => 
   expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(true);
 });
 
-test("a server that began no next file was not stopped in good order", async () => {
+test("a log that ends with a rotation to a missing file does not count as cleanly closed", async () => {
   const next = event(ROTATE, Buffer.from("\x04\0\0\0\0\0\0\0binlog.000003", "latin1"));
   writeFileSync(file, Buffer.concat([START, transaction(5), next]));
   expect(await MARIADB.logReader("db1", noRemote).readDead(dead)).toMatchObject({
@@ -148,7 +148,7 @@ test("a server that began no next file was not stopped in good order", async () 
   });
 });
 
-test("the start of the log is read again when the server has begun a new log, whose files have the same names", async () => {
+test("the start of the log is read again when the server has begun a new log with the same file names", async () => {
   const start = new LogStart(MARIADB.numberBefore);
   for (const before of [4, 9]) {
     rmSync(file, { force: true });
@@ -158,9 +158,9 @@ test("the start of the log is read again when the server has begun a new log, wh
 });
 
 test.each([
-  ["the system's error passes, and the file is read on", { code: "EMFILE" }, [null, 10, 10, 30]],
-  ["a file that cannot be understood is not read again while its server lives", {}, [null, 10]],
-])("%s", async (_, error, expected) => {
+  ["a system error is transient, and reading continues", { code: "EMFILE" }, [null, 10, 10, 30]],
+  ["a file that cannot be parsed is not read again while its server runs", {}, [null, 10]],
+])("after a read error: %s", async (_, error, expected) => {
   const sinces: (number | null)[] = [];
   const readOn = async (_file: string, since: LogScan<null> | null): Promise<LogScan<null>> => {
     sinces.push(since?.completeTo ?? null);
@@ -174,7 +174,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("the end that a replica lacks is found without reading what is before it", async () => {
+test("the tail that a replica lacks is found without reading the transactions before it", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);
@@ -203,7 +203,7 @@ test("the end that a replica lacks is found without reading what is before it", 
   expect(seen).toEqual([9, 8]);
 });
 
-test("MySQL's transactions have the same numbers from any place on", async () => {
+test("MySQL's transactions get the same numbers wherever the scan starts", async () => {
   const bytes = readFileSync(RECORDED);
   const log = MYSQL.logReader("db1", noRemote);
   const walk = MYSQL.walk(dataDirectory);

@@ -39,11 +39,11 @@ test.each([
   "[replicator]\rpassword = secret\r",
   "[replicator]\nPASSWORD = secret \n",
   "[replicator]\npassword\u00a0= secret\n",
-])("%j is read as it is meant", (text) => {
+])("the password is read from %j despite its unusual formatting", (text) => {
   expect(readPassword(write(text), "replicator")).toBe("secret");
 });
 
-test("a file that includes itself is read to an end", () => {
+test("a file that includes itself does not cause an endless loop", () => {
   const file = write(`[replicator]\npassword = secret\n!include ${join(directory, "passwords")}\n`);
   expect(readPassword(file, "replicator")).toBe("secret");
 });
@@ -92,11 +92,11 @@ for (const { server, path, args } of TOOLS) {
       return read.join("") === stdout ? [] : [read.join(""), stdout];
     }
 
-    test("reads the examples alike", () => {
+    test("reads the examples as the agent does", () => {
       for (const [text] of EXAMPLES) expect(differenceIn(text)).toEqual([]);
     });
 
-    test("follows the same includes", () => {
+    test("follows the same includes as the agent", () => {
       mkdirSync(join(directory, "more"), { recursive: true });
       const one = write("[replicator]\npassword = one\n[other]\n", "one");
       write("[replicator]\npassword = two\n", "more/two.cnf");
@@ -104,7 +104,7 @@ for (const { server, path, args } of TOOLS) {
       expect(differenceIn(`[replicator]\n!include ${one}\nssl\n!includedir ${join(directory, "more")}\n`)).toEqual([]);
     });
 
-    test("reads seeded files alike", () => {
+    test("reads randomly generated files as the agent does", () => {
       fc.assert(
         fc.property(file, (text) => {
           expect(differenceIn(text)).toEqual([]);

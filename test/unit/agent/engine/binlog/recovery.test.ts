@@ -33,14 +33,14 @@ async function chosen(logs: Record<number, Partial<ReplayPlan>>, target: Recover
   return (await chooseBackup(all, archive, { target, isScratch: false })).backup.path;
 }
 
-test("the newest backup is chosen that is older than the time, and that the log continues", async () => {
+test("the newest backup before the target time is chosen, if the archived log continues from it", async () => {
   const logs = { 10: { completeToWallMs: 50_000 }, 20: { gap: "lost" }, 30: { completeToWallMs: 50_000 } };
   expect(await Promise.all([29_999, 30_000, 50_000].map((time) => chosen(logs, time)))).toEqual(["10", "30", "30"]);
   await expect(chosen(logs, 50_001)).rejects.toThrow("complete only up to 1970-01-01 00:00:50 UTC");
   await expect(chosen(logs, 9_999)).rejects.toThrow("no backup is from before");
 });
 
-test("a gap refuses the times behind it, and names those that are left", async () => {
+test("a target time after a gap is refused, and the recoverable ranges are listed", async () => {
   const logs = { 10: { completeToWallMs: 15_000, gap: "a piece lacks" }, 30: { completeToWallMs: 40_000, gap: "too" } };
   await expect(chosen(logs, 20_000)).rejects.toThrow(
     /^a piece lacks: .*:10 UTC to .*:15 UTC, or .*:30 UTC to .*:40 UTC$/,
@@ -48,7 +48,7 @@ test("a gap refuses the times behind it, and names those that are left", async (
   await expect(chosen(logs, "latest")).rejects.toMatchObject({ code: "not-recoverable" });
 });
 
-test("the latest moment is that of a backup which is newer than the end of the archive", async () => {
+test("`latest` chooses a backup that is newer than the end of the archive", async () => {
   expect(await chosen({ 10: { completeToWallMs: 15_000 }, 30: { gap: "ends", endsBefore: true } }, "latest")).toBe(
     "30",
   );

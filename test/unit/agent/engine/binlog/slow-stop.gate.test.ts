@@ -29,7 +29,7 @@ async function stop(atTerm: string, limits: FenceLimits): Promise<unknown> {
 }
 
 // Spec: RESTART-1, FENCE-1
-test("only a stop that advances, and is no fence, outlasts its time", async () => {
+test("only a stop that makes progress and is not a fence may exceed its time limit", async () => {
   const patient = { ...LIMITS, onProgress: () => {} };
   expect(await Promise.all([stop(WORK, patient), stop("sleep 15", patient), stop(WORK, LIMITS)])).toEqual([
     { ok: true, signal: null },

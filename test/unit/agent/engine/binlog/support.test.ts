@@ -14,7 +14,7 @@ test.each([
   ["12.0.2-MariaDB", "warning"],
   ["8.4.2", "fail"],
   ["26.7.0", "fail"],
-])("as MariaDB, %s: %s", (version, level) => {
+])("the MariaDB version %s gets the level %s", (version, level) => {
   expect(evaluateVersion(MARIADB_NEEDS, version).level).toBe(level);
 });
 
@@ -37,11 +37,11 @@ test.each([
   ["26.7.0", "warning"],
   ["26.10.0", "warning"],
   ["10.11.6-MariaDB", "fail"],
-])("as MySQL, %s: %s", (version, level) => {
+])("the MySQL version %s gets the level %s", (version, level) => {
   expect(evaluateVersion(MYSQL_NEEDS, version).level).toBe(level);
 });
 
-test("Percona Server has MySQL's numbers, and is not tried by them", () => {
+test("Percona Server gets a warning as untested, even with the version number of a tested MySQL", () => {
   expect(evaluateVersion(MYSQL_NEEDS, "8.4.3-3", "Percona Server (GPL), Release '3'")).toMatchObject({
     level: "warning",
     found: expect.stringContaining("Percona Server 8.4.3-3"),
@@ -54,7 +54,7 @@ test.each([
   [MARIADB_NEEDS, { version: "14.0.1-MariaDB", read_only: "OFF" }, "lacks the variable server_id,"],
   [MYSQL_NEEDS, { version: "8.4.2", group_replication_group_name: "8a94f357" }, "Group Replication"],
   [MYSQL_NEEDS, { version: "8.4.3-3.1", wsrep_cluster_address: "gcomm://" }, "Galera"],
-])("what cannot work fails with its reason: %#", (needs, variables, reason) => {
+])("an unsupported server fails the check with its reason: %#", (needs, variables, reason) => {
   expect(evaluateVariables(needs, variables)).toMatchObject({ level: "fail", found: expect.stringContaining(reason) });
 });
 
@@ -64,7 +64,7 @@ test.each([
   ["8.4.2", "No", 1],
   ["9.7.4-2", "No", 0],
   ["26.7.0", "Yes", 2],
-])("TLS needs no lines where it is the default: %s", (version, verifies, lines) => {
+])("TLS options are written only where they differ from the defaults of %s", (version, verifies, lines) => {
   const replica = { Master_SSL_Allowed: "Yes", Master_SSL_Verify_Server_Cert: verifies };
   expect(formatReplicaTlsLines(replica, version)).toHaveLength(lines);
 });

@@ -2,11 +2,11 @@
 import { expect, test } from "vitest";
 import { hasValue, isEnabled } from "../../../../../agent/engine/binlog/connection/connection.ts";
 
-test.each([1, "1", "ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"])("%j is on", (value) => {
+test.each([1, "1", "ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"])("the server value %j is read as on", (value) => {
   expect(isEnabled(value)).toBe(true);
 });
 
-test.each([0, "0", "OFF", "off", "", null, undefined])("%j is off", (value) => {
+test.each([0, "0", "OFF", "off", "", null, undefined])("the server value %j is read as off", (value) => {
   expect(isEnabled(value)).toBe(false);
 });
 
@@ -17,6 +17,6 @@ test.each([
   ["OFF", "OFF", true],
   [1, "1", true],
   ["2", "1", false],
-])("%j has the value %s: %s", (value, wanted, isSame) => {
+])("the server value %j matches %s: %s", (value, wanted, isSame) => {
   expect(hasValue(value, wanted)).toBe(isSame);
 });

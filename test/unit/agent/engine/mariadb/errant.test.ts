@@ -10,27 +10,27 @@ const THREE_REIGNS = `0-1-10,0-${SECOND}-20,0-${THIRD}-30`;
 test.each([
   ["has grown", "0-1-12", "0-1-10", true],
   ["is empty", "", "0-1-10", false],
-  ["has begun again", "0-1-2", "0-1-10", false],
-  ["has forgotten its reigns", `0-${THIRD}-31`, THREE_REIGNS, false],
+  ["was reset", "0-1-2", "0-1-10", false],
+  ["has lost its earlier epochs", `0-${THIRD}-31`, THREE_REIGNS, false],
   ["has a second domain", "0-1-10,5-1-1", "0-1-10", true],
-])("whether a log that %s has kept its GTIDs", (_, now, earlier, isKept) => {
+])("decides whether a log that %s has kept its GTIDs", (_, now, earlier, isKept) => {
   expect(MARIADB_GTIDS.hasKept?.(now, earlier)).toBe(isKept);
 });
 
 test.each([
-  ["only what it has received", "0-1-10", "0-1-10", "0-1-15", true],
-  ["what it wrote as the first primary", "0-1-10", "", `0-1-10,0-${SECOND}-20`, true],
-  ["what it wrote in its reign", `0-1-10,0-${SECOND}-20`, "0-1-10", THREE_REIGNS, true],
+  ["only received transactions", "0-1-10", "0-1-10", "0-1-15", true],
+  ["its own writes as the first primary", "0-1-10", "", `0-1-10,0-${SECOND}-20`, true],
+  ["its own writes from its epoch as primary", `0-1-10,0-${SECOND}-20`, "0-1-10", THREE_REIGNS, true],
   ["a write under the primary's server id", "0-1-11", "0-1-10", "0-1-15", false],
   ["a write before later ones of the primary", `0-${FOLLOWER}-11,0-1-12`, "0-1-12", "0-1-15", false],
   [
-    "a write under the id of its past reign",
+    "a write under the server id of its past epoch",
     `0-1-10,0-${SECOND}-25,0-${THIRD}-26`,
     `0-${THIRD}-26`,
     THREE_REIGNS,
     false,
   ],
-])("whether a log with %s is all the primary's", (_, written, replicated, primary, isShared) => {
+])("decides whether a log with %s has only the primary's transactions", (_, written, replicated, primary, isShared) => {
   const own = { written: parseGtids(written), replicated: parseGtids(replicated) };
   expect(isAllFromPrimary(own, parseGtids(primary))).toBe(isShared);
 });

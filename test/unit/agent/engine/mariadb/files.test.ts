@@ -47,7 +47,7 @@ describe("agent.toml", () => {
     return readConfig(write("agent.toml", `${head}[server]\n${SERVER}\n${server}\n${connector}`));
   }
 
-  test("takes root for the agent's account, and the connector speaks what the server does", () => {
+  test("defaults to root as the agent's account, and to the server's protocol for the connector", () => {
     const config = read(`engine = "mariadb"`, "[connector]\nport = 3307");
     expect(config.server).toMatchObject({ engine: "mariadb", user: "root" });
     expect(config.connector?.protocol).toBe("mysql");
@@ -60,7 +60,7 @@ describe("agent.toml", () => {
   test.each([
     [`member_slots = "on"`, /server\.member_slots = "on": not supported for MariaDB: remove it/],
     [`rebuild = "rewind"`, /use "clone"/],
-  ])("refuses what MariaDB does not have: %s", (server, complaint) => {
+  ])("refuses keys that MariaDB does not support: %s", (server, complaint) => {
     const attempt = () => read(`engine = "mariadb"\n${server}`, "");
     expect(attempt).toThrow(ConfigError);
     expect(attempt).toThrow(complaint);

@@ -10,7 +10,7 @@ test.each([
   [null, "mysqld-relay-bin.000002", "/data/mysqld-relay-bin.index"],
   [null, "db1.example.com-relay-bin.000002", "/data/db1.example.com-relay-bin.index"],
   [null, undefined, null],
-])("with relay_log_index %j, and applying %j, its index is %j", (named, applied, expected) => {
+])("with relay_log_index %j and the current relay log %j, the index file is %j", (named, applied, expected) => {
   const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
   expect(resolveRelayIndex(named, replica, "/data")).toBe(expected);
 });
@@ -22,7 +22,7 @@ test.each([
   ["--log-basename=mine", "mine-relay-bin.000002", undefined],
   ["", "db1-relay-bin.000002", undefined],
   ["--relay-log-index=mine", "db1-relay-bin.000002", "write relay_log = db1-relay-bin to the server's option file"],
-])("with options %j, and applying %j, the remedy is %j", (options, applied, remedy) => {
+])("with the options %j and the current relay log %j, the remedy is %j", (options, applied, remedy) => {
   const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
   const verdict = checkRelayLog({ defaults: parseDefaults(options), replica });
   expect([verdict.level, verdict.remedy]).toEqual([remedy === undefined ? "ok" : "fail", remedy]);

@@ -42,12 +42,12 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
 }
 
 // Spec: OPEN-7
-test("a fence that comes while the options are read leaves no server", async () => {
+test("a fence that arrives while the options are being read cancels the start", async () => {
   const { started, logFile } = start('touch "$(dirname "$0")/fenced"');
   await expect(started).rejects.toMatchObject({ code: "called-off" });
   expect(existsSync(logFile)).toBe(false);
 });
 
-test("reading them may take as long as the start", async () => {
+test("reading the options may use the whole start timeout", async () => {
   await expect(start("sleep 2.1").started).rejects.toThrow("--relay-log=db1-relay-bin");
 });

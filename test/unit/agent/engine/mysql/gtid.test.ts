@@ -25,7 +25,7 @@ function at(executed: string, received = "") {
   return computeMysqlPosition({ systemId: SYSTEM_ID, held });
 }
 
-test("the marker of a reign names the dataservice and the timeline", () => {
+test("an epoch's marker UUID encodes the dataservice and the timeline", () => {
   expect(buildMarkerUuid("7", 5)).toBe("696e7478-0000-0000-0000-000700000005");
   expect(at(`${R5}:8,\n${DB1}:1-12`)).toEqual({
     engine: "mysql",
@@ -40,24 +40,29 @@ test("the marker of a reign names the dataservice and the timeline", () => {
 });
 
 // Spec: CHOOSE-4
-describe("two logs", () => {
+describe("two MySQL positions", () => {
   test.each<[string, string, string, Coverage]>([
-    ["of one reign", `${R5}:8,${DB1}:1-12`, `${R5}:8,${DB1}:1-9`, "covers"],
-    ["the old primary's own end and its successor", `${R5}:8,${DB1}:1-12`, `${R5}:8,${R6}:12,${DB1}:1-10`, "diverged"],
+    ["in the same epoch", `${R5}:8,${DB1}:1-12`, `${R5}:8,${DB1}:1-9`, "covers"],
+    [
+      "the old primary's unreplicated end, and its successor",
+      `${R5}:8,${DB1}:1-12`,
+      `${R5}:8,${R6}:12,${DB1}:1-10`,
+      "diverged",
+    ],
     ["a replica at the fork and the successor", `${R5}:8,${DB1}:1-10`, `${R5}:8,${R6}:12,${DB1}:1-10`, "behind"],
-    ["two promotions from one place", `${R6}:5,${DB1}:1-4,${DB2}:1`, `${R7}:5,${DB1}:1-4,${DB3}:1`, "diverged"],
-    ["an empty one and any other", "", `${R5}:1`, "behind"],
-  ])("%s", (_, a, b, expected) => {
+    ["two promotions from the same position", `${R6}:5,${DB1}:1-4,${DB2}:1`, `${R7}:5,${DB1}:1-4,${DB3}:1`, "diverged"],
+    ["an empty position and any other", "", `${R5}:1`, "behind"],
+  ])("are compared: %s", (_, a, b, expected) => {
     expect(comparePositions(at(a), at(b))).toBe(expected);
   });
 });
 
-test("what is received counts, with the reigns in between", () => {
+test("include received transactions, and the epochs in between", () => {
   const position = at(`${R5}:8,${DB1}:1-9`, `${DB1}:8-12,${R6}:14,${DB2}:1-2`);
   expect(position).toMatchObject({ timeline: 6, lsn: formatLsn(16n), history: [{ timeline: 1 }, { timeline: 5 }] });
 });
 
-test("a write that somebody made on a replica is its own, and counts for nothing else", () => {
+test("a write on a replica is recorded as errant, and does not otherwise change the position", () => {
   const executed = parseGtidSet(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3,${DB3}:1`);
   const reign = { systemId: SYSTEM_ID, timeline: 6, server: DB2, written: parseGtidSet(`${R5}:8,${DB1}:1-12`) };
   const errant = findForeignGtids(executed, reign);
@@ -66,7 +71,7 @@ test("a write that somebody made on a replica is its own, and counts for nothing
   expect(findForeignGtids(difference(executed, errant), reign).size).toBe(0);
 });
 
-test("sets have intervals, blanks and tags", () => {
+test("a GTID set is parsed with intervals, whitespace and tags", () => {
   const set = parseGtidSet(`${DB1.toUpperCase()}:1-3:5:app:1-2,\n${DB2}:7`);
   expect([...set.keys()]).toEqual([DB1, `${DB1}:app`, DB2]);
   expect(countGtids(set)).toBe(7);
@@ -104,7 +109,7 @@ describe("the examples of MySQL's manual", () => {
   });
 });
 
-test("union and difference are those of sets of numbers", () => {
+test("union and difference of GTID sets agree with those of sets of numbers", () => {
   const numbers = uniqueArray(integer({ min: 1, max: 20 }), { maxLength: 12 });
   const setOf = (list: readonly number[]) => parseGtidSet(list.map((one) => `${DB1}:${one}`).join());
   assert(

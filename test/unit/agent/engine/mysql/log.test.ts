@@ -15,7 +15,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
-test("each transaction has the number that follows, and all are side by side", async () => {
+test("transactions are numbered consecutively, and their byte ranges are adjacent", async () => {
   const found: NumberedTransaction[] = [];
   const { before, held, isClosed } = await walkBinlog(FILE, { onTransaction: (one) => found.push(one) });
   expect([countGtids(before), countGtids(held), isClosed]).toEqual([7, 19, false]);
@@ -24,7 +24,7 @@ test("each transaction has the number that follows, and all are side by side", a
   expect(found.slice(1).map(({ from }) => from)).toEqual(found.slice(0, -1).map(({ to }) => to));
 });
 
-test("a file that ends inside a transaction has those before it", async () => {
+test("a file that ends inside a transaction yields only the complete transactions", async () => {
   const bytes = readFileSync(FILE);
   const ends: number[] = [];
   await walkBinlog(FILE, { onTransaction: ({ to }) => ends.push(to) });
@@ -35,7 +35,7 @@ test("a file that ends inside a transaction has those before it", async () => {
   }
 });
 
-test("another file is refused", async () => {
+test("a file that is not a binary log is refused", async () => {
   const other = join(directory, "other");
   writeFileSync(other, "no binary log, but as long as the beginning of one");
   await expect(walkBinlog(other)).rejects.toThrow("does not begin as a binary log does");

@@ -25,14 +25,14 @@ afterEach(() => {
 
 // Spec: SWITCH-5, FENCE-1
 test.each([
+  ["may use a sixth of the time for a clean stop", { fastMs: 6_000, takesMs: 0 }, { givenMs: [1_000], by: "SIGTERM" }],
   [
-    "may use a sixth of the time for an orderly stop",
-    { fastMs: 6_000, takesMs: 0 },
-    { givenMs: [1_000], by: "SIGTERM" },
+    "leads to SIGKILL if it uses up the time for a clean stop",
+    { fastMs: 60, takesMs: 70 },
+    { givenMs: [10], by: "SIGKILL" },
   ],
-  ["uses that time up", { fastMs: 60, takesMs: 70 }, { givenMs: [10], by: "SIGKILL" }],
-  ["is left out where there is no time", { fastMs: 0, takesMs: 0 }, { givenMs: [], by: "SIGKILL" }],
-])("it %s", async (_, { fastMs, takesMs }, expected) => {
+  ["is skipped if there is no time for a clean stop", { fastMs: 0, takesMs: 0 }, { givenMs: [], by: "SIGKILL" }],
+])("ending the sessions before a stop %s", async (_, { fastMs, takesMs }, expected) => {
   const givenMs: number[] = [];
   const beforeStop = async (_connection: unknown, ms: number) => {
     givenMs.push(ms);

@@ -10,7 +10,7 @@ import {
 } from "../../../../../agent/engine/postgres/archive/leftover-wal.ts";
 import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
 
-test("a data directory that goes while the archive is slow ends no agent", () => {
+test("the agent survives the removal of its data directory during slow background archiving", () => {
   const dataDirectory = mkdtempSync(join(tmpdir(), "interrex-left-"));
   mkdirSync(join(dataDirectory, "pg_wal", "archive_status"), { recursive: true });
   writeFileSync(join(dataDirectory, "postgresql.conf"), "archive_mode = on\narchive_command = 'false'\n");

@@ -18,9 +18,9 @@ function header(): Buffer {
 }
 
 test.each([
-  ["in the midst of a segment", "0/5000100", [3, 4]],
-  ["right at the end of one", "0/5000000", [3, 4]],
-])("a log that ends %s", (_, lsn, done) => {
+  ["in the middle of a segment", "0/5000100", [3, 4]],
+  ["exactly at the end of a segment", "0/5000000", [3, 4]],
+])("complete segments are marked as archived when the received WAL ends %s", (_, lsn, done) => {
   const data = mkdtempSync(join(tmpdir(), "interrex-marks-"));
   onTestFinished(() => rmSync(data, { recursive: true }));
   const status = join(data, "pg_wal", "archive_status");

@@ -30,7 +30,7 @@ const files = (timeline: number, first: number, last: number) =>
 /** Timeline 2 was left out, and 3 has left 1 within segment 10. */
 const LINE: Lineage = { timeline: 3, history: [{ timeline: 1, endLsn: "0/A000100" }], segmentBytes };
 
-test("the segment of a fork belongs to the newer timeline, also where the fork is at its beginning", () => {
+test("the segment of a fork belongs to the newer timeline, even if the fork is at its first byte", () => {
   expect([9, 10, 256].map((number) => segmentFileOnLineage(LINE, number))).toEqual([
     file(1, 9),
     file(3, 10),
@@ -43,7 +43,7 @@ test("the segment of a fork belongs to the newer timeline, also where the fork i
   expect([9, 10].map((number) => segmentFileOnLineage(atBoundary, number))).toEqual([file(1, 9), file(3, 10)]);
 });
 
-describe("a listing", () => {
+describe("a listing of the archive", () => {
   function repositoryWith(names: Set<string>) {
     const listed: string[] = [];
     const run: Job["run"] = async (words) => {
@@ -61,7 +61,7 @@ describe("a listing", () => {
     return { listing, listed, look: () => listing.refresh(job, listing.directoriesWithHoles(LINE, 2)) };
   }
 
-  test("takes no WAL from beyond a fork for the missing one, and none without its history", async () => {
+  test("does not fill a gap with WAL from beyond a fork, or from a timeline without a history file", async () => {
     const names = new Set([...files(1, 2, 12), ...files(2, 10, 12), ...files(3, 12, 14)]);
     const { listing, look } = repositoryWith(names);
     await look();
@@ -74,7 +74,7 @@ describe("a listing", () => {
     ]);
   });
 
-  test("of a large archive reads three directories a look, and finds a deleted segment in time", async () => {
+  test("reads only three directories per scan of a large archive, and still finds a deleted segment", async () => {
     const names = new Set([...files(1, 2, 9), "00000003.history", ...files(3, 10, 5_000)]);
     const { listing, listed, look } = repositoryWith(names);
     await look();
@@ -90,7 +90,7 @@ describe("a listing", () => {
   });
 });
 
-test("windows end at the last commit before a hole, and leave out backups that lack WAL or hold lost WAL", async () => {
+test("recovery windows end at the last commit before a gap, and exclude backups that lack WAL or contain lost WAL", async () => {
   const backup = (timeline: number, number: number, offset = "000080") =>
     ({
       label: `${timeline}-${number}`,
@@ -118,7 +118,7 @@ test("windows end at the last commit before a hole, and leave out backups that l
   ]);
 });
 
-describe("without a server", () => {
+describe("choosing a timeline from the archive alone", () => {
   /** Timeline 3 has left 1 in segment 10, at 100. Times are in seconds. */
   async function choice(old: { last: number; archived: number; committed: number }, archived: number, known = [1]) {
     const tip = { file: file(1, old.last), archivedWallMs: old.archived * 1_000 };
@@ -133,20 +133,20 @@ describe("without a server", () => {
 
   test.each([
     ["has archived last", { last: 9, archived: 300, committed: 0 }],
-    ["has lost WAL", { last: 12, archived: 90, committed: 80 }],
-    ["has archived that when it was stopped", { last: 10, archived: 102, committed: 100.4 }],
-    ["has archived that much later", { last: 12, archived: 300, committed: 99 }],
-  ])("the successor's timeline is followed, also if the former primary %s", async (_, old) => {
+    ["has WAL that was lost in the failover", { last: 12, archived: 90, committed: 80 }],
+    ["has archived its lost WAL when it was stopped", { last: 10, archived: 102, committed: 100.4 }],
+    ["has archived its lost WAL much later", { last: 12, archived: 300, committed: 99 }],
+  ])("the successor's timeline is followed, even if the former primary %s", async (_, old) => {
     expect(await choice(old, 200)).toEqual([3, null]);
   });
 
-  test("a test restore's is not, and is doubted if it was archived to last", async () => {
+  test("a test restore's timeline is not followed, or only with a warning if it was archived last", async () => {
     const old = { last: 12, archived: 300, committed: 290 };
     expect(await choice(old, 200)).toEqual([1, null]);
     expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
   });
 
-  test("a commit soon after the fork is a doubt, unless a member or a backup is on the later timeline", async () => {
+  test("a commit soon after the fork causes a warning, unless a member or a backup is on the later timeline", async () => {
     const old = { last: 10, archived: 110, committed: 105 };
     expect(await choice(old, 101)).toEqual([1, expect.stringContaining("may be that of a former primary")]);
     expect(await choice(old, 101, [1, 3])).toEqual([3, null]);
@@ -173,7 +173,7 @@ describe("samples of an archive", () => {
   }
   const OWN = ["00000003.history", ...files(1, 8, 9), ...files(3, 10, 11)];
 
-  test("show the gap that a failover has left, until it is closed", async () => {
+  test("show the gap that a failover has left, until it is filled", async () => {
     const archived = new Set([...files(1, 1, 3), ...OWN]);
     const missing = primaryWith(archived);
     expect(await missing()).toBe(file(1, 7));
@@ -181,11 +181,11 @@ describe("samples of an archive", () => {
     expect(await missing()).toBeUndefined();
   });
 
-  test("show no gap where archiving has begun later", async () => {
+  test("show no gap if archiving was enabled later", async () => {
     expect(await primaryWith(new Set(OWN))()).toBeUndefined();
   });
 
-  test("show a command that reports success and stores nothing", async () => {
+  test("reveal an archive_command that reports success but stores nothing", async () => {
     expect(await primaryWith(new Set())()).toBe(file(3, 11));
   });
 });

@@ -8,9 +8,9 @@ import type { PostgresOptions } from "../../../../../agent/engine/postgres/optio
 import { checkToJson, failing, evaluateRequirements } from "../../../../../agent/engine/requirements.ts";
 
 test.each([
-  ["fails is a fault", "exit 1", "fail", /set bin_directory/],
-  ["is slow is not", "exec sleep 60", "warning", /^could not be checked: .* timed out$/],
-])("a program that %s", async (_, script, level, detail) => {
+  ["fails is a failure", "exit 1", "fail", /set bin_directory/],
+  ["is slow is only a warning", "exec sleep 60", "warning", /^could not be checked: .* timed out$/],
+])("the check of bin_directory: a program that %s", async (_, script, level, detail) => {
   const binDirectory = mkdtempSync(join(tmpdir(), "interrex-program-"));
   onTestFinished(() => rmSync(binDirectory, { recursive: true }));
   writeFileSync(join(binDirectory, "postgres"), `#!/bin/sh\n${script}\n`, { mode: 0o755 });

@@ -24,12 +24,12 @@ describe("a data directory", () => {
     return [undoExchange(join(parent, "main")), readdirSync(parent).toSorted()];
   }
 
-  test.each(["diverged", "replaced"])("gets its name back if a crash has interrupted its exchange (%s)", (word) => {
+  test.each(["diverged", "replaced"])("is renamed back if a crash has interrupted its replacement (%s)", (word) => {
     const names = [`main.${word}-20250101T000000000Z`, `main.${word}-${MOMENT}`, `main.clone-${MOMENT}`];
     expect(undone(...names)).toEqual([names[1], ["main", names[2], names[0]]]);
   });
 
-  test("that is in its place stays there", () => {
+  test("that exists is left alone", () => {
     const names = ["main", `main.clone-${MOMENT}`, `main.diverged-${MOMENT}`];
     expect(undone(...names)).toEqual([null, names]);
   });
@@ -39,7 +39,7 @@ describe("a data directory", () => {
   });
 });
 
-test("the progress of a copy is the last that its command says", () => {
+test("the progress of a copy is the last figure that pg_basebackup printed", () => {
   expect(parseBasebackupProgress("waiting for checkpoint\n")).toBeNull();
   expect(parseBasebackupProgress("  512/81920 kB (0%), 0/1 tablespace\r 4096/81920 kB (5%), 0/1 tablespace\r")).toEqual(
     {

@@ -44,19 +44,19 @@ describe("a connection string", () => {
       },
     ],
     ["postgres://b", { host: "b" }],
-  ])("%s", (text, words) => {
+  ])("is parsed and rendered without loss: %s", (text, words) => {
     expect(Object.fromEntries(parseConninfo(text))).toEqual(words);
     expect(parseConninfo(renderConninfo(parseConninfo(text)))).toEqual(parseConninfo(text));
   });
 
-  test("leads to the first of several places", () => {
+  test("with several hosts yields the first as its endpoint", () => {
     expect(parseConninfoEndpoint("host=a,b port=5433,5434")).toEqual({ host: "a", port: 5433 });
     expect(parseConninfoEndpoint("hostaddr=10.0.0.1")).toEqual({ host: "10.0.0.1", port: 5432 });
   });
 });
 
-describe("the next upstream", () => {
-  test("is told the operator's words, without the last one's place", () => {
+describe("the connection string for the next upstream", () => {
+  test("keeps the operator's options, but not the previous host and port", () => {
     saveOperatorConninfo(
       directory,
       "host=a,b hostaddr=10.0.0.1,10.0.0.2 port=1,2 target_session_attrs=read-write user=repl sslmode=require sslcert=/c keepalives_idle=30 options='-c wal_sender_timeout=1min' application_name=x",
@@ -76,7 +76,7 @@ describe("the next upstream", () => {
     expect(composed().has("target_session_attrs")).toBe(false);
   });
 
-  test("is let in by the agent's configuration where no operator has said anything, also when that changes", () => {
+  test("uses the agent's current user and password file if the operator has set none", () => {
     const first = composed({ replicationUser: "old", passwordFile: "/old" });
     expect(first.get("user")).toBe("old");
     saveOperatorConninfo(directory, renderConninfo(first));
@@ -84,7 +84,7 @@ describe("the next upstream", () => {
     expect([second.get("user"), second.get("passfile")]).toEqual(["new", "/new"]);
   });
 
-  test("is told what an operator has added to our own words", () => {
+  test("keeps options that an operator has added to the agent's", () => {
     saveOperatorConninfo(directory, `${renderConninfo(composed())} sslmode=verify-full`);
     expect(composed().get("sslmode")).toBe("verify-full");
   });
@@ -97,7 +97,7 @@ describe("the next upstream", () => {
     expect(composed().has("password")).toBe(false);
   });
 
-  test("gets the role's password for the last one where the file names no other", () => {
+  test("reuses the password for the previous upstream if the password file has no other", () => {
     const passfile = join(directory, "pass");
     writeFileSync(passfile, "a:5432:replication:repl:known\n", { mode: 0o600 });
     saveOperatorConninfo(directory, `host=a user=repl passfile=${passfile}`);
@@ -113,7 +113,7 @@ test.each([
   ["sslmode=allow", ["plain", "tls"], false],
   ["sslmode=require", ["tls"], false],
   ["sslmode=verify-ca", ["tls"], true],
-])("TLS by '%s'", (text, order, verifies) => {
+])("derives the TLS attempts and verification from '%s'", (text, order, verifies) => {
   const tls = buildTls(parseConninfo(text), null);
   expect(tls.order).toEqual(order);
   expect(tls.options().rejectUnauthorized).toBe(verifies);

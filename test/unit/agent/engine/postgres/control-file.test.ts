@@ -67,7 +67,7 @@ describe.each(SAMPLES)("the control file of PostgreSQL $versions", ({ systemId, 
   for (const [at, hex] of pieces) bytes.write(hex, at, "hex");
 
   // Spec: SWITCH-4
-  test("says whose it is, and where the log of a server that was stopped in good order ends", () => {
+  test("gives the system identifier, and where the WAL of a cleanly stopped server ends", () => {
     const checkpoint = { timeline: 1, lsn };
     expect(parseControlFile(bytes)).toEqual({
       systemId,
@@ -79,7 +79,7 @@ describe.each(SAMPLES)("the control file of PostgreSQL $versions", ({ systemId, 
     });
   });
 
-  test("says nothing when one byte is another", () => {
+  test("is rejected if one byte is corrupted", () => {
     for (const [at] of pieces) {
       const torn = Buffer.from(bytes);
       torn.writeUInt8(torn.readUInt8(at) ^ 0x01, at);

@@ -19,7 +19,7 @@ const RESTARTED: LogFacts = {
 };
 
 test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
-  "is all there is when it waits for more: %s",
+  "a restarted standby's WAL end is final when it waits for more WAL: %s",
   (at) => {
     const facts = { ...RESTARTED, startupWaitsFor: at };
     expect(hasReplayedLocalWal(facts)).toBe(true);
@@ -28,7 +28,7 @@ test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
 );
 
 // Spec: ID-14
-test("is not called all there is while its replay is paused, nor when that continues", () => {
+test("a restarted standby's WAL end is not final while its replay is paused, or just after it resumes", () => {
   const paused = { ...RESTARTED, startupWaitsFor: "RecoveryPause" };
   expect(hasReplayedLocalWal(paused)).toBe(true);
   expect(isWalEndCertain(paused, END)).toBe(false);
@@ -39,7 +39,7 @@ test("is not called all there is while its replay is paused, nor when that conti
   expect(isWalEndCertain({ ...RESTARTED, startupWaitsFor: "RecoveryApplyDelay" }, END)).toBe(false);
 });
 
-test("is all there is once it has received, as far as that is on the timeline that it replays", () => {
+test("a restarted standby's WAL end is final once it has received WAL on the timeline that it replays", () => {
   expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000" }, END)).toBe(true);
   expect(isWalEndCertain({ ...RESTARTED, received: "0/4000000" }, END)).toBe(false);
   expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000", identified: null }, END)).toBe(false);

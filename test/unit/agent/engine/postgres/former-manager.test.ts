@@ -22,11 +22,11 @@ test.each([
   [{ ignore_slots: [{ database: "shop", plugin: "pgoutput" }] }, ["barman", "db_2"], ["cdc"]],
   [{ postgresql: { use_slots: "off" } }, [], []],
   [{}, [], []],
-])("with %j the members' slots are %j, and others' %j", (patroni, members, others) => {
+])("with Patroni's settings %j, the members' slots are %j and the other slots are %j", (patroni, members, others) => {
   expect(classifySlots(SLOTS, patroni, ["db-1", "db-2"])).toEqual({ members, others });
 });
 
-test("repmgr's slots are its members', unless a standby uses one", () => {
+test("repmgr's slots count as members' slots, unless a standby uses one", () => {
   const slots = [physical("repmgr_slot_1"), physical("repmgr_slot_9", true), physical("barman")];
   expect(classifySlots(slots, {}, [])).toEqual({ members: ["repmgr_slot_1"], others: [] });
 });
@@ -42,6 +42,6 @@ test.each([
   ["tags:\n  failover_priority: 2\n", false],
   ["priority=0\n", true],
   ["#priority=0\npriority = 60\n", false],
-])("%j bars a promotion: %s", (text, isBarred) => {
+])("Patroni's configuration %j forbids a promotion: %s", (text, isBarred) => {
   expect(neverPromotedBy(text) !== null).toBe(isBarred);
 });

@@ -29,9 +29,9 @@ function rules(...lines: string[]): HbaRule[] {
 }
 
 test.each([
-  ["all databases hold no stream", ["host all all 0.0.0.0/0.0.0.0 trust"], STREAM, null],
+  ["the database 'all' does not match a replication connection", ["host all all 0.0.0.0/0.0.0.0 trust"], STREAM, null],
   [
-    "the first that fits counts",
+    "the first matching rule wins",
     ["host replication rep 10.0.0.0/255.255.255.0 reject", "host replication all all trust"],
     STREAM,
     "hba:1",
@@ -39,13 +39,18 @@ test.each([
   ["another network", ["host replication rep 10.0.1.0/255.255.255.0 trust"], STREAM, null],
   ["TLS alone", ["hostnossl replication all all trust", "hostssl replication all all trust"], STREAM, "hba:2"],
   ["an IPv6 mask", ["host replication all fd00::/ffff:ffff:: md5"], { ...STREAM, address: "fd00:0:1::1" }, "hba:1"],
-  ["the other family", ["host replication all ::/:: md5"], STREAM, null],
+  ["the other address family", ["host replication all ::/:: md5"], STREAM, null],
   ["a host by its name", ["host replication all db2.example.com trust"], STREAM, "unsure"],
   ["a group of roles", ["host replication +replicas all trust"], STREAM, "unsure"],
-  ["no stream for a database", ["local replication all trust", "local all all peer"], SOCKET, "hba:2"],
-  ["a database like its user", ["local sameuser all peer"], SOCKET, "hba:1"],
+  [
+    "a replication rule does not match a database connection",
+    ["local replication all trust", "local all all peer"],
+    SOCKET,
+    "hba:2",
+  ],
+  ["the keyword sameuser", ["local sameuser all peer"], SOCKET, "hba:1"],
   ["another role", ["local all anna,bert peer"], SOCKET, null],
-])("%s", (_, lines, caller, expected) => {
+])("matching pg_hba.conf rules: %s", (_, lines, caller, expected) => {
   const found = findHbaRule(rules(...lines), caller);
   expect(typeof found === "string" ? found : (found?.location ?? null)).toBe(expected);
 });

@@ -33,7 +33,7 @@ function write(path: string, text = path): string {
   return whole;
 }
 
-test("its configuration takes the place of the source's, in directories of its own too", async () => {
+test("a rebuild replaces the source's configuration with the host's, including its subdirectories", async () => {
   write("old/postgresql.conf", "include 'tuning'\ninclude_dir 'conf.d'\nssl_cert_file = 'tls/certificate'\n");
   const own = ["conf.d/10-host.conf", "postgresql.auto.conf", "tls/certificate", "tls/server.key", "tuning"];
   for (const path of own) write(`old/${path}`);
@@ -55,7 +55,7 @@ test("its configuration takes the place of the source's, in directories of its o
   expect(lstatSync(join(directory, "new", "base/1/1")).isFile()).toBe(true);
 });
 
-test("mounts are known at a directory and below it", () => {
+test("mount points are found at a directory and below it", () => {
   expect(listMountsUnder("/proc")).toContain("/proc");
   expect(listMountsUnder(directory)).toEqual([]);
 });
@@ -65,7 +65,7 @@ function startedWith(...words: string[]): string[] {
   return operatorArguments({ dataDirectory: join(directory, "data") });
 }
 
-test("what Patroni passed as well is left to the files that it wrote", () => {
+test("options that Patroni both passed and wrote to its files are dropped from the command line", () => {
   const passed = ["--max_connections=100", "--wal_level=replica", "--cluster_name=alpha"];
   write("data/postgresql.conf", "max_connections = '200'\nwal_level = 'replica'\n");
   expect(startedWith(...passed)).toHaveLength(6);
@@ -73,7 +73,7 @@ test("what Patroni passed as well is left to the files that it wrote", () => {
   expect(startedWith(...passed)).toEqual(["-c", "cluster_name=alpha"]);
 });
 
-test("the next start has what the operator gave the last one", () => {
+test("the next start keeps the operator's options from the last start", () => {
   expect(operatorArguments({ dataDirectory: join(directory, "data") })).toEqual([]);
   const data = join(directory, "data");
   expect(startedWith("-D", data, "-p", "5433", "-N", "50", "--work-mem=4MB", "-i", "-c", "port=1")).toEqual([
@@ -86,13 +86,13 @@ test("the next start has what the operator gave the last one", () => {
   expect(startedWith("-k", "/a b")).toEqual(["-c", "unix_socket_directories=/a b"]);
 });
 
-test("and nothing that an agent has added, nor what an upgrade needed", () => {
+test("the next start drops options that an agent or pg_upgrade has added", () => {
   const command = 'restore_command=cp "/a/%f" "%p" -c fsync=off';
   expect(startedWith("-D", "x", "-p", "1", "-k", "/own", "-c", "recovery_target=", "-c", command)).toEqual([]);
   expect(startedWith("-b", "-c", "fsync=off", "-c", "synchronous_commit=off")).toEqual([]);
 });
 
-test("a server that was pointed at its configuration finds it, and its rules, there", () => {
+test("a server started with an external configuration keeps its config_file and hba_file, if they exist", () => {
   const [file, rules] = [write("etc/postgresql.conf", "port = 1\n"), write("etc/pg_hba.conf")];
   const found = ["-c", `config_file=${file}`, "-c", `hba_file=${rules}`];
   expect(startedWith("-D", join(directory, "etc"))).toEqual(found);

@@ -42,7 +42,7 @@ async function around<T>(program: string, args: string[], look: () => T): Promis
 test.each([
   ["patroni", "postgresql.base.conf", "patronictl pause"],
   ["pg_autoctl", "postgresql-auto-failover.conf", "on the primary's last"],
-])("%s is one as long as it runs", async (program, file, remedy) => {
+])("%s counts as another manager only while it runs", async (program, file, remedy) => {
   copyFileSync("/bin/sleep", join(directory, program));
   const look = () => checkManagers(directory, directory);
   expect((await around(program, ["60"], look)).map(findsManager)).toEqual([false, false]);
@@ -55,7 +55,7 @@ test.each([
   expect(findsManager(after)).toBe(false);
 });
 
-test("one that starts with the host is one although it does not run", () => {
+test("a manager that is enabled at boot counts even if it is not running", () => {
   writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
   mkdirSync(join(directory, "multi-user.target.wants"));
   writeFileSync(join(directory, "multi-user.target.wants", "patroni@15-main.service"), "");
@@ -64,7 +64,7 @@ test("one that starts with the host is one although it does not run", () => {
   expect(check.remedy).toContain("disable --now patroni@15-main.service");
 });
 
-test("repmgrd is one for a server that has loaded its library", async () => {
+test("repmgrd counts as a manager only if the server has loaded its library", async () => {
   copyFileSync("/bin/sleep", join(directory, "repmgrd"));
   const look = () =>
     ["pg_stat_statements", "pg_stat_statements, repmgr"].map((libraries) =>
@@ -76,7 +76,7 @@ test("repmgrd is one for a server that has loaded its library", async () => {
   ]);
 });
 
-test("Debian's repmgrd starts with the host by an init script, if its defaults say so", () => {
+test("Debian's repmgrd counts as enabled at boot through its init script, if its defaults file enables it", () => {
   const units = join(directory, "systemd/system");
   for (const path of ["systemd/system", "default", "rc2.d"]) mkdirSync(join(directory, path), { recursive: true });
   const look = (link: string, enabled: string, dataDirectory = directory) => {
@@ -100,11 +100,11 @@ test.each([
   ["patroni.service", true],
   ["patroni@15-main.service", true],
   ["postgresql-15.service", false],
-])("%s starts no server any more when its manager has ended: %s", (unit, isIts) => {
+])("%s is recognised as a manager's unit: %s", (unit, isIts) => {
   expect(isManagerUnit(unit)).toBe(isIts);
 });
 
-test("a program in Python is recognised behind its interpreter", async () => {
+test("a Python program is recognised by its script, not its interpreter", async () => {
   writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
   copyFileSync("/bin/sh", join(directory, "python3"));
   writeFileSync(join(directory, "patroni"), "read line\n");
@@ -131,7 +131,7 @@ async function beside<T>(program: string, configuration: string, look: () => T):
 }
 
 // Spec: FOUND-13
-test("Patroni acts unless its copy of the store says that it is paused", async () => {
+test("Patroni counts as active unless patroni.dynamic.json says that it is paused", async () => {
   const own = `postgresql:\n  # data_dir: /old\n  data_dir: "${directory}/"\n`;
   // While it makes the data directory again, nothing of it is there.
   expect(await beside("patroni", own, stateOf)).toBe("acting");
@@ -146,7 +146,7 @@ test("Patroni acts unless its copy of the store says that it is paused", async (
 });
 
 // Spec: FOUND-14
-test("the Patroni of another server, and a unit that would not start, are not this server's", async () => {
+test("another server's Patroni, and a unit whose conditions fail, do not count as this server's manager", async () => {
   writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
   mkdirSync(join(directory, "multi-user.target.wants"));
   const unit = (name: string, text: string) => writeFileSync(join(directory, "multi-user.target.wants", name), text);
@@ -158,7 +158,7 @@ test("the Patroni of another server, and a unit that would not start, are not th
 });
 
 // Spec: FOUND-13
-test("of a manager that acts from any host, a process proves nothing", async () => {
+test("the state of a manager that can act from any host is unknown, whether or not its process runs here", async () => {
   const look = () => detectManager({ engine: "mysql", data_directory: directory }).manager;
   expect(look()).toMatchObject({ state: "unknown", name: "" });
   expect(await beside("orchestrator", "", look)).toMatchObject({ state: "unknown", name: "orchestrator" });

@@ -22,7 +22,7 @@ function write(path: string, ...lines: string[]): string {
 describe("a cluster of Debian's package", () => {
   const places = () => ({ clusters: join(directory, "etc"), common: join(directory, "common") });
 
-  test("is found by its data directory, by another path too", () => {
+  test("is found by its data directory, also through a symlink", () => {
     mkdirSync(join(directory, "data"));
     symlinkSync(join(directory, "data"), join(directory, "link"));
     write("etc/15/other/postgresql.conf", "data_directory = '/nowhere'");
@@ -36,18 +36,18 @@ describe("a cluster of Debian's package", () => {
     expect(findPackagedCluster(directory, places())).toBeNull();
   });
 
-  test("is none where there is no such package", () => {
+  test("is not found if the package is not installed", () => {
     expect(findPackagedCluster(directory, places())).toBeNull();
   });
 
-  test("has an environment in the words of its file", () => {
+  test("gets its environment from its environment file", () => {
     const path = write("environment", "# a comment", "TZ = UTC", "Path='/a b:/c'  # more", "EMPTY = ''", "BAD = a b");
     expect(readEnvironment(path)).toEqual({ TZ: "UTC", Path: "/a b:/c", EMPTY: "" });
   });
 });
 
 describe("the files of a configuration", () => {
-  test("count in the order in which they are read", () => {
+  test("take effect in the order in which they are read", () => {
     write("conf.d/20-b.conf", "port = 3", "work_mem = 3");
     write("conf.d/10-a.conf", "port = 2", "include = '../more/more.conf'");
     write("conf.d/.hidden.conf", "port = 9");
@@ -70,7 +70,7 @@ describe("the files of a configuration", () => {
     expect(readSettingsFiles(join(directory, "nowhere.conf"))).toEqual([]);
   });
 
-  test("end where one includes itself", () => {
+  test("do not loop if one includes itself", () => {
     const main = write("postgresql.conf", "include 'postgresql.conf'", "port = 1");
     expect(findSettingValue(readSettingsFiles(main), "port")).toBe("1");
   });

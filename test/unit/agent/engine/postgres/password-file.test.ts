@@ -23,26 +23,26 @@ beforeAll(() => {
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each([
-  ["lines that end as on Windows", "db1:5432:replication:rep:one\r\n", QUERY, "one"],
+  ["Windows line endings", "db1:5432:replication:rep:one\r\n", QUERY, "one"],
   ["a backslash at the end", "db1:5432:replication:rep:one\\\n", QUERY, "one\\"],
   ["colons and backslashes", "db1:5432:replication:rep:a\\:b\\\\c\n", QUERY, "a:b\\c"],
   ["a socket directory by its path", "/run/pg:5432:*:rep:one\n", { ...QUERY, host: "/run/pg" }, "one"],
   ["a socket directory as localhost", "localhost:5432:*:rep:one\n", { ...QUERY, host: "/run/pg" }, "one"],
-  ["a star that is meant as one", "\\*:5432:*:rep:no\n*:*:*:*:yes\n", QUERY, "yes"],
+  ["an escaped asterisk", "\\*:5432:*:rep:no\n*:*:*:*:yes\n", QUERY, "yes"],
   ["a password with spaces", "*:*:*:*: a b \n", QUERY, " a b "],
-  ["nothing behind a byte-order mark", "\uFEFFdb1:5432:*:rep:one\n", QUERY, undefined],
-  ["nothing for another role", "db1:5432:replication:other:one\n", QUERY, undefined],
-])("knows %s", (_, text, query, expected) => {
+  ["a byte-order mark, after which nothing matches", "\uFEFFdb1:5432:*:rep:one\n", QUERY, undefined],
+  ["a line for another role, which does not match", "db1:5432:replication:other:one\n", QUERY, undefined],
+])("the password lookup handles %s", (_, text, query, expected) => {
   writeFileSync(path, text, { mode: 0o600 });
   expect(findPassword(path, query)).toBe(expected);
 });
 
-test("names the lines in which libpq finds nothing", () => {
+test("lines that libpq cannot use are listed", () => {
   writeFileSync(path, "\uFEFFdb1:5432:*:rep:one\n# why\n\ndb1:5432:rep:two\r\ndb1:5432:*:rep:\n", { mode: 0o600 });
   expect(findInvalidPasswordLines(path)).toEqual([1, 4]);
 });
 
-test("says why libpq would ignore it", () => {
+test("the check says why libpq would ignore the file", () => {
   writeFileSync(path, "", { mode: 0o600 });
   expect(checkPasswordFile(path, OWN_UID)).toBeNull();
   expect(checkPasswordFile(path, OWN_UID + 1)?.found).toContain(`belongs to uid ${OWN_UID}`);

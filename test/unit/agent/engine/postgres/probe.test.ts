@@ -30,7 +30,7 @@ function stopInGoodOrder(): void {
 }
 
 // Spec: CHOOSE-10
-test("a server whose log cannot be read has stopped all the same, and has no position before it can", async () => {
+test("a stopped server with unreadable WAL is reported as stopped, without a position until the WAL is readable", async () => {
   stopInGoodOrder();
   const log = join(directory, "pg_wal");
   // In the place of a disk that fails: a link that leads to itself.

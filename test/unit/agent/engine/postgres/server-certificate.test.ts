@@ -10,7 +10,7 @@ let directory: string;
 beforeEach(() => (directory = mkdtempSync(join(tmpdir(), "certificate-"))));
 afterEach(() => rmSync(directory, { recursive: true }));
 
-test("only if the server shows one, and it can be read", () => {
+test("an expiring certificate is reported only if ssl is on and the file is readable", () => {
   writeFileSync(join(directory, "server.crt"), EXPIRED.cert);
   writeFileSync(join(directory, "good.crt"), GOOD.cert);
   const certificate = new ServerCertificate(directory);

@@ -70,24 +70,24 @@ async function roundWith(
 
 const SLOT = { slot_name: "interrex_db_2", slot_type: "physical", active: false, restart_lsn: "0/1000000", held: 0 };
 
-test("a member that is away keeps its slot for as long as the disk has room", async () => {
+test("a member that is down keeps its slot for as long as the disk has room", async () => {
   expect(await roundWith({ ...SLOT, held: 1 }, {})).toEqual({ asked: [], troubles: [] });
 });
 
-test("what holds back more than the disk can spare is let go, and said", async () => {
+test("a slot that retains more WAL than the disk can spare is dropped and reported", async () => {
   const { asked, troubles } = await roundWith({ ...SLOT, held: MORE_THAN_ANY_DISK }, {});
   expect(asked).toEqual(["SELECT pg_drop_replication_slot('interrex_db_2')"]);
   expect(troubles).toMatchObject([{ code: "slot-let-go" }]);
 });
 
-test("nor does a disk fill while the coordinator is away", async () => {
+test("a slot that retains too much WAL is also dropped while the coordinator is down", async () => {
   expect((await roundWith({ ...SLOT, held: 1 }, { isAlone: true })).asked).toEqual([]);
   const { asked, troubles } = await roundWith({ ...SLOT, held: MORE_THAN_ANY_DISK }, { isAlone: true });
   expect(asked).toEqual(["SELECT pg_drop_replication_slot('interrex_db_2')"]);
   expect(troubles).toMatchObject([{ code: "slot-let-go" }]);
 });
 
-test("where the operator has set a limit, that one counts", async () => {
+test("the operator's WAL limit for slots takes precedence if it is set", async () => {
   expect(await roundWith({ ...SLOT, held: MORE_THAN_ANY_DISK }, { unlimited: false })).toEqual({
     asked: [],
     troubles: [],
@@ -96,14 +96,14 @@ test("where the operator has set a limit, that one counts", async () => {
   expect(troubles).toMatchObject([{ code: "slot-let-go" }]);
 });
 
-test("a slot moves with its member, and never back", async () => {
+test("a slot advances with its member, and never moves back", async () => {
   expect((await roundWith(SLOT, { from: "0/2000000" })).asked).toEqual([
     "SELECT pg_replication_slot_advance('interrex_db_2', '0/2000000')",
   ]);
   expect((await roundWith(SLOT, { from: "0/800000" })).asked).toEqual([]);
 });
 
-test("a backup's slot on a server that is no primary any more is named with what ends it", async () => {
+test("a backup's slot that retains WAL on a former primary is reported", async () => {
   const backup = { ...SLOT, slot_name: "backup", held: 700 * 1_048_576 };
   const { troubles } = await roundWith(backup, { inRecovery: true });
   expect(troubles).toEqual([
@@ -115,7 +115,7 @@ test("a backup's slot on a server that is no primary any more is named with what
   ]);
 });
 
-test("each member has a replication slot of its own, and the first names keep theirs", () => {
+test("each member gets a distinct valid slot name, and simple names keep their earlier form", () => {
   const longest = `db1.${"a".repeat(59)}`;
   const names = ["db-1", "db1.example.com", "db1-example-com", "db1-example.com", longest, `${longest.slice(0, -1)}b`];
   const slots = names.map(memberSlotName);

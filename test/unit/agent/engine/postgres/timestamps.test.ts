@@ -15,6 +15,6 @@ test.each([
   expect(new Date(parseTimestamp(text, timezone)).toISOString()).toBe(instant);
 });
 
-test("what is no time is none", () => {
+test("an invalid timestamp is parsed as NaN", () => {
   expect(parseTimestamp("yesterday", "GMT")).toBeNaN();
 });

@@ -23,8 +23,8 @@ test.each([
   ["is short", [50], 1],
   ["becomes shorter", [12_000, 4_000, 600, 150], 4],
   ["becomes shorter slowly", [6_000, 4_000, 2_700, 2_600], 4],
-  ["stays at a length that a stop may have", [2_000, 1_900], 2],
+  ["stays at a length that is acceptable for a stop", [2_000, 1_900], 2],
   ["takes too long each time", [8_000, 7_000], "checkpoint-too-long"],
-])("one that %s", async (_, tookMs, expected) => {
+])("counts the checkpoints before a stop when a checkpoint %s", async (_, tookMs, expected) => {
   expect(await prepare(tookMs)).toBe(expected);
 });

@@ -26,7 +26,7 @@ async function begin(engine: EngineName, options = {}) {
 }
 
 describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
-  test("a quiet primary extends the window, and makes no file", async () => {
+  test("an idle primary extends the recovery window without creating a file", async () => {
     const { world, a, backup } = await begin(engine);
     for (let round = 0; round < 5; round += 1) await a.round("primary");
     const toWallMs = world.tick() + 1_000;
@@ -34,7 +34,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     expect(world.paths).toHaveLength(1);
   });
 
-  test("a transaction is archived only when it is whole, however large it is", async () => {
+  test("a transaction is archived only when it is complete, however large it is", async () => {
     const { world, a, backup } = await begin(engine);
     const large = { ...world.next(a), row: "x".repeat(3_000_000) };
     const bytes = bytesOf(engine, large);
@@ -46,7 +46,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     expect((await world.replay(backup)).rows.at(-1)).toHaveLength(large.row.length);
   });
 
-  test.each([false, true])("a changed file is refused, and then replaced (compressed: %s)", async (isCompressed) => {
+  test.each([false, true])("a corrupted file is refused, and then replaced (compressed: %s)", async (isCompressed) => {
     const { world, a, backup, expectWhole } = await begin(engine, { isCompressed });
     world.write(a);
     await a.settle("primary");
@@ -60,7 +60,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     await expectWhole();
   });
 
-  test("a short file is a gap, and what a killed agent has appended is ignored", async () => {
+  test("a truncated file counts as a gap, and a killed agent's partial append is ignored", async () => {
     const { world, a, backup, expectWhole } = await begin(engine);
     appendFileSync(world.paths[0]!, "half a transaction");
     await expectWhole();
@@ -70,7 +70,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     await expectWhole();
   });
 
-  test("a member that is about to be rebuilt replaces a short file which the primary has not found yet", async () => {
+  test("a member that is about to be rebuilt replaces a truncated file that the primary has not noticed yet", async () => {
     const { world, a, b, expectWhole } = await begin(engine);
     world.follow(b, a);
     a.rotate();
@@ -83,7 +83,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     await expectWhole();
   });
 
-  test("a gap that no log can close is reported until there is a new backup", async () => {
+  test("a gap that no binary log can fill is reported until there is a new backup", async () => {
     const { world, a } = await begin(engine);
     world.write(a, 2);
     a.rotate();
@@ -93,7 +93,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     expect((await a.settle("primary")).seen).toMatchObject({ gap: null, windows: [{}, {}] });
   });
 
-  test("a time that a session has set to the future ends no replay, and extends no window", async () => {
+  test("a session's timestamp in the future neither ends a replay nor extends the recovery window", async () => {
     const { world, a, backup } = await begin(engine);
     a.append({ ...world.next(a), wallMs: (Math.floor(Date.now() / 1_000) + 3_600) * 1_000 });
     world.write(a);
@@ -132,7 +132,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
   }, 60_000);
 });
 
-test("MariaDB: a primary may skip sequence numbers, and a replica's log that does is not believed", async () => {
+test("MariaDB: skipped sequence numbers are archived from the primary's log, but not from a replica's", async () => {
   const { world, a, b, backup, expectWhole } = await begin("mariadb");
   const next = world.next(a);
   a.append({ ...next, gtid: { ...next.gtid, number: 10 } });
@@ -143,7 +143,7 @@ test("MariaDB: a primary may skip sequence numbers, and a replica's log that doe
   await expectWhole();
 });
 
-test("MariaDB: transactions of a second domain are replayed in their places", async () => {
+test("MariaDB: transactions of a second GTID domain are replayed in their original order", async () => {
   const { world, a, expectWhole } = await begin("mariadb");
   for (const number of [1, 2, 1]) {
     a.rotate();
@@ -154,7 +154,7 @@ test("MariaDB: transactions of a second domain are replayed in their places", as
   }
 });
 
-test("MySQL: a backup with an errant transaction gets all of the primary's", async () => {
+test("MySQL: a backup with an errant transaction still gets all of the primary's transactions replayed", async () => {
   const { world, a, b } = await begin("mysql");
   world.follow(b, a);
   for (const number of [1, 2, 3])
