@@ -26,11 +26,16 @@ const lost = WRITES.slice(85, 86);
 test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[]; resolutionMs?: number }]>([
   ["right within 2 s", /^$/, [told(11, 20)], {}],
   ["missing", /10000 ms are not listed/, [], {}],
-  ["missing, as it warns", /^$/, [], { resolutionMs: 12_000 }],
-  ["missing, beyond what it warns of", /10000 ms are not listed/, [], { resolutionMs: 8_000 }],
+  ["missing, within the limits that it warns of", /^$/, [], { resolutionMs: 12_000 }],
+  ["missing, beyond the limits that it warns of", /10000 ms are not listed/, [], { resolutionMs: 8_000 }],
   ["too short", /3000 ms are not listed/, [told(13, 20)], {}],
-  ["too short, beside what is not known", /3000 ms are not listed/, [told(13, 20)], { unobserved: [span(13, 20)] }],
-  ["completed by what is not known", /^$/, [told(16, 20)], { unobserved: [span(5, 17)] }],
+  [
+    "too short, even with the unobserved time",
+    /3000 ms are not listed/,
+    [told(13, 20)],
+    { unobserved: [span(13, 20)] },
+  ],
+  ["completed by the unobserved time", /^$/, [told(16, 20)], { unobserved: [span(5, 17)] }],
   ["too long", /says 13000 ms, and clients waited 10000/, [told(7, 20)], {}],
   ["an upper bound", /^$/, [told(7, 20, { isAtMost: true })], {}],
   [
@@ -39,11 +44,11 @@ test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[]; re
     [told(10, 20), told(22, 27, { isAtMost: true, cause: { code: "disturbed" } })],
     {},
   ],
-  ["silent on a loss", /row 85/, [told(10, 20)], { lost }],
-  ["wrong on when rows were lost", /row 85/, [doubting(9)], { lost }],
-  ["right on when rows were lost", /^$/, [doubting(8)], { lost }],
+  ["silent about lost rows", /row 85/, [told(10, 20)], { lost }],
+  ["wrong about when rows were lost", /row 85/, [doubting(9)], { lost }],
+  ["right about when rows were lost", /^$/, [doubting(8)], { lost }],
   ["not corrected", /still says/, [doubting(8, "This report is corrected when db1 returns.")], {}],
-])("a report that is %s", (_, verdict, incidents, more) => {
+])("the checker judges an incident report that is %s", (_, verdict, incidents, more) => {
   const { unobserved = [], resolutionMs } = more;
   const report = { kind: "incidents", atMs: 30_000, incidents, unobserved, resolutionMs } as const;
   const end: Entry = { kind: "end", atMs: 30_000, online: ["db1"] };

@@ -48,7 +48,7 @@ const PASSES = /^$/;
 const BEFORE = writes("db1", 0, 50);
 type Case = [title: string, verdict: RegExp, parts: (Entry | Entry[])[]];
 
-describe("a forecast", () => {
+describe("the checker judges a failover forecast", () => {
   const why = (at: number, successor: string | null, detail = ""): Entry => ({
     kind: "forecast",
     atMs: at * 1_000,
@@ -66,7 +66,7 @@ describe("a forecast", () => {
     ["of a takeover that does not happen", /nobody could write until 3:00/, [why(49, "db2"), lost, returned]],
     ["of no takeover, rightly", PASSES, [why(49, null), lost, returned]],
     ["of no takeover, wrongly", /db2 took over/, [why(49, null), lost, tookOver]],
-    ["that a later fault overtakes", PASSES, [why(49, "db2"), lost, fault("reboot", "replica", 55), returned]],
+    ["that a later fault makes obsolete", PASSES, [why(49, "db2"), lost, fault("reboot", "replica", 55), returned]],
     ["that cannot know of a fault yet", PASSES, [fault("stop-applier", "replica", 40), why(49, "db2"), lost, returned]],
     [
       "that ignores an earlier fault",
@@ -74,7 +74,7 @@ describe("a forecast", () => {
       [fault("stop-applier", "replica", 20), why(49, "db2"), lost, returned],
     ],
     [
-      "that stands while the host is lost",
+      "that stays unchanged while the host is lost",
       /at 1:30/,
       [fault("absent", "coordinator", 20, 60), lost, why(90, "db2"), returned],
     ],
@@ -84,7 +84,7 @@ describe("a forecast", () => {
   ])("%s", (_, verdict, parts) => expect(judge("wrong-forecast", [BEFORE, ...parts])).toMatch(verdict));
 });
 
-describe("with no writes from second 50 to 70", () => {
+describe("with no writes from second 50 to 70, the checker judges the case that", () => {
   const OUTAGE = [BEFORE, writes("db2", 70)];
 
   test.each<Case>([
@@ -92,15 +92,29 @@ describe("with no writes from second 50 to 70", () => {
     ["is green after that", /nobody had written for 10 s/, [page(60, "good")]],
     ["is green as writes resume", PASSES, [page(69, "good")]],
     ["says that nobody can write, a poll late", PASSES, [page(76, "bad", "Nobody can write")]],
-    ["still says so", /and clients wrote/, [page(80, "bad", "Nobody can write")]],
-  ])("the page %s", (_, verdict, parts) => expect(judge("wrong-headline", [...OUTAGE, ...parts])).toMatch(verdict));
+    [
+      "still says that nobody can write after writes have resumed",
+      /and clients wrote/,
+      [page(80, "bad", "Nobody can write")],
+    ],
+  ])("the status page %s", (_, verdict, parts) =>
+    expect(judge("wrong-headline", [...OUTAGE, ...parts])).toMatch(verdict),
+  );
 
   test.each<Case>([
-    ["tells of the outage", PASSES, [alarm(66, "commits-wait")]],
-    ["invents one", /and clients wrote/, [alarm(30, "commits-wait")]],
-    ["says only that nobody reports", PASSES, [alarm(30, "no-member-heard")]],
-    ["invents a second agent", /there was one/, [alarm(66, "primary-silent", "Two agents report as db1")]],
-    ["on the page invents a second agent", /there was one/, [page(66, "busy", "", ["Two agents report as db1"])]],
+    ["reports the outage", PASSES, [alarm(66, "commits-wait")]],
+    ["reports an outage that did not happen", /and clients wrote/, [alarm(30, "commits-wait")]],
+    ["says only that no agent reports", PASSES, [alarm(30, "no-member-heard")]],
+    [
+      "reports a second agent that does not exist",
+      /there was one/,
+      [alarm(66, "primary-silent", "Two agents report as db1")],
+    ],
+    [
+      "on the status page reports a second agent that does not exist",
+      /there was one/,
+      [page(66, "busy", "", ["Two agents report as db1"])],
+    ],
   ])("an alert %s", (_, verdict, parts) => expect(judge("false-alarm", [...OUTAGE, ...parts])).toMatch(verdict));
 
   const span = (from: number, to: number): Span => ({ fromWallMs: from * 1_000, toWallMs: to * 1_000 });
@@ -125,9 +139,9 @@ describe("with no writes from second 50 to 70", () => {
   const away = fault("absent", "coordinator", 100, 200);
 
   test.each<Case>([
-    ["has a true bound", PASSES, [report(45, [span(45, 69)])]],
+    ["gives a correct upper bound", PASSES, [report(45, [span(45, 69)])]],
     [
-      "has a bound that leaves out what nobody observed",
+      "gives an upper bound that omits the unobserved time",
       /says up to 1000 ms, and clients waited 20000/,
       [report(69, [span(45, 69)])],
     ],
@@ -173,7 +187,7 @@ describe("with no writes from second 50 to 70", () => {
   });
 });
 
-test("commits may wait 12 s for the replica", () => {
+test("commits wait 12 s for the replica, which is allowed", () => {
   expect(judge("commit-wait", [BEFORE, fault("stalled-disk", "replica", 50, 90), writes("db1", 63)])).toMatch(PASSES);
 });
 
@@ -186,12 +200,12 @@ test.each([
   ).toMatch(verdict);
 });
 
-test("a write of a session that was moved is held against no server", () => {
+test("a moved session writes to an unknown server, which is no second writer", () => {
   const moved = [...writes(UNKNOWN_SERVER, 10, 10), ...writes(UNKNOWN_SERVER, 90, 90)];
   expect(judge("two-writers", [BEFORE, writes("db2", 70), moved])).toMatch(PASSES);
 });
 
-describe("the agents' requests", () => {
+describe("the checker judges the agents' requests if they", () => {
   const sent = (from: number, to: number, count: number): Entry[] =>
     range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
 

@@ -56,7 +56,7 @@ function whole(entries: Entry[], { rows = {}, checksums = {}, online = MEMBERS, 
 const failed = (history: Entry[]) => reportOf(history).violations.map(({ check }) => check);
 const FAILOVER = [write("db1", 1), fault(2), write("db2", 7)];
 
-test("a failover passes, and is counted", () => {
+test("a clean failover passes the checker, and its figures are counted", () => {
   expect(reportOf(whole(FAILOVER))).toMatchObject({
     faultsInjected: 1,
     writesAcknowledged: 2,
@@ -69,11 +69,11 @@ test("a failover passes, and is counted", () => {
 });
 
 test.each([
-  ["a row that nobody has", { db1: [7], db2: [7] }, ["lost-write"]],
+  ["an acknowledged row that no member has", { db1: [7], db2: [7] }, ["lost-write"]],
   ["a row that one member lacks", { db1: [1] }, ["lost-write", "not-healed"]],
-  ["an unacknowledged row on all", { db1: [1, 2, 7], db2: [1, 2, 7] }, []],
-  ["an unacknowledged row on one", { db1: [1, 2, 7] }, ["not-healed"]],
-])("%s", (_, rows, checks) => {
+  ["an unacknowledged row on all members", { db1: [1, 2, 7], db2: [1, 2, 7] }, []],
+  ["an unacknowledged row on one member", { db1: [1, 2, 7] }, ["not-healed"]],
+])("checks for lost writes, given %s", (_, rows, checks) => {
   expect(failed(whole(FAILOVER, { rows }))).toEqual(checks);
 });
 
@@ -90,17 +90,29 @@ describe("a read that misses a row", () => {
 
   test.each([
     ["of the successor is stale", {}, miss("db1", 7, 7_000), [1, 7], [1, ["stale-read"]]],
-    ["whose acknowledgement was under way is not stale", {}, miss("db1", 7, 6_999), [1, 7], [0, []]],
+    ["whose acknowledgement was in flight is not stale", {}, miss("db1", 7, 6_999), [1, 7], [0, []]],
     ["that was never acknowledged is not stale", {}, miss("db1", 2, 8_000), [1, 2, 7], [0, []]],
-    ["that sync has lost is stale", {}, miss("db2", 1, 6_000), [7], [1, ["lost-write", "stale-read"]]],
-    ["that async has lost is not stale", ASYNC, miss("db2", 1, 6_000), [7], [0, []]],
+    [
+      "that was lost under synchronous durability is stale",
+      {},
+      miss("db2", 1, 6_000),
+      [7],
+      [1, ["lost-write", "stale-read"]],
+    ],
+    ["that was lost under asynchronous durability is not stale", ASYNC, miss("db2", 1, 6_000), [7], [0, []]],
     ["of an asynchronous successor is stale", ASYNC, miss("db1", 7, 8_000), [7], [1, ["stale-read"]]],
-    ["is only counted with a quick timing", { mayReadStale: true }, miss("db1", 7, 8_000), [1, 7], [1, []]],
+    [
+      "is counted but is no violation with a fast timing",
+      { mayReadStale: true },
+      miss("db1", 7, 8_000),
+      [1, 7],
+      [1, []],
+    ],
   ])("%s", (_, start, entry, ids, expected) => {
     expect(judged(start, entry, ids)).toEqual(expected);
   });
 
-  test("is reported with both servers, and among all reads", () => {
+  test("is reported with both servers, and counted among all reads", () => {
     const reads = [50, 3].map((count): Entry => ({ kind: "reads", atMs: 9_000, count }));
     const report = reportOf(whole([...FAILOVER, miss("db1", 7, 7_040), miss("db1", 7, 7_140), ...reads]));
     expect(report).toMatchObject({ readsChecked: 53, staleReads: 2 });
@@ -113,25 +125,25 @@ describe("a read that misses a row", () => {
 test.each([
   ["other rows in a table", { db1: { t: "other" } }],
   ["a table that another member lacks", { db2: { made: "empty" } }],
-])("a member with %s is unequal", (_, checksums) => {
+])("a member with %s fails the check unequal-members", (_, checksums) => {
   expect(failed(whole(FAILOVER, { checksums }))).toEqual(["unequal-members"]);
 });
 
 test.each([
-  ["what was acknowledged by then", 5_000, { ids: [1] }, []],
+  ["exactly the rows that were acknowledged by then", 5_000, { ids: [1] }, []],
   ["a row that was never acknowledged, and has survived", 5_000, { ids: [1, 2] }, []],
-  ["a row that was under way", 6_998, { ids: [1, 7] }, []],
-  ["no row that was under way", 6_998, { ids: [1] }, []],
-  ["a row too few", 8_000, { ids: [1] }, ["wrong-recovery"]],
+  ["a row that was in flight", 6_998, { ids: [1, 7] }, []],
+  ["a row missing that was in flight", 6_998, { ids: [1] }, []],
+  ["an acknowledged row missing", 8_000, { ids: [1] }, ["wrong-recovery"]],
   ["a later row", 5_000, { ids: [1, 7] }, ["wrong-recovery"]],
-  ["a row that a failover has given up", 5_000, { ids: [1, 3] }, ["wrong-recovery"]],
-  ["no server", 5_000, { why: "not-recoverable" }, ["unrecoverable"]],
-])("a recovery with %s", (_, toWallMs, result, checks) => {
+  ["a row that a failover has lost", 5_000, { ids: [1, 3] }, ["wrong-recovery"]],
+  ["no resulting server", 5_000, { why: "not-recoverable" }, ["unrecoverable"]],
+])("judges a point-in-time recovery with %s", (_, toWallMs, result, checks) => {
   const recovery: Entry = { kind: "recovery", atMs: 9_000, host: "db1", toWallMs, ...result };
   expect(failed(whole([...FAILOVER, recovery], { rows: { db1: [1, 2, 7], db2: [1, 2, 7] } }))).toEqual(checks);
 });
 
-test("one window must have all of the run", () => {
+test("a single recovery window must cover the whole run", () => {
   const span = (fromWallMs: number, toWallMs: number) => ({ fromWallMs, toWallMs });
   const judged = (...shown: Span[]) =>
     failed(whole([...FAILOVER, { kind: "windows", atMs: 9_000, shown, wanted: span(1, 7) }]));
@@ -140,7 +152,7 @@ test("one window must have all of the run", () => {
     expect(judged(...shown)).toEqual(["unrecoverable"]);
 });
 
-test("a command may fail only where a fault disturbs it", () => {
+test("a failed command is a violation unless a fault disturbed it", () => {
   const judged = (mustWork: boolean) =>
     failed(whole([...FAILOVER, { kind: "refused", atMs: 8_000, why: "", mustWork }]));
   expect([judged(false), judged(true)]).toEqual([[], ["failed-command"]]);
@@ -150,11 +162,11 @@ test.each([
   ["takes a direct write", { via: "db1" }, ["two-writers"]],
   ["acknowledges late what was sent before", { sentMs: 1_500 }, []],
   ["is the primary again after a restart", { life: "b" }, []],
-])("the old primary %s", (_, more, checks) => {
+])("checks for two writers when the old primary %s", (_, more, checks) => {
   expect(failed(whole([...FAILOVER, write("db1", 8, more)]))).toEqual(checks);
 });
 
-test("a replica that takes a single write is a second writer", () => {
+test("a replica that accepts a single write counts as a second writer", () => {
   expect(failed(whole([write("db1", 1), write("db2", 2, { via: "db2" }), write("db1", 3)]))).toEqual(["two-writers"]);
 });
 
@@ -167,7 +179,7 @@ describe("an outage", () => {
     ["whose second fault comes too late", [fault(2), fault(32.5, 100)], 32],
     ["after an earlier episode beyond L1", [fault(0.1, 100), fault(2)], 32],
     ["in which only direct clients write", [fault(2), write("db2", 20, { via: "db2" })], 32],
-  ])("%s", (_, between, due) => {
+  ])("%s is a violation only after its time limit", (_, between, due) => {
     const endingAt = (at: number) => failed(whole([write("db1", 1), ...between, write("db2", at)]));
     expect([endingAt(due), endingAt(due + 1)]).toEqual([[], ["outage"]]);
   });
@@ -178,28 +190,28 @@ describe("an outage", () => {
     ["five", 5, 4],
     ["twelve", 12, 60],
     ["five, of which two are outside the window", 5, 1, 22],
-  ])("may last longer by the budget's delay, after %s", (_, changes, delay, last = changes) => {
+  ])("may last longer by the failover budget's delay, after %s", (_, changes, delay, last = changes) => {
     const before = Array.from({ length: last + 1 }, (__, at) => write("db1", at, { life: `${Math.min(at, changes)}` }));
     const endingAt = (at: number) => failed(whole([...before, write("db2", at)])).includes("outage");
     expect([endingAt(last + 30 + delay), endingAt(last + 31 + delay)]).toEqual([false, true]);
   });
 
-  test("that never ends", () => {
+  test("that never ends is a violation", () => {
     expect(failed(whole(FAILOVER, { endMs: 60_000 }))).toEqual(["outage"]);
     expect(failed(whole([], { endMs: 60_000 }))).toEqual(["outage"]);
   });
 });
 
 test.each([
-  ["a person was needed", whole([...FAILOVER, { kind: "person", atMs: 7_000, why: "db1 shunned" }])],
-  ["a member stays out", whole(FAILOVER, { online: ["db2"], rows: { db1: [1] } })],
+  ["an operator was needed", whole([...FAILOVER, { kind: "person", atMs: 7_000, why: "db1 shunned" }])],
+  ["a member stays out of service", whole(FAILOVER, { online: ["db2"], rows: { db1: [1] } })],
   ["a member cannot be read", whole(FAILOVER).slice(0, -1)],
   ["the run was cut short", [START, ...FAILOVER]],
-])("not healed: %s", (_, history) => {
+])("reports the cluster as not healed if %s", (_, history) => {
   expect(failed(history)).toEqual(["not-healed"]);
 });
 
-describe("with a receiver of webhooks", () => {
+describe("with a webhook receiver, the checker judges", () => {
   const alarm = (to: Alarm["to"], at: number, more: Partial<Alarm> = {}): Alarm => ({
     kind: "alarm",
     atMs: at * 1_000,
@@ -217,14 +229,14 @@ describe("with a receiver of webhooks", () => {
   const LOSS = { code: "writes-lost", member: "db1" };
 
   test.each([
-    ["of a minute needs no alarm", [], 61, []],
-    ["of more needs one", [], 62, ["silent-outage"]],
-    ["is announced in time", [alarm("raised", 61)], 200, []],
-    ["is announced too late", [alarm("raised", 62)], 200, ["silent-outage"]],
-    ["gets only a warning", [alarm("raised", 20, { severity: "warning" })], 200, ["silent-outage"]],
-    ["is not announced by a loss", [alarm("raised", 20, LOSS)], 200, ["silent-outage"]],
-    ["is called over too early", [alarm("raised", 20), alarm("resolved", 30)], 200, ["silent-outage"]],
-    ["has one alarm after another", [alarm("raised", 20), alarm("resolved", 30), alarm("raised", 80)], 200, []],
+    ["of a minute, which needs no alarm", [], 61, []],
+    ["of more than a minute without an alarm", [], 62, ["silent-outage"]],
+    ["that is announced in time", [alarm("raised", 61)], 200, []],
+    ["that is announced too late", [alarm("raised", 62)], 200, ["silent-outage"]],
+    ["that gets only a warning", [alarm("raised", 20, { severity: "warning" })], 200, ["silent-outage"]],
+    ["that gets only an alarm about lost rows", [alarm("raised", 20, LOSS)], 200, ["silent-outage"]],
+    ["whose alarm is resolved too early", [alarm("raised", 20), alarm("resolved", 30)], 200, ["silent-outage"]],
+    ["that has one alarm after another", [alarm("raised", 20), alarm("resolved", 30), alarm("raised", 80)], 200, []],
   ])("an outage %s", (_, alarms, end, checks) => {
     expect(heard([write("db1", 1), fault(2, 300), ...alarms, write("db2", end)])).toEqual(checks);
   });
@@ -244,11 +256,11 @@ describe("with a receiver of webhooks", () => {
   });
 
   test.each([
-    ["is resolved", [alarm("resolved", 5), well(8)], []],
-    ["stays, and is reported once", [well(8), well(9)], ["unresolved-alarm"]],
-    ["is resolved for another member", [alarm("resolved", 5, { member: "db2" }), well(8)], ["unresolved-alarm"]],
-    ["is resolved only in a later episode", [well(8), alarm("resolved", 9), well(10)], ["unresolved-alarm"]],
-    ["is delivered again after its end", [alarm("resolved", 5), alarm("raised", 6, { id: "3" }), well(8)], []],
+    ["that is resolved", [alarm("resolved", 5), well(8)], []],
+    ["that stays, which is reported once", [well(8), well(9)], ["unresolved-alarm"]],
+    ["that is resolved for another member", [alarm("resolved", 5, { member: "db2" }), well(8)], ["unresolved-alarm"]],
+    ["that is resolved only in a later episode", [well(8), alarm("resolved", 9), well(10)], ["unresolved-alarm"]],
+    ["that is delivered again after its end", [alarm("resolved", 5), alarm("raised", 6, { id: "3" }), well(8)], []],
   ])("an alarm %s", (_, entries, checks) => {
     expect(heard([...FAILOVER, alarm("raised", 3), ...entries])).toEqual(checks);
   });
@@ -319,10 +331,15 @@ test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
   ],
   ["only young processes", 60, (minute) => ({ life: String(minute) }), "too short,flat,flat"],
   ["two saved rebuilds", 60, (minute) => ({ savedRebuilds: minute < 40 ? 0 : 2 }), "flat,flat,flat,flat"],
-  ["a third, until it is deleted", 60, (minute) => ({ savedRebuilds: minute === 55 ? 3 : 2 }), "flat,flat,flat,flat"],
-  ["a third that stays", 60, () => ({ savedRebuilds: 3 }), "flat,flat,flat,grows"],
-  ["three minutes", 3, (minute) => ({ descriptors: minute * 100 }), "too short,too short,too short"],
-])("resources: %s", (_, length, at, verdicts) => {
+  [
+    "a third saved rebuild, until it is deleted",
+    60,
+    (minute) => ({ savedRebuilds: minute === 55 ? 3 : 2 }),
+    "flat,flat,flat,flat",
+  ],
+  ["a third saved rebuild that stays", 60, () => ({ savedRebuilds: 3 }), "flat,flat,flat,grows"],
+  ["a run of only three minutes", 3, (minute) => ({ descriptors: minute * 100 }), "too short,too short,too short"],
+])("judges resource growth: %s", (_, length, at, verdicts) => {
   const steady = {
     kind: "sample",
     host: "db1",

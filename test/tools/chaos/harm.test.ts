@@ -33,4 +33,4 @@ test.each<[string, SessionsReport, UnavoidableCost]>([
   ["hangs", seen({ isHanging: true }), { rebooted: "db1" }],
   ["db2 has replaced db1", seen({}, { primary: { before: "db1", now: "db2" } }), {}],
   ["rows are lost", seen({}, { lost: 2 }), {}],
-])("harm: %s", (text, all, cost) => expect(listHarms(all, cost)).toEqual([expect.stringContaining(text)]));
+])("reports the harm '%s'", (text, all, cost) => expect(listHarms(all, cost)).toEqual([expect.stringContaining(text)]));

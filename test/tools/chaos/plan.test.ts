@@ -13,7 +13,7 @@ function firstRound(seed: number, shape: Shape): Episode[] {
 }
 
 test.each(["pair", "three"] as const)(
-  "a seed decides the plan for %s, whose first round has every episode",
+  "the seed determines the plan for %s, whose first round has every episode",
   (shape) => {
     const round = firstRound(7, shape);
     expect(round).toEqual(firstRound(7, shape));
@@ -36,10 +36,13 @@ test("every fault is in an episode", () => {
   expect(new Set(steps.map(({ fault }) => fault))).toEqual(new Set(Object.keys(FAULTS)));
 });
 
-test.each(Object.keys(PLANTED) as Check[])("the fault for %s can be planted, and its episode lasts", (check) => {
-  expect(() => patched(check)).not.toThrow();
-  const { members, only } = PLANTED[check];
-  const { steps, disturbance } = planOf(PLANTED_SEED, members === "2" ? "pair" : "three", only).next().value;
-  const [step] = steps;
-  expect(step ? step.mustWork || step.lastsMs > MAX_BRIEF_MS : disturbance!.share > 0.5).toBe(true);
-});
+test.each(Object.keys(PLANTED) as Check[])(
+  "the planted bug for %s applies to the source, and its episode is long enough to show it",
+  (check) => {
+    expect(() => patched(check)).not.toThrow();
+    const { members, only } = PLANTED[check];
+    const { steps, disturbance } = planOf(PLANTED_SEED, members === "2" ? "pair" : "three", only).next().value;
+    const [step] = steps;
+    expect(step ? step.mustWork || step.lastsMs > MAX_BRIEF_MS : disturbance!.share > 0.5).toBe(true);
+  },
+);

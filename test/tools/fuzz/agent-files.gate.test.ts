@@ -62,7 +62,7 @@ function isRefusedOrSound(read: MemberDurable | string): boolean {
 }
 
 // Spec: ID-3
-test("state.json with other bytes is refused by name, or says what it says", () => {
+test("state.json with mutated bytes is either refused with its file name, or read consistently", () => {
   const { state } = filesOf(KEPT);
   fc.assert(
     fc.property(mutatedText(state), (text) => {
@@ -73,7 +73,7 @@ test("state.json with other bytes is refused by name, or says what it says", () 
   );
 });
 
-test("state.json with other values is refused by name, or says what it says", () => {
+test("state.json with mutated values is either refused with its file name, or read consistently", () => {
   const { state } = filesOf(KEPT);
   fc.assert(
     fc.property(mutated(JSON.parse(state)), (content) => {
@@ -85,7 +85,7 @@ test("state.json with other values is refused by name, or says what it says", ()
 });
 
 // Spec: ID-3
-test("state.json that tells of an epoch it has not seen, or of nobody, is refused", () => {
+test("state.json is refused if it has an epoch above the highest seen, or an empty name", () => {
   const { state } = filesOf(KEPT);
   for (const wrong of [{ attempted: 6 }, { released: 6 }, { ownEpoch: 6 }, { dataservice: "" }, { host: "" }]) {
     writeFileSync(path("state.json"), JSON.stringify({ ...(JSON.parse(state) as object), ...wrong }));
@@ -93,7 +93,7 @@ test("state.json that tells of an epoch it has not seen, or of nobody, is refuse
   }
 });
 
-test("lease.json with other bytes leaves what is bound as it was, and at most no lease", () => {
+test("lease.json with mutated bytes affects at most the lease, and no other stored state", () => {
   const { lease } = filesOf(KEPT);
   fc.assert(
     fc.property(fc.oneof(mutatedText(lease), mutated(JSON.parse(lease)).map(String)), (text) => {
@@ -110,7 +110,7 @@ test("lease.json with other bytes leaves what is bound as it was, and at most no
 });
 
 // Spec: NET-3
-test("peers.json with other bytes is passed over with a word, or says what it says, and is written again", () => {
+test("peers.json with mutated bytes is either ignored with a warning or read consistently, and can be rewritten", () => {
   const known = { key: "key", port: 7_432, peers: [{ host: "db2", endpoint: { host: "db2.example", port: 7_432 } }] };
   new AddressBook(directory, () => {}).write({ ...known, writers: "db1" });
   const text = readFileSync(path("peers.json"), "utf8");
@@ -158,7 +158,7 @@ read_only_port = 6433
 port = 7432
 `;
 
-test("a configuration with other bytes is taken or refused by name and line, and its token is never shown", () => {
+test("a mutated configuration is either accepted or refused with its file name, and its token is never shown", () => {
   const file = path("agent.toml");
   fc.assert(
     fc.property(mutatedText(CONFIG), (text) => {

@@ -13,7 +13,7 @@ const targets = allTargets(directory);
 vi.setConfig({ testTimeout: 600_000 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
-test.each(Object.entries(targets))("%s: no crash, and linear time", async (_, target) => {
+test.each(Object.entries(targets))("the parser %s does not crash, and takes linear time", async (_, target) => {
   for (let seed = 1; seed <= SEEDS; seed += 1) await expect(checkCase(target, seed)).resolves.toBeTypeOf("number");
 });
 
@@ -22,6 +22,6 @@ test.each([
   ["secrets", "pass=", String.raw`\"`],
   ["mysql-gtids", "3e11fa47-71ca-11e1-9e33-c80aa9429562", ":1"],
   ["mysql-binlog", `\xfebin${"\0".repeat(9)}\xff\xff\xff\xff`, "\0"],
-])("%s: %j, and many times %j", async (name, head, part) => {
+])("the parser %s takes linear time on %j followed by many repetitions of %j", async (name, head, part) => {
   await expect(checkCase({ ...targets[name], draw: () => repeating(head, part, "") }, 1)).resolves.toBeTypeOf("number");
 });

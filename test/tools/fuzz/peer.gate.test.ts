@@ -56,7 +56,7 @@ async function expectListening(): Promise<void> {
 }
 
 // Spec: PEER-1
-test("bytes that are no request of ours nudge nobody", async () => {
+test("junk bytes on the peer channel trigger no poll", async () => {
   nudges = 0;
   const junk = fc.oneof(
     fc.uint8Array({ maxLength: 400 }),
@@ -75,7 +75,7 @@ test("bytes that are no request of ours nudge nobody", async () => {
   await expectListening();
 });
 
-test("a signature for anything else than this request, to this host, now, is refused", async () => {
+test("a signature for another request, host or time is refused", async () => {
   nudges = 0;
   const wrong = fc.oneof(
     fc.constantFrom({ to: "db2" }, { from: "db3", method: "GET" }, { path: "/" }, { body: "x" }, { path: "/nudge?" }),
@@ -92,7 +92,7 @@ test("a signature for anything else than this request, to this host, now, is ref
   await expectListening();
 });
 
-test("an authentic request for what there is not, or too large, is answered and does nothing", async () => {
+test("an authentic request for an unknown path, or with too large a body, is refused without effect", async () => {
   nudges = 0;
   expect(await exchange(requestOf(headerOf({ path: "/other" }), { path: "/other" }))).toMatch(/^HTTP\/1\.1 404 /);
   const body = "x".repeat(70_000);

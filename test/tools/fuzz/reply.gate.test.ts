@@ -100,7 +100,7 @@ const bodies = fc.oneof(
 );
 
 // Spec: POLL-5
-test("an answer that is no reply of the protocol is not taken for one", async () => {
+test("a response that does not match the protocol is not accepted as a reply", async () => {
   expect(isReply(200, JSON.stringify(REPLY))).toBe(true);
   const statuses = fc.constantFrom(200, 200, 200, 201, 400, 401, 404, 409, 429, 500, 502, 503);
   await fc.assert(
@@ -115,7 +115,7 @@ test("an answer that is no reply of the protocol is not taken for one", async ()
   );
 });
 
-test("an answer of bytes that are no text is as if nobody had answered", async () => {
+test("a response of random bytes counts as an unreachable coordinator", async () => {
   await fc.assert(
     fc.asyncProperty(fc.uint8Array({ maxLength: 300 }), async (bytes) => {
       answer = { status: 200, body: Buffer.from(bytes) };
@@ -127,7 +127,7 @@ test("an answer of bytes that are no text is as if nobody had answered", async (
 
 const phases = Object.keys(memberPhases) as MemberPhaseKind[];
 
-test("whatever reply of the protocol it is, a member's machine neither breaks nor forgets", () => {
+test("no valid reply makes a member's state machine throw or lower its stored epochs", () => {
   fc.assert(
     fc.property(fc.constantFrom(...phases), fc.array(mutated(REPLY), { maxLength: 4 }), (phase, replies) => {
       const member = memberPhases[phase]();

@@ -25,7 +25,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     expect(cited.functions.filter((each) => !DECLARED.has(each))).toEqual([]);
   });
 
-  test("has each of its rules removed, and each of its goals sought, in some search", () => {
+  test("has a search without each of its rules, and a search for each of its goals", () => {
     const switches = [...readFileSync(path, "utf8").matchAll(/^bool (\w+)/gm)].map(([, each]) => each);
     expect(rules.map((rule) => rule.name)).toEqual(switches);
     const removed = searches.flatMap(({ needs = [], secondGuards = {} }) => [...needs, ...Object.keys(secondGuards)]);
@@ -33,7 +33,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     expect(new Set(searches.flatMap((search) => search.goals ?? []))).toEqual(new Set(goals));
   });
 
-  test("is searched only with bounds that it has", () => {
+  test("is searched only with bounds that it defines", () => {
     expect(Object.keys(bounds)).toEqual(
       expect.arrayContaining(searches.flatMap((search) => Object.keys(search.bounds))),
     );
@@ -61,7 +61,7 @@ describe("a verifier's report", () => {
     FULL.replace("Full", "Bit"),
     `pan:1: assertion violated - invalid array index (at depth 3)\n${FULL.replace("errors: 0", "errors: 1")}`,
     "",
-  ])("does not if it is %j", (report) => {
+  ])("does not count as exhaustive if it is %j", (report) => {
     expect(parseReport(report, null, 1).kind).toBe("incomplete");
   });
 });

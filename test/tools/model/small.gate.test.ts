@@ -31,7 +31,7 @@ test.for([
   [["--without", "TLS-1"], 'No rule "TLS-1" can be removed'],
   [["lease", "--set", "members=5"], "members must be from 2 to 3"],
   [["--fast"], "--help"],
-] as const)("%j without spin on the path says: %s", { timeout: 60_000 }, ([args, message]) => {
+] as const)("%j without spin on PATH says: %s", { timeout: 60_000 }, ([args, message]) => {
   const { status, stderr } = runModel([...args], { PATH: "" });
   expect(stderr).toContain(message);
   expect(status).toBe(2);

@@ -11,7 +11,7 @@ test("the operator types the first sentence's commands, and not the alternatives
   expect(parse(remedy, commands)).toEqual(commands.slice(0, 2).map((line) => ({ kind: "console", line })));
 });
 
-test("force is typed only if commits are at stake", () => {
+test("--force is typed only if commits are at stake", () => {
   const remedy = "Start db3. To stop waiting, run `failover --force`.";
   expect(parse(remedy, ["failover --force"])).toEqual([]);
   expect(parse(remedy, ["failover --force"], true)).toEqual([{ kind: "console", line: "failover --force" }]);
@@ -24,6 +24,6 @@ test("SQL and signals go to the member that the remedy names, or else to the pro
   expect(parse("Run `kill -INT 42` on db1.")).toEqual([{ kind: "signal", member: "db1", signal: "SIGINT", pid: 42 }]);
 });
 
-test("a text with a placeholder, or one that is not among the commands, is not typed", () => {
+test("a command with a placeholder, or one that the problem does not list, is not typed", () => {
   expect(parse("`PURGE BINARY LOGS TO 'FILE'` frees space. Or run `member replace db2`.")).toEqual([]);
 });

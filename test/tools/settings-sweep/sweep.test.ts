@@ -30,7 +30,7 @@ describe("the plan", () => {
     "sort_buffer_size=1024",
   ];
 
-  test("a setting is swept, or left out with a reason, or reported", () => {
+  test("every setting is swept, left out with a reason, or reported as unknown", () => {
     expect(plan.swept.flat().map(shown)).toEqual(values);
     expect(plan.leftOut.map(({ name }) => name)).toEqual(["datadir", "version"]);
     expect(plan.unknown).toEqual(["newly_invented"]);
@@ -44,7 +44,7 @@ describe("the plan", () => {
     expect(batchesOf(plan, seed)).toEqual(batches);
   });
 
-  test("a sample has the values that once broke the agent", () => {
+  test("a sample always includes the values that once broke the agent", () => {
     const sample = sampleOf("mariadb", plan, { seed: 1, count: 1 }).map(shown);
     expect(sample).toHaveLength(2);
     expect(sample).toContain("autocommit=OFF");
@@ -72,7 +72,7 @@ describe("bisection", () => {
     }
   });
 
-  test("two that fail only together are both named", async () => {
+  test("two settings that fail only together are both named", async () => {
     expect((await search((some) => some.includes(7) && some.includes(70))).found).toEqual([70, 7]);
   });
 
@@ -81,13 +81,13 @@ describe("bisection", () => {
     expect((await search((some) => some.includes(7), 8)).found).toEqual([7]);
   });
 
-  test("nothing is blamed for a failure that always comes, or never again", async () => {
+  test("nothing is blamed for a failure that happens always, or cannot be reproduced", async () => {
     expect((await search(() => true)).found).toEqual([]);
     expect((await search(() => false)).found).toBeNull();
   });
 });
 
-test("the command explains itself, and refuses what it does not know before it starts a server", () => {
+test("the command prints its help, and refuses unknown options before it starts a server", () => {
   const main = fileURLToPath(new URL("main.ts", import.meta.url));
   const run = (...words: string[]) => spawnSync(process.execPath, [main, ...words], { encoding: "utf8" });
   expect(run("--help").stdout).toContain("--engine mariadb --set autocommit=OFF");
