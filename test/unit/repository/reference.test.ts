@@ -133,10 +133,6 @@ function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
   return `${formatSeconds(msOf(timing, "async"))} / ${formatSeconds(msOf(timing, "sync"))}`;
 }
 
-function defaultTimingRow(label: string, msOf: typeof toleranceMs): string[] {
-  return [label, formatSeconds(msOf(TIMINGS.default, "async")), formatSeconds(msOf(TIMINGS.default, "sync"))];
-}
-
 const PARTS: Record<string, () => string> = {
   commands: () =>
     [...new Set(COMMANDS.map(({ group }) => group))]
@@ -163,27 +159,6 @@ const PARTS: Record<string, () => string> = {
         formatSeconds(timing.ttlMs),
         staleReadsMs(timing, "sync") > 0 ? `up to ${formatSeconds(staleReadsMs(timing, "sync"))}` : "none",
       ]),
-    ),
-  "default-timing": () =>
-    table(
-      ["", "asynchronous", "synchronous"],
-      [
-        defaultTimingRow("A pause of a host or the network causes no failover if it lasts at most", toleranceMs),
-        defaultTimingRow("If the primary's host stays silent, the failover begins after at most", lostHostWaitMs),
-        defaultTimingRow(
-          "A primary that only its clients can reach acknowledges commits, which are then lost, for",
-          ({ ttlMs }, durability) => (durability === "async" ? ttlMs : 0),
-        ),
-        [
-          "A replaced primary answers reads through the writers' port for",
-          formatSeconds(staleReadsMs(TIMINGS.default, "async")),
-          `${formatSeconds(staleReadsMs(TIMINGS.default, "sync"))}; with ${TIMING_NAMES.filter(
-            (name) => staleReadsMs(TIMINGS[name], "sync") > 0,
-          )
-            .map((name) => `${code(name)} ${formatSeconds(staleReadsMs(TIMINGS[name], "sync"))}`)
-            .join(", with ")}`,
-        ],
-      ],
     ),
   "timing-values": () =>
     table(
@@ -249,7 +224,7 @@ const PARTS: Record<string, () => string> = {
 };
 
 const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
-const PAGES = globSync(["docs/reference/*.md", "README.md", "docs/operate/switching.md"], { cwd: ROOT });
+const PAGES = globSync(["docs/reference/*.md", "docs/operate/switching.md"], { cwd: ROOT });
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 test.each(PAGES)("%s is up to date", async (path) => {
