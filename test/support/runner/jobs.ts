@@ -23,17 +23,15 @@ const TWO_CORES = [
  * file is in.
  */
 const LOCKS = {
-  /** These build the packages in dist/. */
-  packages: ["test/system/**"],
   /** These use Debian's clusters, accounts and directories. */
   debian: ["test/servers/{setup/*,postgres/packaged*,console/installed,mariadb/tls}.*"],
   /** These use an nftables table with a fixed name. */
   nftables: ["test/servers/firewall/*"],
   /** These unpack released versions. */
   released: ["test/servers/{released-versions/*,cluster/upgrade}.*"],
-  /** These use loop devices. A frozen file system blocks every `sync` on the machine. */
+  /** These freeze a file system, or run programs that call `sync`, which any frozen one blocks. */
   disks: [
-    "test/system/{hosts,packages}/*",
+    "test/system/{hosts/chaos.*,packages/*}",
     "test/servers/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.*",
   ],
 };

@@ -2,11 +2,17 @@
  * Runs jobs from one queue in parallel, but no more at a time than the machine can handle. A lane is the capacity for
  * one test cluster.
  */
-import { availableParallelism, totalmem } from "node:os";
+import { availableParallelism, cpus, freemem, totalmem } from "node:os";
+import { setTimeout as pause } from "node:timers/promises";
 
 /** The memory for three MySQL servers with their agents and a coordinator. */
 const BYTES_PER_LANE = 2 * 2 ** 30;
 const MAX_LANES = 4;
+/** Most slow tests wait for timeouts, so this many can share a lane. */
+const MAX_JOBS_PER_LANE = 4;
+/** In this time a new job has begun to use the CPU. */
+const SAMPLE_MS = 8_000;
+const MIN_IDLE_CORES = 0.4;
 
 export interface JobNeeds {
   /** A cluster needs one core. A job that needs 0 has no timeout, and uses the CPU time that the others leave. */
@@ -20,24 +26,43 @@ export function countLanes(): number {
   return Math.max(1, Math.min(availableParallelism(), Math.floor(totalmem() / BYTES_PER_LANE), MAX_LANES));
 }
 
-/** Whenever a job ends, starts all waiting jobs that fit, in the order of the queue. */
+/** Watches the machine for some seconds, and returns whether it has had room for another cluster. */
+export async function hasSpareRoom(): Promise<boolean> {
+  // Jobs at the lowest priority give way to a cluster, so their time counts as idle.
+  const readIdleMs = (): number => cpus().reduce((sum, { times }) => sum + times.idle + times.nice, 0);
+  const beforeMs = readIdleMs();
+  await pause(SAMPLE_MS, undefined, { ref: false });
+  return (readIdleMs() - beforeMs) / SAMPLE_MS >= MIN_IDLE_CORES && freemem() > 3 * BYTES_PER_LANE;
+}
+
+/**
+ * Whenever a job ends, starts all waiting jobs that fit, in the order of the queue. Each time that `hasRoom` returns
+ * true, one more job starts although the lanes are taken.
+ */
 export async function runInLanes<Job extends JobNeeds>(
   jobs: Job[],
   lanes: number,
   run: (job: Job) => Promise<void>,
+  hasRoom?: () => Promise<boolean>,
 ): Promise<void> {
   const waiting = new Set(jobs);
   const running = new Map<Job, Promise<Job>>();
+  const start = (job: Job): void => {
+    waiting.delete(job);
+    running.set(
+      job,
+      run(job).then(() => job),
+    );
+  };
   while (waiting.size + running.size > 0) {
-    for (const job of waiting) {
-      if (!fits(job, [...running.keys()], lanes)) continue;
-      waiting.delete(job);
-      running.set(
-        job,
-        run(job).then(() => job),
-      );
-    }
-    running.delete(await Promise.race(running.values()));
+    for (const job of waiting) if (fits(job, [...running.keys()], lanes)) start(job);
+    const news = await Promise.race([...running.values(), ...(hasRoom ? [hasRoom()] : [])]);
+    if (typeof news !== "boolean") running.delete(news);
+    if (news !== true || [...running.keys()].some(({ cores }) => cores > 1)) continue;
+    const extra = [...waiting].find(
+      (job) => job.cores === 1 && fits(job, [...running.keys()], lanes * MAX_JOBS_PER_LANE),
+    );
+    if (extra) start(extra);
   }
 }
 

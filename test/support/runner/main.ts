@@ -13,9 +13,9 @@ import { BUNDLED_VARIABLE } from "../harness/rex.ts";
 import { type Job, buildQueue } from "./jobs.ts";
 import { Journal } from "./journal.ts";
 import { isOldNode, describeMissingTools } from "./missing-tools.ts";
-import { countLanes, runInLanes } from "./lanes.ts";
+import { countLanes, hasSpareRoom, runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { shardNamed, SHARDS, buildShards } from "./shards.ts";
+import { shardNamed } from "./shards.ts";
 import { forRoot, suites, without } from "./suites.ts";
 import {
   formatCounts,
@@ -64,12 +64,15 @@ async function runPart({ title, files }: Part): Promise<FileOutcome[]> {
   const notRun = () => files.filter((name) => !outcomes.some(({ file }) => file === name));
   const earlier = outcomes.length > 0 ? `, of which ${outcomes.length} passed in an earlier run` : "";
   console.log(`${title}: ${files.length} files${earlier}`);
-  await runInLanes(buildQueue(notRun()), countLanes(), async (job) => {
+  const runAndTell = async (job: Job): Promise<void> => {
     const jobOutcomes = await runJob(job);
     journal.record(jobOutcomes);
     outcomes.push(...jobOutcomes);
     console.log(`[${files.length - notRun().length}/${files.length}, ${minutes()}] ${formatJobResult(jobOutcomes)}`);
-  });
+  };
+  // The tests of the short suite and the gate seldom wait for long.
+  const mostlyWaits = files.every((file) => file.endsWith(".shard.test.ts"));
+  await runInLanes(buildQueue(notRun()), countLanes(), runAndTell, mostlyWaits ? hasSpareRoom : undefined);
   outcomes.push(...notRun().map((file) => failedOutcome(file, "it was not run")));
   notes.push(`${title} took ${minutes()} for ${files.length} files${earlier}: ${formatCounts(outcomes)}`);
   return outcomes;
@@ -85,13 +88,10 @@ function partsToRun(shard: string): Part[] | null {
     return files && [{ title: `shard ${shard} of ${title}`, files }];
   }
   if (suite === "gate") notes.push(`${rest.length} files are left to npm run test:rest`);
-  if (isChosen || suite === undefined || suite === "gate") return [{ title, files: chosen }];
+  if (isChosen || suite !== "all") return [{ title, files: chosen }];
   return [
-    ...(suite === "all" ? [{ title: "npm test and test:gate", files: without(suiteFiles, rest) }] : []),
-    ...buildShards(rest, SHARDS).map(({ files }, index) => ({
-      title: `shard ${index + 1}/${SHARDS} of test:rest`,
-      files,
-    })),
+    { title: "npm test and test:gate", files: without(suiteFiles, rest) },
+    { title: "test:rest", files: rest },
   ];
 }
 

@@ -76,9 +76,24 @@ describe("the queue", () => {
     const most = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
     expect(most(({ kind }) => kind !== "computing")).toBe(lanes);
     expect(most(has(/servers.(postgres.packaged|setup|console.installed)/))).toBe(1);
-    expect(most(has(/^test.system.(hosts|packages)|servers.*-disk/))).toBe(1);
+    expect(most(has(/^test.system.(hosts.chaos|packages)|servers.*-disk/))).toBe(1);
     const besideLoad = moments.filter((jobs) => jobs.some(has(/under-load/))).map(({ length }) => length - 1);
     expect(Math.max(...besideLoad)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
+  });
+
+  test("starts more jobs on an idle machine, but none beside a job that needs two cores or has the same lock", async () => {
+    const running = new Set<Job>();
+    const moments: Job[][] = [];
+    const run = async (job: Job) => {
+      moments.push([...running.add(job)].filter(({ cores }) => cores > 0));
+      for (let turn = 0; turn < 30; turn += 1) await new Promise(setImmediate);
+      running.delete(job);
+    };
+    await runInLanes(buildQueue(rest), 2, run, () => new Promise((resolve) => setImmediate(resolve, true)));
+    expect(Math.max(...moments.map(({ length }) => length))).toBe(8);
+    expect(moments.filter((jobs) => jobs.length > 1 && jobs.some(({ cores }) => cores === 2))).toEqual([]);
+    for (const locks of moments.map((jobs) => jobs.flatMap((job) => job.locks)))
+      expect(new Set(locks).size).toBe(locks.length);
   });
 });
 
