@@ -249,9 +249,10 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
     return member(ctx, name).state === "online" ? setState(ctx, name, "offline", { kind: "none" }) : undefined;
   const record = member(ctx, name);
   if (host.poll.server?.report.state === "stopped") {
-    // A server that a switch has stopped is about to be started again.
-    const { plan } = ctx.durable;
+    // A server that a switch or an upgrade has stopped is about to be started again.
+    const { plan, upgrade } = ctx.durable;
     if (plan?.kind === "switch" && plan.primary === name) return;
+    if (upgrade?.turn?.member === name && record.state === "offline") return;
     if (isReplacedByPlan(ctx, name)) return;
     // A server whose rebuild has failed cannot be started, and needs a new copy.
     const isDamaged = host.poll.server.isDamaged && !isPartOfPlan(ctx, name);

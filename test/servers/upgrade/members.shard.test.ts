@@ -83,9 +83,8 @@ test("`upgrade undo` returns to the old replica if the new primary is lost", TIM
   down.delete("db1");
   // With `sync 1`, no commit on the new version was acknowledged.
   await expectWhole(running, OLD.major);
-  await until("the end", LIMITS, () =>
-    rex(`upgrade to ${NEW.major} --check`).catch((error: Error) => notYet(error.message)),
-  );
+  await until("the end", LIMITS, () => rex("upgrade finish").catch((error: Error) => notYet(error.message)));
+  await rex(`upgrade to ${NEW.major} --check`);
 });
 
 test(

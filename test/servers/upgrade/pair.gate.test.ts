@@ -37,6 +37,7 @@ test("clients notice only a pause, and the replica follows without a copy", { ti
   expect(await sql(cluster.connectorPort, "insert into scratch values (1) returning n")).toEqual([{ n: 1 }]);
   expect(await sql(cluster.connectorPort, "select from pg_stats where tablename = 'parts' limit 1")).toHaveLength(1);
   await rex("validate");
+  expect(await rex("events")).not.toMatch(/problem-raised.*severity=(?:critical|warning)|to=failed/);
 
   await rex("upgrade finish");
   expect(existsSync(old)).toBe(false);

@@ -11,7 +11,7 @@ import { type Pair, PairWithSmallHost } from "./pair.ts";
 
 /** Debian 13 has only PostgreSQL 17. `.ci/install` puts conda-forge's 18 there. */
 const NEXT_MAJOR = "/opt/interrex-postgresql-18";
-const INSTALL = `ln -s /share/18 ${NEXT_MAJOR}; ln -s /share/18 /usr/lib/postgresql/18`;
+const INSTALL = `cp -a /share/18 /usr/lib/postgresql/18; ln -s /usr/lib/postgresql/18 ${NEXT_MAJOR}`;
 
 const psql = (host: Machine, sql: string, options = "") =>
   host.type(`runuser -l postgres -c 'psql -qAt ${options}'`, sql);
@@ -65,7 +65,7 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
       expect(await psql(host, "SHOW work_mem; SHOW server_version")).toMatch(/^13MB\n18\./);
       expect(await host.type("systemctl is-active postgresql@18-main")).toBe("active\n");
     }
-    await pair.shows(mon1, "rex validate --production || true", /alpha lacks nothing for production/, 300_000);
+    expect(await mon1.type("rex validate --production")).toMatch(/alpha lacks nothing for production/);
   });
 
   test("is recovered to a time after it", async () => {

@@ -16,6 +16,10 @@ ExecStart=/bin/true
 ExecStop=
 ExecReload=
 `;
+/** These serve both versions, and name the data directory or the unit of one. */
+const SHARED_FILES = ["interrex-agent.service", "interrex-shutdown.service", `postgresql.service.d/${DROP_IN}`].map(
+  (name) => join(UNITS, name),
+);
 const TIMEOUT_MS = 60_000;
 
 function dropIns({ unit }: Pick<Side, "unit">): string {
@@ -46,8 +50,7 @@ export async function handOverUnit(from: Side, to: Side): Promise<void> {
   if (!from.unit || !to.unit || from.unit === to.unit || !isRedirected(from) || !isRedirected(to)) return;
   putFile({ path: join(dropIns(from), RETIRED), content: RETIRED_TEXT, mode: 0o644 });
   rmSync(join(dropIns(to), RETIRED), { force: true });
-  const all = join(dropIns({ unit: "postgresql.service" }), DROP_IN);
-  if (to.cluster && existsSync(all)) copyDropIn(all, all, [from, to]);
+  for (const path of SHARED_FILES) if (existsSync(path)) copyDropIn(path, path, [from, to]);
   await systemctl("daemon-reload");
   if (!to.cluster)
     for (const args of [

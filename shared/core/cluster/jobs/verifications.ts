@@ -13,6 +13,7 @@ import {
   pickJobMember,
   lastGoodJob,
   type ListedJobSpec,
+  getBackups,
   getJobRecords,
   replaceJobRecord,
   runningJob,
@@ -81,12 +82,19 @@ function schedule(ctx: StepContext, primary: MemberName): void {
   if (name !== undefined) beginJob(ctx, "verify", name, SCHEDULE);
 }
 
+/** Whether backups are verified regularly, but none has been since a major upgrade. */
+export function hasUnverifiedUpgrade(state: ClusterState): boolean {
+  const [[last], { upgradedWallMs = -Infinity }] = [getJobRecords(state, "verify"), getBackups(state)];
+  const isWanted = state.durable.settings.verifyBackupEveryMs > 0 && lastGoodJob(state, "backup") !== undefined;
+  return isWanted && (last?.startedWallMs ?? 0) < upgradedWallMs;
+}
+
 function isDue(state: ClusterState): boolean {
   const everyMs = state.durable.settings.verifyBackupEveryMs;
   const records = getJobRecords(state, "verify");
   const [last] = records;
   if (!getJobRecords(state, "backup").some((backup) => backup.state === "done")) return false;
-  if (!last) return true;
+  if (!last || hasUnverifiedUpgrade(state)) return true;
   const idleMs = state.live.wallMs - (last.endedWallMs ?? 0);
   if (idleMs >= RETRY_MS && state.live.wallMs - last.startedWallMs >= everyMs) return true;
   if (last.state === "done" || last.code === "cancelled") return false;

@@ -60,7 +60,7 @@ const WAITS: Record<UpgradeStep["kind"], (upgrade: Upgrade) => string> = {
   returning: () => "a replica that has every commit, to go back to the old version",
   opening: () => "the primary to accept writes",
   moving: ({ turn, primary }) => (turn ? `${turn.member} to follow the primary` : `the statistics of ${primary}`),
-  "backing-up": () => "the first backup",
+  "backing-up": () => "the first backup, and its verification",
   removing: () => "the hosts to delete the unused directories",
   kept: () => "nothing",
 };

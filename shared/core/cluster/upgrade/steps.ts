@@ -19,6 +19,7 @@ import { buildCandidates, chooseMostAdvanced, whyIneligible } from "../failover/
 import { beginReign } from "../failover/winner.ts";
 import { getBackups, runningJob } from "../jobs/records.ts";
 import { requestJob } from "../jobs/jobs.ts";
+import { hasUnverifiedUpgrade } from "../jobs/verifications.ts";
 import {
   beginSwitchTo,
   bestTarget,
@@ -263,6 +264,9 @@ function advanceMoving(ctx: StepContext): void {
 
 function advanceBackup(ctx: StepContext): void {
   if (runningJob(ctx, "backup")) return;
+  if (hasUnverifiedUpgrade(ctx))
+    requestJob(ctx, { request: { kind: "begin", job: "verify", member: null }, by: "upgrade" });
+  if (runningJob(ctx, "verify")) return;
   const [newest] = getBackups(ctx).records.toSorted((a, b) => b.id - a.id);
   if (newest?.state === "failed") {
     tell(ctx, "failed", newest.member, { detail: `the backup has failed, so run \`backup\`: ${newest.detail}` });
