@@ -51,7 +51,7 @@ const problems = ({ state }: Cluster, prefix = "archive-") =>
     .filter(({ code }) => code.startsWith(prefix))
     .map(({ code, member }) => [code, member].join(" ").trim());
 
-test("the windows are the primary's, and end in the past", () => {
+test("the recovery windows come from the primary's report, and never extend into the future", () => {
   const cluster = equipped(true);
   observe(cluster, "db2", { windows: [{ fromWallMs: 1, toWallMs: 3_000 }], gap: GAP });
   live(cluster, 21_000);
@@ -64,7 +64,7 @@ test("the windows are the primary's, and end in the past", () => {
   expect(shown(cluster)?.windows).toEqual([{ fromWallMs: 100, toWallMs: cluster.state.live.wallMs }]);
 });
 
-test("a former primary's windows stay as they were until its successor has read the archive", () => {
+test("the old primary's recovery windows are shown until the new primary has read the archive", () => {
   const cluster = equipped(true);
   observe(cluster, "db2", { windows: [], epoch: undefined });
   killServer(cluster, "db1");
@@ -77,7 +77,7 @@ test("a former primary's windows stay as they were until its successor has read 
   expect(shown(cluster)).toMatchObject({ member: "db2", isCurrent: true });
 });
 
-test("a failure on any member is a warning once it has lasted, also through a restart of its agent", () => {
+test("a lasting archive failure on any member is a warning, which survives a restart of its agent", () => {
   const cluster = equipped(true);
   observe(cluster, "db3", { failing: { ...FAILING, forMs: 14_000 } });
   expect(problems(cluster)).toEqual([]);
@@ -92,7 +92,7 @@ test("a failure on any member is a warning once it has lasted, also through a re
   expect(problems(cluster)).toEqual([]);
 });
 
-test("a primary that has not read the archive for long fails, as does one whose archiver is stuck", () => {
+test("the archive counts as failing if the primary has not read it for long, or its archiver is stuck", () => {
   const cluster = equipped(true);
   observe(cluster, "db1", { ageMs: 301_000 });
   expect([problems(cluster), shown(cluster)?.isCurrent]).toEqual([["archive-unavailable db1"], false]);
@@ -104,7 +104,7 @@ test("a primary that has not read the archive for long fails, as does one whose 
   expect(shown(cluster)?.failingOn).toEqual(["db1"]);
 });
 
-test("a gap counts from each primary's own observation, and only an observation ends it", () => {
+test("the delay before a gap is reported restarts with each primary, and only reading the archive clears the gap", () => {
   const cluster = equipped(false);
   observe(cluster, "db1", { gap: GAP });
   live(cluster, 15_000);
@@ -124,7 +124,7 @@ test("a gap counts from each primary's own observation, and only an observation 
   expect(problems(cluster)).toEqual([]);
 });
 
-test("where backups are scheduled a gap brings one, when the primary can archive, and a restart no second", () => {
+test("a gap triggers one backup once the primary can archive, and a coordinator restart triggers no second", () => {
   const cluster = equipped(true);
   observe(cluster, "db1", { gap: GAP, failing: FAILING });
   live(cluster, 81_000);
@@ -139,7 +139,7 @@ test("where backups are scheduled a gap brings one, when the primary can archive
   expect(backups(cluster)).toBe(1);
 });
 
-test("gaps that come again and again bring three backups a day, and the timer still gets its own", () => {
+test("repeated gaps trigger at most three backups a day, and scheduled backups still run", () => {
   const cluster = equipped(true);
   for (let gaps = 1; gaps <= 4; gaps += 1) {
     observe(cluster, "db1", { gap: GAP });
@@ -153,7 +153,7 @@ test("gaps that come again and again bring three backups a day, and the timer st
   expect(backups(cluster)).toBe(4);
 });
 
-test("timers that are all off are a warning at once, unless something else asks for backups", () => {
+test("warns at once if all backup timers are off, unless something else requests backups", () => {
   const unscheduled = (cluster: Cluster) => problems(cluster, "backup-unscheduled").length === 1;
   expect([true, undefined, false].map((hasTimer) => unscheduled(equipped(hasTimer)))).toEqual([false, false, true]);
   const cluster = equipped(true);
@@ -171,7 +171,7 @@ test("timers that are all off are a warning at once, unless something else asks 
 });
 
 // Spec: WINDOW-5
-test("a member that does not see the newest backup is a problem, but only once it has had time to", () => {
+test("a member that cannot see the newest backup is reported after a grace period", () => {
   const cluster = equipped(true);
   const newestBackupWallMs = Math.floor(cluster.state.live.wallMs);
   for (const host of MEMBERS) observe(cluster, host, { newestBackupWallMs: host === "db3" ? 0 : newestBackupWallMs });

@@ -24,7 +24,7 @@ function expectForceToDecide(cluster: Cluster): void {
   expect(activePrimary(cluster.state)).toBe("db2");
 }
 
-test("the wait for a lease ends when it was announced", () => {
+test("the wait for a lease to expire ends at the announced time", () => {
   const cluster = runningCluster();
   passWithout(cluster, 4_000, ["db1"]);
   const { detail, facts } = findShown(cluster) ?? {};
@@ -35,7 +35,7 @@ test("the wait for a lease ends when it was announced", () => {
   expect(endMs - cluster.atMs).toBeLessThan(1_000);
 });
 
-test("a long promise is named with all the time that it has left", () => {
+test("the status names a long promise that delays the failover, with its remaining time", () => {
   const cluster = runningCluster();
   say(cluster, "db3", { promises: [{ holder: "db1", epoch: 1, remainingMs: 170_000 }] });
   passWithout(cluster, 10_000, ["db1"]);
@@ -43,7 +43,7 @@ test("a long promise is named with all the time that it has left", () => {
   expectForceToDecide(cluster);
 });
 
-test("a silent primary that needs no promise is awaited without a limit, and no recovery waits for it", () => {
+test("a primary that is silent but needs no promises is waited for without a time limit, and no recovery is announced", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   passWithout(cluster, 12_000, REPLICAS);
@@ -59,7 +59,7 @@ test("a silent primary that needs no promise is awaited without a limit, and no 
   expectForceToDecide(cluster);
 });
 
-test("an election without a candidate counts down, and the outage after it has no limit", () => {
+test("an election without a candidate shows a countdown, and then a wait without a time limit", () => {
   const cluster = runningCluster();
   for (const member of REPLICAS) ask(cluster, { kind: "datasource-fail", member });
   killServer(cluster, "db1");

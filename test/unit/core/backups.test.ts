@@ -52,13 +52,13 @@ const listed = ({ state }: Cluster) =>
   listJobs(state, "backup").map((each) => `${each.member} ${each.code || each.state}`);
 const warnings = ({ state }: Cluster) => backupWarnings(state).map(({ code }) => code);
 
-test("without a tool nothing speaks of backups", () => {
+test("without a backup tool, a backup is refused and there are no backup warnings", () => {
   const cluster = runningCluster();
   expect(begin(cluster)).toContain("names no backup tool");
   expect([backupSummary(cluster.state), warnings(cluster)]).toEqual([undefined, []]);
 });
 
-test("a backup is good when its agent says so, also after a restart of the coordinator, and then ages", () => {
+test("a backup succeeds when its agent reports it, also after a coordinator restart, and is later reported as old", () => {
   const cluster = equipped();
   begin(cluster, "db3");
   expect(begin(cluster, "db2")).toContain("under way on 'db3'");
@@ -75,7 +75,7 @@ test("a backup is good when its agent says so, also after a restart of the coord
   expect(warnings(cluster)).toEqual(["backup-old"]);
 });
 
-test("the timers of all hosts ask for one backup, on a replica, and on another after a failure", () => {
+test("the timers of all hosts trigger a single backup on a replica, and on another replica after a failure", () => {
   const cluster = equipped();
   report(cluster, ["db1"], { due: "monday" });
   tell(cluster, "db2", "failed");
@@ -91,7 +91,7 @@ test("the timers of all hosts ask for one backup, on a replica, and on another a
 test.each([
   ["switch", (cluster: Cluster) => ask(cluster, { kind: "switch", to: "db2" })],
   ["failover", (cluster: Cluster) => killServer(cluster, "db1")],
-])("a scheduled backup gives way to a %s, and follows the primary", (_, move) => {
+])("a scheduled backup on the primary is aborted by a %s, and runs again on the new primary", (_, move) => {
   const cluster = equipped({ needsPrimary: true });
   expect(begin(cluster, "db2")).toContain("`datasource db1 backup`");
   report(cluster, MEMBERS, { due: "monday" });
@@ -103,7 +103,7 @@ test.each([
   expect(listed(cluster)).toEqual(["db2 running", "db1 gave-way"]);
 });
 
-test("a primary without the tool is named, and a scheduled backup that nobody can make fails", () => {
+test("warns of a primary without the backup tool, and fails a scheduled backup that no member can make", () => {
   const cluster = runningCluster();
   report(cluster, ["db2"], { needsPrimary: true, due: "monday" });
   expect(warnings(cluster)).toContain("backup-tool-missing");
@@ -111,7 +111,7 @@ test("a primary without the tool is named, and a scheduled backup that nobody ca
   expect(listed(cluster)).toEqual(["db1 no-member"]);
 });
 
-test("cancelled backups are withdrawn, and never push the last good one out", () => {
+test("cancelled backups are withdrawn from the agent, and never displace the last good backup from the list", () => {
   const cluster = equipped();
   begin(cluster);
   tell(cluster, "db2", "done");
@@ -120,7 +120,7 @@ test("cancelled backups are withdrawn, and never push the last good one out", ()
   expect([orderFor(cluster, "db2"), listed(cluster).length, warnings(cluster)]).toEqual([undefined, 21, []]);
 });
 
-test("a backup outlasts a short silence of its agent, and no long one", () => {
+test("a running backup survives a short silence of its agent, and fails after a long one", () => {
   const cluster = equipped();
   begin(cluster);
   live(cluster, 60_000, { silent: ["db2"] });
@@ -130,7 +130,7 @@ test("a backup outlasts a short silence of its agent, and no long one", () => {
 });
 
 // Spec: BACKUP-3
-test("only a replica whose agent can do it is restored", () => {
+test("`datasource restore` is accepted only for a replica whose agent supports it", () => {
   const cluster = equipped();
   report(cluster, ["db3"], { canRestore: false });
   const answers = ["db1", "db3", "db2"].map(

@@ -113,8 +113,8 @@ class Rig {
 const changes = ({ deeds }: Rig): string[] => deeds.filter((deed) => !deed.includes(" try "));
 
 // Spec: CONFIG-2, CONFIG-3
-describe("a change that works", () => {
-  test("is tried by all, and then applied by one after the other, the primary last", () => {
+describe("a successful configuration change", () => {
+  test("is validated on all members, and then applied one at a time, the primary last", () => {
     const rig = new Rig();
     const { state, lines } = rig.set({ Work_Mem: "64mb" });
     expect(rig.deeds.slice(0, 4).toSorted()).toEqual(MEMBERS.map((name) => `${name} try 1`));
@@ -129,7 +129,7 @@ describe("a change that works", () => {
     expect(changes(rig)).toEqual([]);
   });
 
-  test("restarts every replica before the primary gets it, and the primary by a switch", () => {
+  test("that needs a restart restarts the replicas first, and then the primary with a switch", () => {
     const rig = new Rig();
     expect(rig.set({ shared_buffers: "1GB" }, true)).toMatchObject({ state: "succeeded" });
     const turn = (name: string, how: string) => [`${name} apply 1`, `${name} ${how}`, `${name} apply 1`];
@@ -150,7 +150,7 @@ describe("a change that works", () => {
     expect(rig.set({ shared_buffers: "1GB", skip_name_resolve: "ON" }, true)).toMatchObject({ state: "succeeded" });
   });
 
-  test("keeps its number if nothing differs, and is undone by a version of its own", () => {
+  test("gets no new version if nothing differs, and an undo creates a new version", () => {
     const rig = new Rig();
     for (const value of ["1MB", "2MB", "2MB"]) rig.set({ work_mem: value });
     expect(rig.numbers).toEqual([2, 2, 2, 2]);
@@ -172,8 +172,8 @@ describe("a change that works", () => {
 });
 
 // Spec: CONFIG-4
-describe("a change that fails", () => {
-  test("in the trial of any host is applied nowhere", () => {
+describe("a failed configuration change", () => {
+  test("is applied nowhere if any host rejects it in the trial", () => {
     const rig = new Rig();
     rig.answer = (host) => (host === "db1" ? FAILED : undefined);
     const { code, lines } = rig.set({ work_mem: "1MB" });
@@ -188,7 +188,7 @@ describe("a change that fails", () => {
   test.each([
     ["refuses logins", FAILED],
     ["takes the value from elsewhere", { ...WELL, overridden: [{ name: "work_mem", by: "ALTER SYSTEM" }] }],
-  ])("on a replica that %s is taken back from the others, and never reaches the primary", (_, outcome) => {
+  ])("is rolled back, and never reaches the primary, if a replica %s", (_, outcome) => {
     const rig = new Rig();
     rig.answer = (host, { action, document }) =>
       host === "db3" && action === "apply" && document?.number === 1 ? outcome : undefined;
@@ -202,7 +202,7 @@ describe("a change that fails", () => {
     expect(rig.deeds).not.toContain("db1 apply 1");
   });
 
-  test("by `cancel` restarts the replicas that were restarted for it", () => {
+  test("that is cancelled restarts the replicas that were already restarted for it", () => {
     const rig = new Rig();
     const op = rig.begin({ settings: { shared_buffers: "1GB" } }, true);
     rig.until(() => rig.change?.proved.length === 1);
@@ -213,7 +213,7 @@ describe("a change that fails", () => {
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
 
-  test("by a failover holds that up in no way, and the replica on trial does not win among equals", () => {
+  test("does not delay the failover that interrupts it, and the replica that is trying it loses a tie", () => {
     const failOver = (prepare: (rig: Rig) => void) => {
       const rig = new Rig();
       prepare(rig);
@@ -233,7 +233,7 @@ describe("a change that fails", () => {
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
 
-  test("by the reboot of the primary's host lets that switch, and not to the replica on trial, though it has applied most", () => {
+  test("does not block the switch for a reboot of the primary's host, which avoids the replica that is trying it", () => {
     const rig = new Rig();
     for (const host of ["db2", "db3"]) say(rig.cluster, host, { server: { applied: 1, latencyMs: 10 } });
     rig.begin({ settings: { work_mem: "1MB" } });
@@ -248,7 +248,7 @@ describe("a change that fails", () => {
 });
 
 // Spec: CONFIG-5
-describe("a member that was away", () => {
+describe("a member that missed a configuration change", () => {
   function withoutDb4(): Rig {
     const rig = new Rig();
     rig.silent = ["db4"];
@@ -258,13 +258,13 @@ describe("a member that was away", () => {
     return rig;
   }
 
-  test("is named, and gets the version when it returns", () => {
+  test("is named in the result, and gets the new version when it returns", () => {
     const rig = withoutDb4();
     rig.run(500);
     expect(rig.numbers).toEqual([1, 1, 1, 1]);
   });
 
-  test("is a problem while it cannot apply it, and tries again", () => {
+  test("is reported while it cannot apply the change, and retries", () => {
     const rig = withoutDb4();
     const codes = () => listProblems(rig.cluster.state).map(({ code }) => code);
     rig.answer = () => FAILED;
@@ -289,7 +289,7 @@ describe("a member that was away", () => {
 });
 
 // Spec: CONFIG-6
-test("a coordinator that has forgotten a version takes it from the primary, and does not take it from the members", () => {
+test("a coordinator that has lost the newest configuration version adopts it from the primary, and reverts no member", () => {
   const rig = new Rig();
   rig.set({ work_mem: "1MB" });
   const { config } = rig.cluster.state.durable;
@@ -302,7 +302,7 @@ test("a coordinator that has forgotten a version takes it from the primary, and 
 });
 
 // Spec: CONFIG-1
-test("secrets are in no view and no event", () => {
+test("secrets appear neither in the configuration view nor in events", () => {
   const rig = new Rig();
   const hba = [
     'host all all all ldap ldapbindpasswd="open sesame" ldapport=389',

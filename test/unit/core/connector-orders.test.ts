@@ -35,7 +35,7 @@ function readersOf(routes: readonly Route[]): string[] {
 
 // Spec: ROUTER-1
 describe("a connector", () => {
-  test("hears of its order with each reply, and it stands among the problems until it is taken back", () => {
+  test("gets its offline order in every reply, and is listed as a problem until it is set online", () => {
     const cluster = healthy();
     expect(replyTo(cluster).connector).toBeUndefined();
     expect(order(cluster, "app1", "offline")).toEqual({ kind: "none" });
@@ -48,7 +48,7 @@ describe("a connector", () => {
     expect(listProblems(cluster.state)).toEqual([]);
   });
 
-  test("gets no order that its agent cannot read, or that it cannot carry out", () => {
+  test("cannot be set offline if its agent is too old, or the host is unknown or has no connector", () => {
     const cluster = healthy(1);
     expect(order(cluster, "app1", "offline")).toMatchObject({
       refusal: { detail: expect.stringContaining("upgrade it") },
@@ -74,7 +74,7 @@ describe("a connector", () => {
 describe("a replica that is drained", () => {
   const DRAIN: OperatorRequest = { kind: "datasource-shun", member: "db2", drainMs: 30_000 };
 
-  test("is SHUNNED, gets no new readers, and stays on the list for open sessions until the time is over", () => {
+  test("is SHUNNED, gets no new readers, and keeps its open sessions until the drain timeout", () => {
     const cluster = healthy();
     expect(ask(cluster, DRAIN).answer.kind).toBe("accepted");
     expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "shunned" });
@@ -86,7 +86,7 @@ describe("a replica that is drained", () => {
     expect([later.connector, readersOf(later.routes)]).toEqual([undefined, ["db3", "db4"]]);
   });
 
-  test("is left at once by connectors that know no draining, and when it is shunned", () => {
+  test("loses its route at once if the connector is too old to drain, or if it is then shunned", () => {
     const old = healthy(1);
     ask(old, DRAIN);
     const { connector, routes } = replyTo(old);
@@ -99,7 +99,7 @@ describe("a replica that is drained", () => {
     expect(readersOf(replyTo(cluster).routes)).toEqual(["db3", "db4"]);
   });
 
-  test("is no primary", () => {
+  test("cannot be the primary: draining the primary is refused", () => {
     const answer = ask(healthy(), { ...DRAIN, member: "db1" }, { force: true }).answer;
     expect(answer).toMatchObject({ refusal: { code: "primary-is-live" } });
   });

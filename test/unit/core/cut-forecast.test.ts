@@ -22,7 +22,7 @@ function report(cluster: Cluster, host: string, forecast: CutForecast) {
   return poll(cluster, host, { connector: { pid: 7, state: "online", created: 9, active: 9, targets: [], forecast } });
 }
 
-test("a count that changes is shown, and is neither stored nor a problem nor an event", () => {
+test("the number of sessions that a switch would cut is shown, but not stored, logged or listed as a problem", () => {
   const cluster = runningCluster();
   report(cluster, ROUTER, keeping());
   const { durable } = cluster.state;
@@ -34,7 +34,7 @@ test("a count that changes is shown, and is neither stored nor a problem nor an 
   expect(statusIn(cluster).problems).toEqual(problems);
 });
 
-test("nothing is claimed for an agent that does not say, or for a silent host", () => {
+test("there is no forecast of cut sessions for an agent that sends none, or for a silent host", () => {
   const cluster = runningCluster();
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
   report(cluster, ROUTER, keeping({ reason: "client-tls", count: 3 }));
@@ -42,7 +42,7 @@ test("nothing is claimed for an agent that does not say, or for a silent host", 
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
 });
 
-test("people are told of connectors without keep_sessions only if another one has it", () => {
+test("connectors without keep_sessions are mentioned only if another connector has it", () => {
   const cluster = runningCluster();
   const said = (targets?: string[]) =>
     describeCutForecast(statusIn(cluster).routers, (member) => targets?.includes(member) ?? true);
@@ -63,7 +63,7 @@ test("people are told of connectors without keep_sessions only if another one ha
   expect(said(["db2"])).toHaveLength(3);
 });
 
-test("sessions from before keep_sessions was turned on are told to reconnect", () => {
+test("the remedy for sessions that are older than keep_sessions is to reconnect", () => {
   const cluster = runningCluster();
   report(cluster, "db1", NOT_KEEPING);
   report(cluster, ROUTER, keeping({ reason: "not-kept", count: 3 }));
@@ -76,7 +76,7 @@ test("sessions from before keep_sessions was turned on are told to reconnect", (
   ]);
 });
 
-test("a switch says how many readers the connectors cut off its target", () => {
+test("a switch logs how many read sessions on its target the connectors cut", () => {
   const cluster = runningCluster();
   const readers = (target: string, count: number) => ({ reason: "not-kept", count, target });
   const forecast = { keepsSessions: false, wouldCut: [readers("db2", 2), readers("db3", 5), ...NOT_KEEPING.wouldCut] };
@@ -88,7 +88,7 @@ test("a switch says how many readers the connectors cut off its target", () => {
   expect(reasonsOf(told, "readers-cut")).toMatchObject([{ member: "db2", count: 2 }]);
 });
 
-test("the gauge has one sample for each reason and target", () => {
+test("the metric of sessions that a switch would cut has one sample for each reason and target", () => {
   expect(buildForecastSamples(NOT_KEEPING)).toEqual([{ labels: { reason: "not-kept" }, value: 7 }]);
   const samples = buildForecastSamples(keeping({ reason: "locks", count: 2, target: "db2" }));
   expect(samples.filter(({ labels }) => labels.reason === "locks")).toEqual([
@@ -97,7 +97,7 @@ test("the gauge has one sample for each reason and target", () => {
   ]);
 });
 
-test("one line says what a failover would keep, if there are sessions", () => {
+test("the forecast says in one line how many sessions a failover would keep, if there are any", () => {
   const cluster = runningCluster();
   const said = (mode: string) =>
     describeFailoverForecast({ ...statusIn(cluster), durability: { mode } }).map(({ detail }) => detail);

@@ -12,18 +12,21 @@ test.each([
   [4_000, [...MEMBERS, ROUTER]],
   [60_000, [...MEMBERS, ROUTER]],
   [60_000, MEMBERS],
-])("after %i ms without %j it says that it may be cut off, blames nobody, and offers no force", (forMs, silent) => {
-  const cluster = runningCluster();
-  live(cluster, 2_000);
-  live(cluster, forMs, { silent });
-  expect(listProblems(cluster.state).map(({ code }) => code)).toEqual(["no-member-heard"]);
-  const readiness = evaluateReadiness(cluster.state);
-  expect(readiness).toMatchObject({ ready: false, code: "no-member-heard", members: [] });
-  expect(JSON.stringify(readiness)).not.toContain("--force");
+])(
+  "after %i ms without polls from %j, the coordinator reports that it may be cut off, and does not advise force",
+  (forMs, silent) => {
+    const cluster = runningCluster();
+    live(cluster, 2_000);
+    live(cluster, forMs, { silent });
+    expect(listProblems(cluster.state).map(({ code }) => code)).toEqual(["no-member-heard"]);
+    const readiness = evaluateReadiness(cluster.state);
+    expect(readiness).toMatchObject({ ready: false, code: "no-member-heard", members: [] });
+    expect(JSON.stringify(readiness)).not.toContain("--force");
 
-  live(cluster, 2_000, { silent: ["db1", "db2", "db3"] });
-  expect(listProblems(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
-});
+    live(cluster, 2_000, { silent: ["db1", "db2", "db3"] });
+    expect(listProblems(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
+  },
+);
 
 function reviewed() {
   const cluster = runningCluster();
@@ -41,17 +44,20 @@ function reviewed() {
 }
 
 // Spec: PROBLEM-1
-test.each([16, 17, 18])("after an outage of %i s, no alarm blames those who poll a second later", (seconds) => {
-  const { told, reviewFor } = reviewed();
-  reviewFor(5, []);
-  reviewFor(seconds, [...MEMBERS, ROUTER]);
-  reviewFor(1, ["db1", "db2", "db3"]);
-  reviewFor(5, []);
-  expect(told.filter((line) => !line.endsWith("no-member-heard"))).toEqual([]);
-});
+test.each([16, 17, 18])(
+  "after an outage of %i s, members that resume polling a second late raise no alarm",
+  (seconds) => {
+    const { told, reviewFor } = reviewed();
+    reviewFor(5, []);
+    reviewFor(seconds, [...MEMBERS, ROUTER]);
+    reviewFor(1, ["db1", "db2", "db3"]);
+    reviewFor(5, []);
+    expect(told.filter((line) => !line.endsWith("no-member-heard"))).toEqual([]);
+  },
+);
 
 // Spec: PROBLEM-2, PROBLEM-3
-test("the silence of all members is reviewed until it is raised, and resolves no other problem", () => {
+test("the silence of all members is raised as a problem after a delay, and resolves no other problem", () => {
   const { told, reviewFor, isRaised } = reviewed();
   reviewFor(45, ["db4"]);
   reviewFor(10, MEMBERS);

@@ -82,32 +82,32 @@ describe("a failover", () => {
     ["has indexes that another version of a collation has built", { collations: [MISMATCH] }],
     ["would refuse writes", { troubles: [trouble("read-only-default")] }],
     ["has replicated with a filter", { troubles: [trouble("was-filtered")] }],
-  ])("passes over an equal that %s, as it was forecast", (why, db2) => {
+  ])("skips an equally advanced replica that %s, as forecast", (why, db2) => {
     const cluster = having({ db2 });
     const { successor, members } = evaluateReadiness(cluster.state);
     expect(members[1]?.detail).toBe(`db2 can take over. db3 comes first: db2 ${why}.`);
     expect([successor, elect(cluster)]).toEqual(["db3", "db3"]);
   });
 
-  test("takes the mildest defects if all have some", () => {
+  test("elects the replica with the mildest defects if all have some", () => {
     const both = { troubles: [EXPIRED], values: { ssl: "off" } };
     expect(elect(having({ db2: { collations: [MISMATCH] }, db3: both, db4: { troubles: [EXPIRED] } }))).toBe("db4");
     expect(elect(having(everyReplica({ collations: [MISMATCH] })))).toBe("db2");
   });
 
-  test("is forecast with the grave defect of its successor", () => {
+  test("forecast mentions a serious defect of the successor", () => {
     expect(evaluateReadiness(having(everyReplica({ troubles: [trouble("disk-full")] })).state).detail).toBe(
       "If db1 fails now, db2 takes over, although it has a full disk.",
     );
   });
 
-  test("prefers more log to soundness", () => {
+  test("prefers a defective replica with more log to a healthy one", () => {
     const cluster = having({ db2: { troubles: [EXPIRED], collations: [MISMATCH] } });
     say(cluster, "db2", { server: { position: position("0/3000700"), receiver: { state: "none" } } });
     expect(elect(cluster)).toBe("db2");
   });
 
-  test("passes over an equal that has been applying for long, although its server no longer says for how long", () => {
+  test("skips an equally advanced replica with a long apply lag, even if its server no longer reports the lag", () => {
     const cluster = having({});
     const { applied } = serverOf(cluster, "db2");
     const further = position("0/3000700");
@@ -117,7 +117,7 @@ describe("a failover", () => {
     expect(elect(cluster)).toBe("db3");
   });
 
-  test("says what its successor still has to apply", () => {
+  test("reports how much log the new primary still has to apply", () => {
     const cluster = having({});
     killServer(cluster, "db1");
     const slow = { obey: (_: string, { kind }: { kind: string }) => (kind === "promote" ? {} : undefined) };
@@ -155,13 +155,16 @@ describe("a switch", () => {
     };
   }
 
-  test.each([false, true])("to a target that has stopped applying is refused before the hold; force: %s", (force) => {
-    expect(switched({ db2: { troubles: [STOPPED_AT_ERROR] } }, { force })).toEqual({
-      end: "target-not-applying",
-      steps: ["preparing"],
-      said: expect.stringMatching(/1062 Duplicate entry.*`datasource db2 provision`/),
-    });
-  });
+  test.each([false, true])(
+    "to a target that has stopped applying is refused before clients are held (force: %s)",
+    (force) => {
+      expect(switched({ db2: { troubles: [STOPPED_AT_ERROR] } }, { force })).toEqual({
+        end: "target-not-applying",
+        steps: ["preparing"],
+        said: expect.stringMatching(/1062 Duplicate entry.*`datasource db2 provision`/),
+      });
+    },
+  );
 
   test("is undone at once if the target stops applying later", () => {
     const cluster = runningCluster();
@@ -177,7 +180,7 @@ describe("a switch", () => {
     ["has expired", { troubles: [EXPIRED] }],
     ["REINDEX DATABASE shop", { collations: [MISMATCH] }],
     ["tx_read_only", { values: { tx_read_only: "on" } }],
-  ])("needs force where it could work: %s", (text, db2) => {
+  ])("to a defective target needs force, and the refusal mentions '%s'", (text, db2) => {
     const said = expect.stringContaining(text);
     expect(switched({ db2 })).toEqual({ end: "target-unfit", steps: ["preparing"], said });
     expect(switched({ db2 }, { force: true })).toEqual({ end: "db2", steps: [], said });
@@ -207,7 +210,7 @@ describe("a switch", () => {
     expect(switched({}, failingFor("db3")).end).toBe("db2");
   });
 
-  test("is not refused for what the primary has too, or what a promotion ends", () => {
+  test("is not refused for a defect that the primary shares, or that a promotion removes", () => {
     expect(switched({ db1: { troubles: [EXPIRED] }, db2: { troubles: [EXPIRED] } }).end).toBe("db2");
     expect(switched({ db2: { troubles: [trouble("no-connection-free"), trouble("certificate-ends")] } }).end).toBe(
       "db2",
@@ -253,7 +256,7 @@ describe("readers", () => {
     expect(routed(having(everyReplica(defective)))).toMatchObject({ listed: REPLICAS, balanced: REPLICAS });
   });
 
-  test("do not avoid one that would only fail as the primary", () => {
+  test("still use a replica whose defect matters only on a primary", () => {
     const db2 = {
       troubles: [trouble("own-standby-names", "stranger")],
       values: { tx_read_only: "on" },
@@ -269,7 +272,7 @@ describe("readers", () => {
     expect(routed(cluster).last).toEqual(["db3", "db4"]);
   });
 
-  test("never reach one that misses rows, also after a restart of the coordinator or of its agent", () => {
+  test("are never routed to a replica with a collation mismatch, even after a restart of the coordinator or agent", () => {
     const cluster = having(everyReplica({ collations: [MISMATCH] }));
     const NOBODY = { listed: [], last: [], balanced: [] };
     expect(routed(cluster)).toEqual(NOBODY);
@@ -282,7 +285,7 @@ describe("readers", () => {
     expect(routed(cluster).listed).toEqual(["db3"]);
   });
 
-  test("reach a replica whose version built the indexes, although the primary has another", () => {
+  test("use a replica with the collation version that built the indexes, even if the primary has another", () => {
     const cluster = having({ db1: { collations: [MISMATCH] } });
     expect(routed(cluster).listed).toEqual(REPLICAS);
     expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed).toMatchObject([
@@ -290,7 +293,7 @@ describe("readers", () => {
     ]);
   });
 
-  test("reach a replica that has the primary's version in every collation, although another built the indexes", () => {
+  test("use a replica with the primary's collation versions, even if another version built the indexes", () => {
     const other = { ...MISMATCH, database: "other" };
     const cluster = having({
       db1: { collations: [MISMATCH, other] },
@@ -303,7 +306,7 @@ describe("readers", () => {
     expect(routed(cluster).listed).toEqual(["db3", "db4"]);
   });
 
-  test("go by the primary's version where none is recorded", () => {
+  test("use only replicas with the primary's collation version, if the indexes' version is not recorded", () => {
     const withVersion = (actual: string): Defective => ({ collations: [{ ...MISMATCH, built: null, actual }] });
     const cluster = having({
       db1: withVersion("2.27"),

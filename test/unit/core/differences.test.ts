@@ -88,8 +88,8 @@ function allow(cluster: Cluster, ...allowedDifferences: string[]): void {
 }
 
 // Spec: ALIKE-1, ALIKE-2
-describe("a difference", () => {
-  test("that changes results is a problem, and a size is a warning", () => {
+describe("a configuration difference between members", () => {
+  test("is a problem if it changes query results, and a warning if it is only a memory size", () => {
     const cluster = compared({ db2: ABROAD, db3: having({ work_mem: "8MB" }) });
     const problem = ["db2 members-differ"];
     expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: ["db3 members-differ-slightly"] });
@@ -107,7 +107,7 @@ describe("a difference", () => {
     ["10.11.19", "11.8.9", false],
     ["11.8.9", "11.8.2", false],
     ["180006", "180001", false],
-  ])("between a primary of %s and a replica of %s is a problem: %s", (newer, version, isProblem) => {
+  ])("in version, with the primary on %s and a replica on %s, is a problem: %s", (newer, version, isProblem) => {
     const same = { ...USUAL, version: newer };
     const cluster = compared({ db1: same, db2: { ...USUAL, version }, db3: same, db4: same });
     const problem = isProblem ? ["db2 replica-older"] : [];
@@ -122,7 +122,7 @@ describe("a difference", () => {
     expect(said(cluster)).toEqual(NOTHING);
   });
 
-  test("from `rex config` is a problem although all members are alike, unless it is allowed", () => {
+  test("is reported if all members override a value of `rex config`, unless it is allowed", () => {
     const cluster = compared();
     const troubles = [{ code: "config-overridden" as const, detail: "work_mem", names: ["work_mem"] }];
     for (const host of MEMBERS) say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
@@ -135,7 +135,7 @@ describe("a difference", () => {
     expect(listed()).toEqual([]);
   });
 
-  test("is none while only one agent has read a change that all servers got", () => {
+  test("is not reported while only one agent has seen a change that all servers got", () => {
     const cluster = compared();
     answer(cluster, { db1: ABROAD, db2: null, db3: null, db4: null });
     expect(said(cluster)).toEqual(NOTHING);
@@ -143,7 +143,7 @@ describe("a difference", () => {
     expect(said(cluster).fails).toEqual(["db4 members-differ"]);
   });
 
-  test("is none while the setting awaits a restart, or the agents hash with different keys", () => {
+  test("is not reported while the setting awaits a restart, or the agents hash with different keys", () => {
     const cluster = compared({ db2: ABROAD, db3: { ...ABROAD, key: "another" } });
     const troubles = [{ code: "restart-pending" as const, detail: "TimeZone", names: ["TimeZone"] }];
     say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
@@ -151,13 +151,13 @@ describe("a difference", () => {
     expect(said(cluster)).toEqual(NOTHING);
   });
 
-  test("is not sought on an agent that reports no profile, which gets no order", () => {
+  test("is not checked for an agent that reports no settings profile", () => {
     const cluster = compared({ db2: null });
     expect(said(cluster)).toEqual(NOTHING);
     expect(poll(cluster, "db2").answer).not.toHaveProperty("reply.profile");
   });
 
-  test("is sought anew for `validate`, which waits for that", () => {
+  test("is checked again for `validate`, which waits for the result", () => {
     const cluster = compared();
     const pending = () =>
       evaluateReadiness(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);
@@ -191,16 +191,16 @@ describe("a switch", () => {
   const ALL_CLOSED = { db2: CLOSED, db3: CLOSED, db4: CLOSED };
   const REFUSED = { end: "target-refuses-logins", named: ["pg_hba.conf"], purged: false };
 
-  test("names the differences, and continues", () => {
+  test("lists the target's differing settings, and continues", () => {
     expect(switched({ db2: ABROAD }, toDb2)).toMatchObject({ to: "db2", named: ["timezone"] });
   });
 
-  test("is refused before any session ends if logins would be turned away", () => {
+  test("is refused before any session ends if the target would reject logins", () => {
     expect(switched({ db2: CLOSED }, toDb2)).toMatchObject(REFUSED);
     expect(switched(ALL_CLOSED, toAny)).toMatchObject(REFUSED);
   });
 
-  test("is refused by another instance of the coordinator too", () => {
+  test("to a target that would reject logins is also refused after a coordinator restart", () => {
     const begin = (cluster: Cluster) => {
       toDb2(cluster);
       restartCoordinator(cluster);
@@ -220,7 +220,7 @@ describe("a switch", () => {
     expect(switched({ db2: CLOSED }, begin)).toMatchObject({ to: "db2", named: [] });
   });
 
-  test("continues if the primary only awaits its restart for the same setting, as at the end of a rolling one", () => {
+  test("continues if the differing setting only awaits a restart on the primary, as in a rolling restart", () => {
     const servers = { db1: having({ skip_name_resolve: "OFF" }), db2: having({ skip_name_resolve: "ON" }) };
     const awaiting = (host: string) => (cluster: Cluster) => {
       const troubles = [
@@ -233,15 +233,15 @@ describe("a switch", () => {
     expect(switched(servers, awaiting("db2"))).toMatchObject({ end: "target-refuses-logins" });
   });
 
-  test.each([toAny, byReboot])("without a named target takes the one most like the primary: %#", (begin) => {
+  test.each([toAny, byReboot])("without a named target picks the replica most like the primary (case %#)", (begin) => {
     expect(switched({ db2: CLOSED, db3: ABROAD }, begin)).toMatchObject({ to: "db4", named: [] });
   });
 
-  test("for a host that stops is never refused", () => {
+  test("is never refused for differences if the primary's host is shutting down", () => {
     expect(switched(ALL_CLOSED, byReboot)).toMatchObject({ to: "db2", named: ["pg_hba.conf"] });
   });
 
-  test("waits only a moment for a profile, and says that it has none", () => {
+  test("waits only briefly for the target's settings profile, and warns if it is missing", () => {
     expect(switched({ db2: null }, toDb2)).toMatchObject({ to: "db2", named: ["unsure"] });
   });
 });
@@ -257,14 +257,14 @@ describe("a failover", () => {
     return { winner: reasonsOf(told, "candidate-chosen")[0]?.member, ms: cluster.atMs - beganMs };
   }
 
-  test("prefers the member most like the primary among equals, and takes no longer", () => {
+  test("breaks a tie in favour of the replica most like the primary, without extra delay", () => {
     const { ms } = elect(compared());
     expect(elect(compared({ db2: CLOSED, db3: ABROAD }))).toEqual({ winner: "db4", ms });
     expect(elect(compared({ db2: CLOSED, db3: ABROAD, db4: CLOSED }))).toEqual({ winner: "db3", ms });
     expect(elect(compared({ db2: having({ work_mem: "8MB" }) }))).toEqual({ winner: "db2", ms });
   });
 
-  test("prefers more log to that", () => {
+  test("prefers more log to similar settings", () => {
     const cluster = compared({ db2: CLOSED });
     say(cluster, "db2", { server: { position: position("0/3000700") } });
     expect(elect(cluster).winner).toBe("db2");

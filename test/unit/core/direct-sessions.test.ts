@@ -39,7 +39,7 @@ test.each([
   ["the connector's host, beyond its own", [from(APP, 12)], `at least 3 of 12 sessions from ${APP}`],
   ["the primary's own host", [from(APP, 9), from("localhost", 2)], "2 sessions from localhost"],
   ["beside a connector behind NAT", [from(OTHER, 11)], `at least 2 of 11 sessions from ${OTHER}`],
-])("sessions are named: %s", (_, clients, text) => {
+])("reports sessions that bypass the connectors: %s", (_, clients, text) => {
   expect(named(clusterWith(clients, { [ROUTER]: connector(9, [APP]) }))).toEqual([`${text} (user=app)`]);
 });
 
@@ -64,11 +64,11 @@ test.each([
     [from(SOCKET, 5), from(OTHER, 5)],
     { [ROUTER]: connector(0, [APP]), db2: connector(0, null) },
   ],
-])("none is named if %s", (_, clients, connectors) => {
+])("reports no sessions as bypassing the connectors if %s", (_, clients, connectors) => {
   expect(named(clusterWith(clients, connectors))).toEqual([]);
 });
 
-test("an outdated count of a connector proves nothing, and neither does a missing one", () => {
+test("does not rely on a connector's session count that is outdated or missing", () => {
   const connectors = { [ROUTER]: connector(0, [APP]), db1: connector(0, [DB1]) };
   const cluster = clusterWith([from(SOCKET, 1), from(OTHER, 2)], connectors);
   expect(named(cluster)).toHaveLength(2);
@@ -79,7 +79,7 @@ test("an outdated count of a connector proves nothing, and neither does a missin
   expect(named(cluster)).toEqual([]);
 });
 
-test("a switch warns once, and goes on", () => {
+test("a switch warns once of sessions that bypass the connectors, and continues", () => {
   const cluster = clusterWith([from(SOCKET, 2)], { [ROUTER]: connector(0, [APP]) });
   const told = listen(cluster);
   ask(cluster, { kind: "switch", to: "db2" });
@@ -88,7 +88,7 @@ test("a switch warns once, and goes on", () => {
   expect(endOf(told, "switch")).toBe("succeeded");
 });
 
-test("a user's name cannot control the terminal", () => {
+test("control characters in a user name are replaced", () => {
   const directSessions = [{ address: "", users: "a\u001B[2J\n", count: 1, total: 1 }];
   expect(describeDirectSessions({ primary: "db1", directSessions })[0]?.detail).toContain("(user=a?[2J?)");
 });

@@ -47,27 +47,30 @@ function lossAfterFailover({ isInFiles }: { isInFiles: boolean }) {
   return listProblems(cluster.state).find(({ code }) => code === "writes-lost");
 }
 
-test("a commit that waited for disk space is lost only if it has reached the log", () => {
+test("a commit that waited for disk space is reported as lost only if it reached the log files", () => {
   expect(lossAfterFailover({ isInFiles: false })).toBeUndefined();
   expect(lossAfterFailover({ isInFiles: true })).toMatchObject({ severity: "critical" });
 });
 
-test.each(["db1", "db2"])("a recovery of db2 waits while %s may sleep after a full disk", (sleeper) => {
-  const cluster = runningCluster();
-  const told = listen(cluster);
-  const fault = { obey: () => ({}) };
-  say(cluster, "db2", { server: { engine: "mysql", receiver: { state: "none" } } });
-  say(cluster, sleeper, { server: { health: FREED } });
-  liveUntil(cluster, () => cluster.state.durable.members["db2"]?.state === "failed", fault);
-  ask(cluster, { kind: "datasource-recover", member: "db2" });
-  live(cluster, 35_000, fault);
-  expect(endOf(told, "datasource-recover")).toBe("running");
-  say(cluster, sleeper, { server: { health: UNKNOWN_HEALTH } });
-  live(cluster, 31_000, fault);
-  expect(endOf(told, "datasource-recover")).toBe("does-not-stream");
-});
+test.each(["db1", "db2"])(
+  "a recovery of db2 does not time out while %s may still be pausing after a full disk",
+  (sleeper) => {
+    const cluster = runningCluster();
+    const told = listen(cluster);
+    const fault = { obey: () => ({}) };
+    say(cluster, "db2", { server: { engine: "mysql", receiver: { state: "none" } } });
+    say(cluster, sleeper, { server: { health: FREED } });
+    liveUntil(cluster, () => cluster.state.durable.members["db2"]?.state === "failed", fault);
+    ask(cluster, { kind: "datasource-recover", member: "db2" });
+    live(cluster, 35_000, fault);
+    expect(endOf(told, "datasource-recover")).toBe("running");
+    say(cluster, sleeper, { server: { health: UNKNOWN_HEALTH } });
+    live(cluster, 31_000, fault);
+    expect(endOf(told, "datasource-recover")).toBe("does-not-stream");
+  },
+);
 
-test("replicas that get nothing do not hide that the primary waits for its disk", () => {
+test("a commit stall on the primary's disk is reported even if no replica is streaming", () => {
   const cluster = synchronous();
   round(cluster);
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });

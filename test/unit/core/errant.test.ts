@@ -36,7 +36,7 @@ const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
   return poll && buildDivergence(state, { ...poll, protocol })?.diverged;
 };
 
-test("only a diverged member hears of it, and only if its protocol knows that", () => {
+test("only a diverged member is told of its divergence, and only if its protocol version supports that", () => {
   const cluster = withErrant(FLUSHED);
   expect(divergence(cluster, "db2")).toMatchObject({ primary: { member: "db1" }, mayRepair: true });
   expect([divergence(cluster, "db2", 2), divergence(cluster, "db3")]).toEqual([undefined, undefined]);
@@ -46,7 +46,7 @@ test.each([{ wroteOutsideReign: true }, { isDamaged: true }])("a member with %j 
   expect(divergence(withErrant(FLUSHED, more), "db2")?.mayRepair).toBe(false);
 });
 
-test("nor is one that needs a binary log which the primary has purged", () => {
+test("a member that needs a binary log which the primary has purged is not repaired", () => {
   const cluster = withErrant(FLUSHED, { applied: 10 });
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, logStart: "0/B" } } });
   live(cluster, 2_000);
@@ -58,7 +58,7 @@ test.each([
   ["changed no data", FLUSHED, undefined],
   ["changed data", { ...FLUSHED, isHarmless: false }, [{ amount: { bytes: 1 } }]],
   ["are never named", undefined, [{}]],
-])("an automatic rebuild waits to hear of transactions that %s", (_, errant, lostWrites) => {
+])("an automatic rebuild waits for the report on errant transactions that %s", (_, errant, lostWrites) => {
   const cluster = withErrant(undefined);
   say(cluster, "db2", { rebuild: { method: "clone", hasData: true } });
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
@@ -71,13 +71,13 @@ test.each([
   expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
 });
 
-test("no problem of a member that can be repaired asks for a copy", () => {
+test("the remedy for a repairable member does not suggest a clone", () => {
   const remedies = (errant: Errant) => listProblems(withErrant(errant).state).map(({ remedy }) => remedy);
   expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
   expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
 });
 
-test("a member that lacks rows of a MEMORY table is promised no repair, and is told what works", () => {
+test("the remedy for missing rows of a MEMORY table is InnoDB and a provision, not a repair", () => {
   const troubles = [{ code: "replay-failed" as const, detail: "1032 Can't find record", names: ["app.cache"] }];
   const { state } = withErrant(FLUSHED, { health: { ...UNKNOWN_HEALTH, errant: FLUSHED, troubles } });
   expect(listProblems(state)).toMatchObject([

@@ -23,7 +23,7 @@ function untilReign(cluster: Cluster, epoch: number, silent: string[] = []): Ste
   return last.stepMs;
 }
 
-test("of a server that died, all steps together are the time without a primary", () => {
+test("after a server crash, the step durations add up to the time without a primary", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   expect(timesOf(cluster)).toMatchObject({ completed: 0, aborted: 0, last: null, current: null });
@@ -37,7 +37,7 @@ test("of a server that died, all steps together are the time without a primary",
   expect(timesOf(cluster)).toMatchObject({ completed: 1, aborted: 0, totalMs: steps });
 });
 
-test("of a silent host, the wait for the end of its lease counts from its last poll", () => {
+test("for a silent host, the wait for its lease is counted from its last poll", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const { atMs } = cluster;
@@ -46,7 +46,7 @@ test("of a silent host, the wait for the end of its lease counts from its last p
   expect(sumOf(steps)).toBeLessThanOrEqual(cluster.atMs - atMs + 1_000);
 });
 
-test("the time in which an operator is waited for is no election", () => {
+test("time spent waiting for an operator is not counted as election time", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -59,7 +59,7 @@ test("the time in which an operator is waited for is no election", () => {
   expect(steps.electing).toBeLessThan(1_000);
 });
 
-test("nobody who could take over is an attempt that was aborted, and part of the failover that follows", () => {
+test("an election without a candidate counts as aborted, and its time is part of the next failover", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   killServer(cluster, "db1");
@@ -74,7 +74,7 @@ test("nobody who could take over is an attempt that was aborted, and part of the
   expect(timesOf(cluster)).toMatchObject({ completed: 1, aborted: 1 });
 });
 
-test("a switch is no failover, and the sums outlive the coordinator", () => {
+test("a switch is not counted as a failover, and the totals survive a coordinator restart", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   killServer(cluster, "db1");

@@ -21,8 +21,8 @@ function write(cluster: Cluster): Cluster {
 describe.each([
   ["asynchronous", runningCluster],
   ["synchronous", () => synchronous()],
-])("%s", (_, make) => {
-  test("it is the primary's problem, and a refused switch names it", () => {
+])("several GTID domains under %s durability", (_, make) => {
+  test("are listed as a problem of the primary, and named when a switch is refused", () => {
     const cluster = write(make());
     expect(listProblems(cluster.state).filter(({ code }) => code === "several-domains")).toMatchObject([
       { member: "db1" },
@@ -30,7 +30,7 @@ describe.each([
     expect(JSON.stringify(ask(cluster, { kind: "switch", to: null }))).toContain("several GTID domains");
   });
 
-  test("the failover says why it finds nobody, before and after its timeout", () => {
+  test("are named as the reason why a failover finds no candidate, before and after its timeout", () => {
     const cluster = write(make());
     killServer(cluster, "db1");
     for (const [kind, ms] of [
@@ -46,7 +46,7 @@ describe.each([
   });
 });
 
-test("a switch passes over a replica with a domain of its own, and is refused if it names that one", () => {
+test("a switch skips a replica with its own GTID domain, and is refused if that replica is the named target", () => {
   const cluster = runningCluster();
   const trouble = { code: "gtid-domain-id" as const, detail: "gtid_domain_id is 2", remedy: "Set it to 0." };
   say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, troubles: [trouble] } } });

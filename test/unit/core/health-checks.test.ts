@@ -29,7 +29,7 @@ function primaryCode({ state, atMs }: Member, afterMs = 0): string {
 }
 
 // Spec: CHECK-1
-describe("writers may come", () => {
+describe("the primary health check", () => {
   const expected: Record<MemberPhaseKind, string> = {
     observing: "not-founded",
     "closed-idle": "not-the-primary",
@@ -45,26 +45,26 @@ describe("writers may come", () => {
     "fencing-gently": "closing",
   };
 
-  test.each(Object.entries(expected))("%s: %s", (phase, code) => {
+  test.each(Object.entries(expected))("in the phase %s returns %s", (phase, code) => {
     const member = memberPhases[phase as MemberPhaseKind]();
     expect(primaryCode(member)).toBe(code);
     expect(checkPrimary(member.state, clocksAt(member.atMs)).isOk).toBe(code === "ok");
   });
 
-  test("no longer than the lease, however open the server is", () => {
+  test("fails once the lease has expired, even if the server is writable", () => {
     const member = memberPhases.open();
     give(member, observed(member, WRITABLE));
     expect(primaryCode(member, TTL_MS - 200)).toBe("ok");
     expect(primaryCode(member, TTL_MS)).toBe("lease-over");
   });
 
-  test("for as long as MAINTENANCE lasts", () => {
+  test("keeps passing during MAINTENANCE", () => {
     const member = memberPhases.open();
     give(member, underPolicy(member, "maintenance"));
     expect(primaryCode(member, 10 * TTL_MS)).toBe("ok");
   });
 
-  test("never because the server alone is writable", () => {
+  test("fails before the bootstrap, even if the server is writable", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     expect(primaryCode(member)).toBe("not-founded");
@@ -91,18 +91,18 @@ function heard(patch: Partial<OwnDatasource> = {}, answeredMsAgo: number | null 
 }
 
 // Spec: CHECK-2
-describe("readers may come", () => {
+describe("the replica health check", () => {
   const codeOf = ({ state }: Member, known = heard(), most: number | null = null) =>
     checkReplica(state, known, most).code;
 
-  test("to a replica that the dataservice has ONLINE, and whose data is young enough", () => {
+  test("passes only for an ONLINE replica whose data is recent enough", () => {
     expect(codeOf(replica())).toBe("ok");
     expect(codeOf(replica(), heard({ state: "shunned", isReadable: false }))).toBe("shunned");
     expect(codeOf(replica(), heard({ state: "offline", isReadable: false }))).toBe("offline");
     expect(codeOf(replica(), heard({ isReadable: false }))).toBe("too-old");
   });
 
-  test("to no other server", () => {
+  test("fails for a server that is stopped, writable, damaged or not bootstrapped", () => {
     expect(codeOf(replica({ report: STOPPED }))).toBe("server-stopped");
     expect(codeOf(replica({ report: WRITABLE }))).toBe("not-a-replica");
     expect(codeOf(memberPhases.open())).toBe("not-a-replica");
@@ -113,7 +113,7 @@ describe("readers may come", () => {
     expect(codeOf(damaged)).toBe("needs-provision");
   });
 
-  test("without a stream only while the coordinator is there to say so", () => {
+  test("passes without a replication stream only while the coordinator is reachable", () => {
     expect(codeOf(replica({ receiver: CUT }))).toBe("ok");
     expect(codeOf(replica({ receiver: CUT }), heard({}, 10_000))).toBe("cut-off");
     expect(codeOf(replica({ receiver: CUT }), { datasource: null, answeredMsAgo: null })).toBe("cut-off");
@@ -122,7 +122,7 @@ describe("readers may come", () => {
     expect(codeOf(replica(), heard({ state: "shunned" }, 60_000))).toBe("shunned");
   });
 
-  test("up to a lag, in bytes of the primary's log", () => {
+  test("fails beyond the allowed lag in bytes", () => {
     const ahead = heard({ primaryEnd: "0/3000400" });
     expect(computeLogLag(replica().state, ahead.datasource)).toBe(1_024);
     expect(codeOf(replica(), ahead, 1_024)).toBe("ok");
@@ -133,7 +133,7 @@ describe("readers may come", () => {
   });
 });
 
-test("a replica is synchronous when the coordinator has said so last", () => {
+test("the sync health check follows the coordinator's last reply", () => {
   const codeOf = (known: CoordinatorView, isWanted: boolean) =>
     checkAcknowledging(replica().state, known, isWanted).code;
   expect(codeOf(heard({ isSync: true }, 60_000), true)).toBe("ok");
@@ -143,7 +143,7 @@ test("a replica is synchronous when the coordinator has said so last", () => {
   expect(codeOf({ datasource: null, answeredMsAgo: null }, true)).toBe("asynchronous");
 });
 
-test("a replica replicates whatever an operator has made of it, as long as it has a stream", () => {
+test("the replication health check passes for any streaming replica, even a shunned one", () => {
   const shunned = heard({ state: "shunned", isReadable: false });
   expect(checkReplicating(replica().state, shunned, null).code).toBe("ok");
   expect(checkReplicating(replica({ receiver: CUT }).state, shunned, null).code).toBe("not-streaming");
@@ -152,7 +152,7 @@ test("a replica replicates whatever an operator has made of it, as long as it ha
   );
 });
 
-test("a server is up when it answers, whatever its role", () => {
+test("the server health check passes if the server responds, whatever its role", () => {
   expect(checkServer(memberPhases.open().state).isOk).toBe(true);
   expect(checkServer(replica().state).isOk).toBe(true);
   expect(checkServer(replica({ report: { state: "unresponsive" } }).state).code).toBe("server-unresponsive");

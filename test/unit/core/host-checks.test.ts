@@ -107,8 +107,8 @@ class Checked {
 }
 
 // Spec: VALIDATE-1
-describe("a check", () => {
-  test("follows a start, one host at a time, and then comes every four hours", () => {
+describe("a host check", () => {
+  test("runs after startup, one host at a time, and then every four hours", () => {
     const it = new Checked();
     expect(it.poll(CHECK_SETTLE_MS - 1)).toEqual([]);
     for (const host of HOSTS) {
@@ -119,7 +119,7 @@ describe("a check", () => {
     expect(it.poll(1_000)).toEqual(["db1"]);
   });
 
-  test("follows a change, and until then the last one is called old", () => {
+  test("runs again after a change, and until then the last result is reported as outdated", () => {
     const it = new Checked();
     expect(it.validate()).toMatchObject({ ready: true, warnings: [] });
     it.change("db2", (poll) => ({ ...poll, startCount: poll.startCount + 1 }));
@@ -128,7 +128,7 @@ describe("a check", () => {
     expect(it.poll(CHECK_SETTLE_MS)).toEqual(["db2"]);
   });
 
-  test("that began before a request does not answer it", () => {
+  test("that began before a request does not satisfy that request", () => {
     const it = new Checked();
     it.poll(CHECK_SETTLE_MS);
     it.request();
@@ -138,7 +138,7 @@ describe("a check", () => {
     expect(it.poll(1)).toEqual(["db1"]);
   });
 
-  test("that a viewer asks for keeps its distance from the last", () => {
+  test("requested by a viewer waits for a minimum interval after the last one", () => {
     const it = new Checked();
     it.validate();
     it.request(10_000);
@@ -150,7 +150,7 @@ describe("a check", () => {
   test.each([
     ["failover", (it: Checked) => killServer(it.cluster, "db1")],
     ["switch", (it: Checked) => ask(it.cluster, { kind: "switch", to: "db2" })],
-  ])("is cancelled by a %s, and none begins meanwhile", (_, begin) => {
+  ])("is cancelled by a %s, and no new check begins meanwhile", (_, begin) => {
     const it = new Checked();
     it.request();
     expect(it.poll()).toContain("db3");
@@ -168,7 +168,7 @@ describe("a check", () => {
 
 // Spec: VALIDATE-2
 describe("readiness", () => {
-  test("fails by a failure, and not by a warning; what several hosts say is said once", () => {
+  test("fails on a failed check but not on a warning, and merges identical findings of several hosts", () => {
     const it = new Checked();
     expect(it.validate({ db1: [UNLOGGED], db2: [FSYNC, UNLOGGED] })).toMatchObject({
       ready: false,
@@ -180,7 +180,7 @@ describe("readiness", () => {
     expect(it.validate({ db1: [UNLOGGED] })).toMatchObject({ ready: true, warnings: [{ member: "db1" }] });
   });
 
-  test("does not repeat a problem, nor what both ends of a connection find", () => {
+  test("omits a finding that repeats a listed problem, or that both ends of a connection report", () => {
     const it = new Checked();
     const troubles = [{ code: "login-refused" as const, detail: "no entry" }];
     it.change("db2", (poll) => ({
@@ -200,7 +200,7 @@ describe("readiness", () => {
     ]);
   });
 
-  test("knows a repetition by its code, whatever the line is called", () => {
+  test("recognises a duplicate finding by its code, not by its name", () => {
     const it = new Checked();
     const troubles = [{ code: "fsync-off" as const, detail: "fsync is off" }];
     it.change("db2", (poll) => ({
@@ -218,14 +218,14 @@ describe("readiness", () => {
     expect(findings.map(({ member, code }) => `${member} ${code}`)).toEqual(["db2 fsync-off", "db3 host-check"]);
   });
 
-  test("warns of an agent of a released version, whose reply asks for nothing", () => {
+  test("warns of an older agent that cannot run checks", () => {
     const it = new Checked();
     it.released = "db3";
     expect(it.validate()).toMatchObject({ ready: true, warnings: [{ member: "db3", code: "check-unsupported" }] });
     expect(it.checks["db3"]?.last ?? null).toBeNull();
   });
 
-  test("fails while an agent that was asked has not reported", () => {
+  test("fails if a requested check times out", () => {
     const it = new Checked();
     expect(it.readiness).toMatchObject({ ready: true, warnings: [{ code: "check-missing" }] });
     it.request();
@@ -236,7 +236,7 @@ describe("readiness", () => {
   });
 
   // Spec: PROBLEM-5
-  test("and the second check in a row that times out is a problem, until one reports", () => {
+  test("lists a problem after two check timeouts in a row, until a check completes", () => {
     const it = new Checked();
     const listed = () => buildProblemList(it.state, [], NO_PROBLEM_CONTEXT).listed;
     for (const expected of [[], [{ code: "check-timed-out" }]]) {

@@ -30,7 +30,7 @@ function join(cluster: Cluster, name: string): void {
 }
 
 describe("a member that is added", () => {
-  test("is no failure before its agent has reported, and it is said what to do", () => {
+  test("is OFFLINE, not FAILED, until its agent reports, and the remedy names `agent setup`", () => {
     const cluster = healthy();
     expect(change(cluster, ADD_DB5)).toEqual(DONE);
     live(cluster, 60_000);
@@ -40,7 +40,7 @@ describe("a member that is added", () => {
     ]);
   });
 
-  test("follows the primary, is ONLINE, and can be elected once the primary has confirmed that", () => {
+  test("follows the primary, is ONLINE, and is electable once the primary has confirmed the new electorate", () => {
     const cluster = healthy();
     change(cluster, ADD_DB5);
     join(cluster, "db5");
@@ -56,7 +56,7 @@ describe("a member that is added", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db5" });
   });
 
-  test("cannot have a server of another cluster", () => {
+  test("is refused if its server belongs to another cluster", () => {
     const cluster = healthy();
     change(cluster, ADD_DB5);
     const stranger = healthyPoll("db5");
@@ -65,7 +65,7 @@ describe("a member that is added", () => {
     expect(step(cluster.state, event).answer).toMatchObject({ refusal: { code: "wrong-system" } });
   });
 
-  test("can found the dataservice with the others", () => {
+  test("before the bootstrap takes part in it", () => {
     const cluster = createdCluster();
     change(cluster, ADD_DB5);
     live(cluster, 2_000);
@@ -92,7 +92,7 @@ describe("a member that is removed", () => {
     liveUntil(cluster, () => cluster.state.durable.epoch === 2);
   });
 
-  test("may come back under its name, also if it was the primary once", () => {
+  test("can be added again under its name, even if it was once the primary", () => {
     const cluster = healthy();
     killServer(cluster, "db1");
     liveUntil(cluster, () => cluster.state.durable.members["db1"]?.reason.kind === "failed-over-to");
@@ -105,16 +105,16 @@ describe("a member that is removed", () => {
 
   test.each<[string, Cluster["state"]["durable"]["durability"], string, string]>([
     ["the primary", "async", "db1", "primary-is-live"],
-    ["one that nobody knows", "async", "constructor", "unknown-member"],
-    ["one that synchronous commits wait for", "sync", "db2", "wrong-state"],
-  ])("is not %s", (_, durability, name, code) => {
+    ["an unknown member", "async", "constructor", "unknown-member"],
+    ["a replica that synchronous commits need", "sync", "db2", "wrong-state"],
+  ])("cannot be %s", (_, durability, name, code) => {
     const cluster = durability === "sync" ? synchronous({ k: 3 }) : healthy();
     const before = cluster.state.durable;
     expect(change(cluster, { kind: "remove-member", name })).toMatchObject({ refusal: { code } });
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("is removed only by force while it may still write: an operator alone has ended its reign", () => {
+  test("needs force if it may still write, because a forced failover ended its epoch", () => {
     const cluster = healthy();
     const { reigns } = cluster.state.durable;
     const next = {
@@ -148,7 +148,7 @@ describe("a member that is removed", () => {
 });
 
 describe("a member that is never to be the primary", () => {
-  test("is in no sync set that another server would be opened with", () => {
+  test("is left out of the sync sets of all other members", () => {
     const cluster = synchronous({ k: 1 });
     round(cluster);
     expect(change(cluster, { kind: "set-member", name: "db3", neverPrimary: true })).toEqual(DONE);
@@ -157,7 +157,7 @@ describe("a member that is never to be the primary", () => {
     expect(Object.values(syncTold).flatMap(({ members }) => members)).not.toContain("db3");
   });
 
-  test("replicates, and nobody elects it or switches to it", () => {
+  test("replicates, but is neither elected nor accepted as a switch target", () => {
     const cluster = healthy();
     for (const name of ["db2", "db3"]) change(cluster, { kind: "set-member", name, neverPrimary: true });
     live(cluster, 5_000);
@@ -171,15 +171,15 @@ describe("a member that is never to be the primary", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db4" });
   });
 
-  test("is not the one that reigns", () => {
+  test("cannot be the current primary", () => {
     expect(change(healthy(), { kind: "set-member", name: "db1", neverPrimary: true })).toMatchObject({
       refusal: { code: "primary-is-live" },
     });
   });
 });
 
-describe("a name", () => {
-  test("is given to one host only, and to no more than there may be", () => {
+describe("a host name", () => {
+  test("must be unique, and at most 15 members can be added", () => {
     const cluster = healthy();
     expect(change(cluster, { ...ADD_DB5, name: "db2" })).toMatchObject({ refusal: { code: "wrong-state" } });
     expect(change(cluster, { kind: "add-router", name: "db2" })).toMatchObject({ refusal: { code: "wrong-state" } });
@@ -187,7 +187,7 @@ describe("a name", () => {
     expect(change(cluster, { ...ADD_DB5, name: "db16" })).toMatchObject({ refusal: { code: "wrong-state" } });
   });
 
-  test("of a router host is forgotten with it", () => {
+  test("is forgotten when its router is removed", () => {
     const cluster = healthy();
     expect(change(cluster, { kind: "add-router", name: "app2" })).toEqual(DONE);
     expect(change(cluster, { kind: "remove-router", name: "db2" })).toMatchObject({
@@ -198,7 +198,7 @@ describe("a name", () => {
   });
 });
 
-test("a restored coordinator changes no hosts before it knows who there is", () => {
+test("a restored coordinator refuses to add a member until all hosts have reported", () => {
   const cluster = healthy();
   setDurable(cluster, {});
   ask(cluster, { kind: "coordinator-restored" });
@@ -214,7 +214,7 @@ describe("a name like db5.example.com", () => {
     live(cluster, 100);
   }
 
-  test("is refused while an agent that cannot read it belongs to the dataservice", () => {
+  test("is refused while an agent that is too old for such names belongs to the dataservice", () => {
     const cluster = healthy();
     upgrade(cluster, ["db1", "db2", "db3", "app1"]);
     const answer = change(cluster, ADD_LONG);
@@ -223,7 +223,7 @@ describe("a name like db5.example.com", () => {
     expect(change(cluster, ADD_LONG)).toEqual(DONE);
   });
 
-  test("is read by every agent that is heard: an older one is refused", () => {
+  test("once added, causes polls of agents that are too old for it to be refused", () => {
     const cluster = healthy();
     upgrade(cluster, ["db1", "db2", "db3", "db4", "app1"]);
     change(cluster, ADD_LONG);

@@ -181,27 +181,27 @@ const memberViolations: Record<string, Pair<MemberState>> = {
   "released is said only out of a finished fence or a refusal": moved({ released: attempted }, closed),
 };
 
-describe("the coordinator's machine", () => {
+describe("the coordinator's invariant checks", () => {
   // Spec: ID-11, CHOOSE-1, POLICY-2, POLICY-7, SWITCH-1, RECOVER-2, RECOVER-3
-  test("has a violation for every rule", () => {
+  test("each have a test case that violates them", () => {
     expect(Object.keys(clusterViolations)).toEqual(rulesIn("cluster/invariants.ts"));
   });
-  test("holds at rest", () => {
+  test("accept a valid state", () => {
     expect(() => assertClusterInvariants(sound, sound)).not.toThrow();
   });
-  test.each(Object.entries(clusterViolations))("%s", (rule, [before, after]) => {
+  test.each(Object.entries(clusterViolations))("detect a violation of: %s", (rule, [before, after]) => {
     expect(() => assertClusterInvariants(before, after)).toThrow(`invariant broken: ${rule}`);
   });
 });
 
-describe("the member's machine", () => {
-  test("has a violation for every rule", () => {
+describe("the member's invariant checks", () => {
+  test("each have a test case that violates them", () => {
     expect(Object.keys(memberViolations)).toEqual(rulesIn("member/invariants.ts"));
   });
-  test("holds at rest", () => {
+  test("accept a valid state", () => {
     expect(() => assertMemberInvariants(open, open)).not.toThrow();
   });
-  test.each(Object.entries(memberViolations))("%s", (rule, [before, after]) => {
+  test.each(Object.entries(memberViolations))("detect a violation of: %s", (rule, [before, after]) => {
     expect(() => assertMemberInvariants(before, after)).toThrow(`invariant broken: ${rule}`);
   });
 });

@@ -37,7 +37,7 @@ function recover(cluster: Cluster): void {
   liveUntil(cluster, () => cluster.state.durable.members["db1"]?.state === "online");
 }
 
-test("an asynchronous failover from a lost host may have lost writes, until that host shows that it has not", () => {
+test("an asynchronous failover from a lost host warns of possibly lost writes, until that host shows that none were lost", () => {
   const cluster = hostLost();
   expect(lossOf(cluster)).toMatchObject({ member: "db1", severity: "warning" });
   expect(lossOf(cluster)?.detail).toMatch(/^db1 may have had writes .* an unknown amount/);
@@ -45,7 +45,7 @@ test("an asynchronous failover from a lost host may have lost writes, until that
   expect(lossOf(cluster)).toBeUndefined();
 });
 
-test("a loss that the host shows outlasts `recover` and a restart of the coordinator, and does not fail `validate`", () => {
+test("a confirmed loss stays listed after `recover` and a coordinator restart, and does not fail `validate`", () => {
   const cluster = hostLost();
   writeUnsent(cluster);
   comeBack(cluster);
@@ -63,21 +63,24 @@ test("a loss that the host shows outlasts `recover` and a restart of the coordin
   expect(listProblems(cluster.state)).toEqual([]);
 });
 
-test.each([true, false])("a loss ends if the host shows that its transactions changed no data: %s", (isHarmless) => {
-  const cluster = runningCluster();
-  for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mysql" } });
-  hostLost(cluster);
-  writeUnsent(cluster);
-  comeBack(cluster);
-  const loss = lossOf(cluster);
-  expect(loss?.severity).toBe("critical");
-  const errant = { count: 1, gtids: "", listed: [], unread: 0, isHarmless };
-  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
-  live(cluster, 3_000);
-  expect(lossOf(cluster)).toEqual(isHarmless ? undefined : loss);
-});
+test.each([true, false])(
+  "a loss is cleared only if the lost transactions changed no data (harmless: %s)",
+  (isHarmless) => {
+    const cluster = runningCluster();
+    for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mysql" } });
+    hostLost(cluster);
+    writeUnsent(cluster);
+    comeBack(cluster);
+    const loss = lossOf(cluster);
+    expect(loss?.severity).toBe("critical");
+    const errant = { count: 1, gtids: "", listed: [], unread: 0, isHarmless };
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
+    live(cluster, 3_000);
+    expect(lossOf(cluster)).toEqual(isHarmless ? undefined : loss);
+  },
+);
 
-test("a possible loss that was acknowledged is raised again when it is certain, and then no more", () => {
+test("a possible loss that was acknowledged is raised once more when it is confirmed", () => {
   const cluster = hostLost();
   acknowledge(cluster);
   writeUnsent(cluster);
@@ -89,7 +92,7 @@ test("a possible loss that was acknowledged is raised again when it is certain, 
   expect(lossOf(cluster)).toBeUndefined();
 });
 
-test("there is none if the successor has the whole log of a dead server, or every synchronous commit", () => {
+test("no loss is reported if the successor has the dead server's whole log, or every synchronous commit", () => {
   const cluster = runningCluster();
   killServer(cluster, "db1");
   liveUntil(cluster, isReplaced(cluster));
@@ -106,7 +109,7 @@ test("there is none if the successor has the whole log of a dead server, or ever
   expect(lossOf(guarded)).toBeUndefined();
 });
 
-test("there is none after a clean stop whose log the successor has", () => {
+test("no loss is reported after a clean shutdown whose log the successor has", () => {
   const cluster = runningCluster();
   killServer(cluster, "db1");
   say(cluster, "db1", { server: { isWhole: false, shutdownLsn: "0/2FFFF90" } });
@@ -114,7 +117,7 @@ test("there is none after a clean stop whose log the successor has", () => {
   expect(lossOf(cluster)).toBeUndefined();
 });
 
-test("a member that is removed leaves its loss to the primary", () => {
+test("the lost writes of a removed member are listed under the primary", () => {
   const cluster = hostLost();
   const change = { kind: "remove-member", name: "db1" } as const;
   const at = cluster.atMs;
@@ -142,7 +145,7 @@ describe("a log that may lack commits", () => {
     ["an older agent's synchronous_commit", { ...OFF, names: undefined }, /synchronous_commit/],
     ["sync_binlog = 0", { code: "sync-binlog", detail: "", breaks: ["G2", "G5"] }, /sync_binlog/],
     ["a stopped binary log", { code: "log-stopped", detail: "" }, /stopped writing/],
-  ])("with %s is a loss that its member's return does not disprove", (_, problem, cause) => {
+  ])("because of %s is reported as a loss, even after its member returns", (_, problem, cause) => {
     const cluster = reporting(problem);
     killServer(cluster, "db1");
     restartCoordinator(cluster);
@@ -153,7 +156,7 @@ describe("a log that may lack commits", () => {
     expect(lossOf(cluster)?.remedy).toMatch(/^No log lists them/);
   });
 
-  test("is no loss if commits are flushed, the setting was corrected, or the stop was clean", () => {
+  test("is not reported if commits are flushed, the setting was corrected, or the shutdown was clean", () => {
     const [local, corrected, clean] = [reporting({ ...OFF, names: [] }), reporting(OFF), reporting(OFF)];
     live(corrected, 2_000);
     for (const cluster of [local, corrected, clean]) killServer(cluster, "db1");
@@ -165,13 +168,16 @@ describe("a log that may lack commits", () => {
   });
 });
 
-test.each([NO_COMMIT, "1 commit"])("a rebuild that finds (%s) decides whether a loss stands", (found) => {
-  const cluster = hostLost();
-  writeUnsent(cluster);
-  comeBack(cluster);
-  ask(cluster, { kind: "datasource-recover", member: "db1" });
-  liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "rebuilding");
-  const ctx = newContext(cluster.state);
-  recordRebuildReport(ctx, "db1", `pg_rewind; the WAL beyond 0/3000000 (${found}) is kept in /kept`);
-  expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(found === NO_COMMIT ? undefined : 1);
-});
+test.each([NO_COMMIT, "1 commit"])(
+  "a rebuild that finds '%s' beyond the fork decides whether the loss stays listed",
+  (found) => {
+    const cluster = hostLost();
+    writeUnsent(cluster);
+    comeBack(cluster);
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "rebuilding");
+    const ctx = newContext(cluster.state);
+    recordRebuildReport(ctx, "db1", `pg_rewind; the WAL beyond 0/3000000 (${found}) is kept in /kept`);
+    expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(found === NO_COMMIT ? undefined : 1);
+  },
+);

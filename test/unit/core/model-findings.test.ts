@@ -27,7 +27,7 @@ import { killServer, live, restartCoordinator, say } from "./living.ts";
 import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
 // Spec: SYNC-1
-describe("a poll that the elected member sent before it got its promotion, and that arrives after its reign has ended", () => {
+describe("a poll that the elected member sent before its promotion, and that arrives after its epoch has ended,", () => {
   test.for([false, true])("drops none of its sync sets (the coordinator has restarted: %s)", (hasRestarted) => {
     const cluster = synchronous();
     round(cluster);
@@ -49,7 +49,7 @@ describe("a poll that the elected member sent before it got its promotion, and t
 });
 
 // Spec: DOOR-1
-test("a restarted coordinator proves no route beyond its own wait for the lease, if the primary's poll was delayed", () => {
+test("after a delayed poll of the primary, a restarted coordinator grants no route that outlasts the lease", () => {
   const cluster = runningCluster();
   restartCoordinator(cluster);
   const late = nextPoll(cluster, "db1", { ...openPatch(1), leaseRemainingMs: MEDIUM_SETTINGS.ttlMs });
@@ -63,7 +63,7 @@ test("a restarted coordinator proves no route beyond its own wait for the lease,
 });
 
 // Spec: READ-5
-test("a report that the old server is stopped does not show that it has no session, if its agent is about to start it", () => {
+test("a stopped old primary may still have sessions if its agent is about to start it, so the promotion waits", () => {
   const cluster = runningCluster();
   live(cluster, WAIT_MS);
   ask(cluster, { kind: "datasource-fail", member: "db1" });
@@ -117,7 +117,7 @@ test("a coordinator that takes over again waits for a member that it has removed
 });
 
 // Spec: ALONE-6
-test("a coordinator that takes over again elects nobody by its own electorate, although the primary's has the same version", () => {
+test("a coordinator that takes over again does not trust its own electorate, even if the primary's has the same version", () => {
   const { first, second } = splitCoordinators();
   // The second takes over and removes db3. From then on the primary writes without a promise of db3.
   pollTwice(second, MEMBERS);

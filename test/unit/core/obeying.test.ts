@@ -33,15 +33,15 @@ function lastResult({ state }: Member) {
 }
 
 // Spec: CHOOSE-10
-test("the fetch of a tail does not continue when a newer command waits for its end", () => {
+test("a tail fetch is cancelled when a newer command is waiting", () => {
   const member = memberPhases["closed-idle"]();
   give(member, ordered(member, commandOf(member, "fetch-tail")));
   expect(give(member, ordered(member, commandOf(member, "promote"))).effects).toEqual([{ kind: "cancel-copy" }]);
 });
 
-describe("opening", () => {
+describe("a promote command", () => {
   // Spec: OPEN-1
-  test("is refused where the server is writable already: nobody knows by whose word", () => {
+  test("is refused if the server is already writable", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     const told = give(member, ordered(member, commandOf(member, "promote")));
@@ -51,9 +51,9 @@ describe("opening", () => {
   });
 });
 
-describe("a server that somebody has promoted by hand", () => {
+describe("a server that was promoted by hand", () => {
   // Spec: FENCE-7
-  test("has written outside any reign, until it is rebuilt or opened by its coordinator", () => {
+  test("is fenced, and is reported as having unauthorised writes even after its restart", () => {
     const member = memberPhases["closed-idle"]();
     const told = () =>
       buildMemberPoll(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server;
@@ -70,7 +70,7 @@ describe("a server that somebody has promoted by hand", () => {
   });
 });
 
-describe("the word that a lease is over", () => {
+describe("a notice that a lease has ended", () => {
   // Spec: POLL-5
   test("ends the epoch that it names, and no later one", () => {
     const member = memberPhases.open();
@@ -82,12 +82,12 @@ describe("the word that a lease is over", () => {
   });
 });
 
-describe("an orderly stop", () => {
+describe("a clean shutdown", () => {
   // Spec: SWITCH-5
   test.each([
-    ["its own patience, where the lease runs longer", 4_000, 3_000],
-    ["what is left of the lease, where that is less", 700, 700],
-  ])("is waited for as long as %s", (_, leftMs, patienceMs) => {
+    ["its own timeout, if the lease is longer", 4_000, 3_000],
+    ["the rest of the lease, if that is shorter", 700, 700],
+  ])("is waited for at most %s", (_, leftMs, patienceMs) => {
     const member = memberPhases.open();
     give(member, replyWith(member, { lease: leaseOf(member.state.durable.attempted) }));
     member.atMs += TTL_MS - leftMs;
@@ -98,7 +98,7 @@ describe("an orderly stop", () => {
 
 describe("a freeze", () => {
   // Spec: FREEZE-2
-  test("is reported when it has been carried out, not when it was taken", () => {
+  test("is reported when it has been carried out, not when it is accepted", () => {
     const member = memberPhases["closed-idle"]();
     const command = commandOf(member, "freeze");
     give(member, ordered(member, command));
@@ -108,7 +108,7 @@ describe("a freeze", () => {
     expect(getReceiver(member.state)).toEqual({ state: "frozen", op: command.op });
   });
 
-  test("that has failed is not", () => {
+  test("is not reported if it has failed", () => {
     const member = memberPhases["closed-idle"]();
     give(member, ordered(member, commandOf(member, "freeze")));
     give(member, finished(member, false));
@@ -117,7 +117,7 @@ describe("a freeze", () => {
 });
 
 // Spec: RECOVER-3
-test("a member that was rebuilt has no epoch of its own, and another incarnation", () => {
+test("a rebuilt member has no epoch of its own, and a new data incarnation", () => {
   const member = memberPhases["closed-rebuilding"]();
   expect(member.state.durable).toMatchObject({ ownEpoch: 1, incarnation: "incarnation-db1" });
   give(member, finished(member, true, { value: "another" }));
@@ -130,13 +130,13 @@ describe("a rebuild under way", () => {
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server?.isDamaged;
   const startedAgain = ({ state }: Member) => begin(state.durable, liveOf(IN_RECOVERY), clocksAt(900));
 
-  test("leaves the data as good as before while a copy is made beside them: an agent that starts again relies on them", () => {
+  test("leaves the old data usable while the copy is made beside it, even after an agent restart", () => {
     const member = memberPhases["closed-rebuilding"]();
     expect(isReportedDamaged(member)).toBe(true);
     expect(isReportedDamaged(startedAgain(member))).toBe(false);
   });
 
-  test("is on the disk before other data take their place, until it has ended well", () => {
+  test("stores the damaged flag on disk before it replaces the data, and clears it on success", () => {
     const member = memberPhases["closed-rebuilding"]();
     const { phase } = member.state;
     const taskId = phase.kind === "closed" ? (phase.running?.id ?? 0) : 0;
@@ -148,7 +148,7 @@ describe("a rebuild under way", () => {
     expect(isReportedDamaged(member)).toBe(false);
   });
 
-  test("may replace nothing once it is over", () => {
+  test("may not replace the data once it has been aborted", () => {
     const member = memberPhases.fencing();
     give(member, { kind: "replacing", clocks: clocksAt(0), taskId: 1 });
     expect(findReplaceBlocker(member.state, 1)).toContain("fenced");
@@ -186,7 +186,7 @@ describe("a sync set", () => {
     return give(member, { kind: "finished", clocks, taskId, outcome: { ok: true } });
   }
 
-  test("is said to be in force when the server uses it, not when it was told", () => {
+  test("is reported as active when the server uses it, not when it is received", () => {
     const { member, taskId } = told(2);
     expect(member.state.durable.syncSet.version).toBe(2);
     expect(usesNewestSyncSet(member.state)).toBe(false);
@@ -195,7 +195,7 @@ describe("a sync set", () => {
   });
 
   // Spec: SYNC-2
-  test("is never gone back to from a newer one", () => {
+  test("is never replaced by an older version", () => {
     const { member, taskId } = told(2);
     endOf(member, taskId);
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);
@@ -203,7 +203,7 @@ describe("a sync set", () => {
     expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
-  test("founds a replica whose server was down when it was told, as soon as that runs", () => {
+  test("bootstraps a replica that was down when the set arrived, as soon as it runs", () => {
     const member = memberPhases.observing();
     give(member, observed(member, STOPPED));
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);
@@ -212,7 +212,7 @@ describe("a sync set", () => {
     expect(member.state.phase.kind).toBe("closed");
   });
 
-  test("founds no server that can write", () => {
+  test("does not bootstrap a writable server", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     give(member, replyWith(member, { sync: setOf(1) }));
@@ -221,7 +221,7 @@ describe("a sync set", () => {
 });
 
 // Spec: POLICY-5
-describe("in MAINTENANCE, an agent that is started beside a read-only server which it was last to open", () => {
+describe("in MAINTENANCE, an agent that restarts beside a read-only server that it had promoted", () => {
   /** The agent in this phase is told of MAINTENANCE, dies, and its successor finds the server so. */
   function startedAgain(phase: "opening" | "open", report: ServerReport): MemberStep {
     const member = memberPhases[phase]();
@@ -229,17 +229,20 @@ describe("in MAINTENANCE, an agent that is started beside a read-only server whi
     return begin(member.state.durable, liveOf(report), clocksAt(member.atMs + 500));
   }
 
-  test.each([IN_RECOVERY, STOPPED])("kills it where nobody saw the opening end: it may open yet (%j)", (report) => {
-    const begun = startedAgain("opening", report);
-    expect(tasksIn(begun)).toMatchObject([{ kind: "fence" }]);
-    expect(begun.state.durable).toMatchObject({ attempted: 4, opened: 0, released: 1 });
-  });
+  test.each([IN_RECOVERY, STOPPED])(
+    "fences it if the promotion was not seen to finish, because it may still become writable (%j)",
+    (report) => {
+      const begun = startedAgain("opening", report);
+      expect(tasksIn(begun)).toMatchObject([{ kind: "fence" }]);
+      expect(begun.state.durable).toMatchObject({ attempted: 4, opened: 0, released: 1 });
+    },
+  );
 
-  test("leaves it alone where the opening was seen to end: its operator has started it", () => {
+  test("leaves it running if the promotion had finished, because an operator has restarted it", () => {
     expect(tasksIn(startedAgain("open", IN_RECOVERY))).toMatchObject([{ kind: "settle" }]);
   });
 
-  test("knows of an opening that ended while nobody watched", () => {
+  test("records a promotion that finished while the agent was down", () => {
     const { durable } = startedAgain("opening", WRITABLE).state;
     expect(durable).toMatchObject({ attempted: 4, opened: 4 });
     expect(tasksIn(begin(durable, liveOf(IN_RECOVERY), clocksAt(900)))).toMatchObject([{ kind: "settle" }]);
@@ -247,7 +250,7 @@ describe("in MAINTENANCE, an agent that is started beside a read-only server whi
 });
 
 // Spec: POLL-6
-test("what a program says at length is cut to what a poll may carry, beginning and end", () => {
+test("long command output is shortened to fit into a poll, keeping its beginning and end", () => {
   const member = memberPhases["closed-idle"]();
   give(member, ordered(member, commandOf(member, "rebuild")));
   give(

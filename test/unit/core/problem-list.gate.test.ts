@@ -92,7 +92,7 @@ class Watched implements ProblemContext {
   }
 }
 
-test("a healthy dataservice lists no risk, nor do a switch and a failover", () => {
+test("a healthy dataservice lists no risk, even during a switch or a failover", () => {
   const it = new Watched();
   expect(it.after(70_000)).toEqual([]);
   ask(it.cluster, { kind: "switch", to: "db2" });
@@ -102,8 +102,8 @@ test("a healthy dataservice lists no risk, nor do a switch and a failover", () =
   expect([...it.seen].filter((code) => /candidate|quorum|loss|promises|late|check/.test(code))).toEqual([]);
 });
 
-describe("that nobody could take over", () => {
-  test("is listed at once if no replica may, and is resolved", () => {
+describe("the warning that no member could take over", () => {
+  test("is listed at once if all replicas are never-primary, and resolved when one is allowed again", () => {
     const it = new Watched();
     it.allowPrimary(false);
     expect(it.listed).toEqual(["no-candidate warning"]);
@@ -113,7 +113,7 @@ describe("that nobody could take over", () => {
     expect(it.story).toEqual(["raised no-candidate", "resolved no-candidate"]);
   });
 
-  test("is no second warning for a replica that has failed", () => {
+  test("is not listed in addition to the problem of a failed replica", () => {
     const it = new Watched();
     it.allowPrimary(false, REPLICAS.slice(1));
     it.silent = ["db2"];
@@ -121,7 +121,7 @@ describe("that nobody could take over", () => {
     expect(evaluateReadiness(it.state).code).toBe("no-candidate");
   });
 
-  test("is a warning when an operator has taken the last candidate out, and does not end when that fails too", () => {
+  test("is listed when an operator shuns the last candidate, and is not resolved when that candidate fails", () => {
     const it = new Watched();
     it.allowPrimary(false, REPLICAS.slice(1));
     ask(it.cluster, { kind: "datasource-shun", member: "db2" });
@@ -136,7 +136,7 @@ describe("that nobody could take over", () => {
     expect(it.story).toContain("resolved no-candidate");
   });
 
-  test("by the policy is a notice of its own", () => {
+  test("is separate from the notice that the policy is not AUTOMATIC", () => {
     const it = new Watched();
     ask(it.cluster, { kind: "set-policy", policy: "manual" });
     expect(it.listed).toEqual(["not-automatic info"]);
@@ -150,7 +150,7 @@ describe("that nobody could take over", () => {
   });
 });
 
-test("what is measured is listed when it has lasted, and is not resolved by its agent's silence", () => {
+test("a clock difference is listed only when it persists, and is not resolved by its agent going silent", () => {
   const it = new Watched();
   for (const aheadMs of [9_000, 0, 9_000]) {
     it.aheadMs = aheadMs;
@@ -166,7 +166,7 @@ test("what is measured is listed when it has lasted, and is not resolved by its 
 });
 
 describe("the check of a host", () => {
-  test("that fails once, or only warns, is no problem", () => {
+  test("that fails once, or only warns, is not listed as a problem", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [{ ...HBA, level: "warning" }] };
     it.after(CHECK_SETTLE_MS + 10_000);
@@ -176,7 +176,7 @@ describe("the check of a host", () => {
     expect([[...it.seen], it.story]).toEqual([[], []]);
   });
 
-  test("that fails twice is one problem for all hosts, until a check passes, also at a restarted coordinator", () => {
+  test("that fails twice is listed once for all hosts until it passes, even across a coordinator restart", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [HBA] };
     expect(it.after(2 * CHECK_SETTLE_MS + 40_000)).toEqual(["host-check warning"]);

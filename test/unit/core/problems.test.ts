@@ -59,18 +59,18 @@ function setReason(cluster: Cluster, name: string, state: "failed" | "shunned", 
 }
 
 // Spec: STATE-6
-test("nothing is told where all is well", () => {
+test("a healthy dataservice has no problems", () => {
   expect(listProblems(healthy().state)).toEqual([]);
 });
 
-test("before the bootstrap it is said whose agents are waited for", () => {
+test("before the bootstrap, the problem names the agents that have not reported", () => {
   const { detail, remedy } = first(createdCluster());
   expect(detail).toBe("alpha is not bootstrapped yet: waiting for reports of db1, db2, db3, db4.");
   expect(remedy).toContain("Start the agent of db1, db2, db3 and db4");
 });
 
-describe("of a primary", () => {
-  test("that is silent it is said when another takes over, and no force is advised", () => {
+describe("the problems of a primary", () => {
+  test("say when a silent primary will be replaced, and do not advise force", () => {
     const cluster = healthy();
     live(cluster, 4_000, { silent: ["db1"] });
     expect(told(cluster)).toEqual(["db1 primary-silent"]);
@@ -80,7 +80,7 @@ describe("of a primary", () => {
     expect(told(cluster)).toEqual(["db1 failed-over-to", "db1 writes-lost"]);
   });
 
-  test("a setting that waits for a restart is to be raised on the replicas first, if they need as much", () => {
+  test("advise raising a setting such as max_connections on the replicas first", () => {
     const remedyFor = (member: string, detail: string) => {
       const cluster = healthy();
       find(cluster, member, { troubles: [{ code: "restart-pending", detail }] });
@@ -93,7 +93,7 @@ describe("of a primary", () => {
     expect(remedyFor("db2", "max_connections")).toMatch(/^Run `restart/);
   });
 
-  test("whose commits hang its disk is named, unless they wait for replicas", () => {
+  test("blame the disk for hanging commits, unless the commits wait for replicas", () => {
     const cluster = healthy();
     find(cluster, "db1", { commitWaitMs: 1_000 });
     expect(told(cluster)).toEqual([]);
@@ -128,7 +128,7 @@ describe("of a primary", () => {
     });
   });
 
-  test("whose replicas have several GTID domains is not said to wait for them while they stream", () => {
+  test("do not say that commits wait for streaming replicas that have several GTID domains", () => {
     const cluster = healthy();
     const health = {
       ...UNKNOWN_HEALTH,
@@ -144,7 +144,7 @@ describe("of a primary", () => {
   });
 });
 
-describe("without a primary the first words are that nobody can write, why, and the command that ends it", () => {
+describe("without a primary, the first problem says that nobody can write, why, and what to run", () => {
   test("in MANUAL and in MAINTENANCE", () => {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -162,7 +162,7 @@ describe("without a primary the first words are that nobody can write, why, and 
     expect(first(other).remedy).toMatch(/^Run `datasource db1 fail`, then `failover`/);
   });
 
-  test("where nobody can take over, and each member's reason", () => {
+  test("with each member's reason if there is no candidate", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-shun", member });
     killServer(cluster, "db1");
@@ -171,7 +171,7 @@ describe("without a primary the first words are that nobody can write, why, and 
     expect(first(cluster).remedy).toContain("`datasource MEMBER welcome --force`");
   });
 
-  test("the way to make a FAILED member the primary is open step by step", () => {
+  test("and the suggested steps make a FAILED member the primary", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-fail", member });
     killServer(cluster, "db1");
@@ -194,7 +194,7 @@ describe("without a primary the first words are that nobody can write, why, and 
     ["coordinator-restored", "`failover to MEMBER`"],
     ["operators-word", "`failover`"],
     ["of-a-later-version", "`failover`"],
-  ])("for %s", (code, remedy) => {
+  ])("for the code %s", (code, remedy) => {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     killServer(cluster, "db1");
@@ -207,7 +207,7 @@ describe("without a primary the first words are that nobody can write, why, and 
   });
 });
 
-describe("of a member", () => {
+describe("the problems of a member", () => {
   test.each<[StateReason, string, string?]>([
     [{ kind: "not-replicating" }, "receives no changes from db1"],
     [{ kind: "log-removed" }, "db1 has already deleted the WAL that db3 needs next."],
@@ -217,7 +217,7 @@ describe("of a member", () => {
     [{ kind: "dataserver-stopped" }, "The server of db3 had stopped; it is running again"],
     [{ kind: "manually-failed" }, "An operator has marked db3 as FAILED."],
     [{ kind: "failsafe-shun" }, "its lease expired"],
-  ])("that is out for %o the cause is told, and the command", (reason, cause, command = "recover") => {
+  ])("give the cause and the command for the reason %o", (reason, cause, command = "recover") => {
     const cluster = healthy();
     setReason(cluster, "db3", "failed", reason);
     expect(told(cluster)).toEqual([`db3 ${reason.kind}`]);
@@ -225,7 +225,7 @@ describe("of a member", () => {
     expect(first(cluster).remedy).toContain(`\`datasource db3 ${command}\``);
   });
 
-  test("it is told that it comes back by itself, where that is so", () => {
+  test("say that it is recovered automatically, if that is so", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     setReason(cluster, "db3", "shunned", { kind: "failed-over-to", to: "db1" });
@@ -234,7 +234,7 @@ describe("of a member", () => {
     expect(first(cluster).remedy).toBe("Run `datasource db3 recover` to bring it back.");
   });
 
-  test("its stopped server is not said to be restarted while it is shunned", () => {
+  test("do not say that its stopped server will be restarted while it is shunned", () => {
     const cluster = healthy();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     killServer(cluster, "db3");
@@ -242,7 +242,7 @@ describe("of a member", () => {
     expect(listProblems(cluster.state)).toMatchObject([{ code: "manually-shunned", facts: { server: "stopped" } }]);
   });
 
-  test("it is told why its last recovery failed, until something else has happened to it", () => {
+  test("say why its last recovery failed, until its state changes", () => {
     const cluster = healthy();
     setReason(cluster, "db3", "failed", { kind: "diverged" });
     const { sinceWallMs = 0 } = cluster.state.durable.members["db3"] ?? {};
@@ -255,7 +255,7 @@ describe("of a member", () => {
     expect(told(cluster, [{ ...failure, endedWallMs: sinceWallMs - 1 }])).toEqual(["db3 diverged"]);
   });
 
-  test("on MariaDB nobody is told to rewind a server", () => {
+  test("never advise a rewind on MariaDB", () => {
     const cluster = healthy();
     setReason(cluster, "db3", "failed", { kind: "diverged" });
     expect(first(cluster).remedy).toContain('rebuild = "rewind" or "clone"');
@@ -273,7 +273,7 @@ describe("of a member", () => {
     expect(said?.remedy).toContain("PURGE BINARY LOGS");
   });
 
-  test("what its agent found is told in words that are known, else in the agent's own", () => {
+  test("use a known text for a known code, and otherwise the agent's own text", () => {
     const cluster = healthy();
     const troubles = [
       { code: "login-refused" as const, detail: "no pg_hba.conf entry" },
@@ -300,8 +300,8 @@ test("while the primary's server is being stopped, connectors let new clients wa
   expect(told(cluster)).toEqual(["db1 server-stopping"]);
 });
 
-describe("of an agent that is refused", () => {
-  test("it is told while it continues trying, and forgotten when it has stopped", () => {
+describe("an agent whose polls are refused", () => {
+  test("is listed while it keeps trying, and removed when it stops", () => {
     const cluster = healthy();
     const knock = () =>
       refusalOf(
@@ -317,7 +317,7 @@ describe("of an agent that is refused", () => {
     expect(told(cluster)).toEqual([]);
   });
 
-  test("one late poll of an earlier start is not two agents", () => {
+  test("is not listed as a second agent for one late poll from an earlier start", () => {
     const cluster = healthy();
     const late = nextPoll(cluster, "db2", { startCount: 0 });
     expect(refusalOf(send(cluster, { kind: "poll", poll: late }))).toBe("second-agent");
@@ -325,14 +325,14 @@ describe("of an agent that is refused", () => {
     expect(told(cluster)).toEqual([]);
   });
 
-  test("hosts that do not belong here leave no trace", () => {
+  test("is not recorded if its host is unknown", () => {
     const cluster = healthy();
     const stranger = { ...nextPoll(cluster, "db2"), host: "constructor" };
     expect(refusalOf(send(cluster, { kind: "poll", poll: stranger }))).toBe("unknown-member");
     expect(cluster.state.live.refused).toEqual({});
   });
 
-  test("of two that have one identity neither is heard: it is said once, with how it ends", () => {
+  test("as a duplicate is listed once, with the command that resolves it", () => {
     const cluster = secondReign();
     live(cluster, 1_000, { silent: ["db1"] });
     pass(cluster, 300);
@@ -363,12 +363,12 @@ test.each([
   ["replay-paused", "pg_wal_replay_pause() was called", []],
   ["slot-holds-log", "physical slot b holds back 7 MiB of the log: SELECT pg_drop_replication_slot('b')", ["b"]],
   ["own-standby-names", '"db2", *', ["db2", "*"]],
-] as const)("the facts of an older agent's %s are read from its sentence", (code, detail, names) => {
+] as const)("the names in an older agent's %s problem are parsed from its text", (code, detail, names) => {
   expect(withNames({ code, detail }).names).toEqual(names);
   expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
 });
 
-test("replicas that get no stream for the same reason are one problem, of the primary", () => {
+test("replicas that cannot stream for the same reason are listed as one problem of the primary", () => {
   const cluster = healthy();
   const cutOff = (host: string) => {
     say(cluster, host, { server: { receiver: { state: "ended", upstream: "db1" } } });
@@ -397,7 +397,7 @@ test("a primary that is read-only in MAINTENANCE is critical", () => {
   expect(listProblems(cluster.state)).toMatchObject([{ code: "primary-not-writable", severity: "critical" }]);
 });
 
-test("while no member is heard, none is shown as ONLINE", () => {
+test("while no member polls, none is shown as ONLINE", () => {
   const cluster = healthy();
   pass(cluster, 60_000);
   send(cluster, { kind: "tick" });

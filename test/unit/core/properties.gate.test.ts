@@ -226,12 +226,12 @@ function always(each: Look["each"], { step = clusterStep, numRuns = 150 } = {}):
     );
 }
 
-describe("the coordinator's machine", () => {
-  test("is a function of plain data", () => {
+describe("the coordinator's state machine", () => {
+  test("is a pure function of plain data", () => {
     expect(always(undefined, { step: purely(clusterStep), numRuns: 60 })).not.toThrow();
   });
 
-  test("epochs, operations, versions and what was released only grow", () => {
+  test("never decreases an epoch, an operation number, a version or a released epoch", () => {
     expect(
       always(({ durable: a }, _, { state: { durable: b } }) => ({
         "the epoch grows": b.epoch >= a.epoch,
@@ -244,7 +244,7 @@ describe("the coordinator's machine", () => {
     ).not.toThrow();
   });
 
-  test("a phase gives way to another for a reason that is told", () => {
+  test("logs an event for every change of phase", () => {
     expect(
       always((before, _, { state, events }) => {
         const [from, to] = [before.durable.phase, state.durable.phase];
@@ -256,7 +256,7 @@ describe("the coordinator's machine", () => {
   });
 
   // Spec: POLL-2
-  test("an older poll of the same start is refused, and the state is the very same", () => {
+  test("refuses an older poll from the same agent start, and leaves the state unchanged", () => {
     expect(
       always((_, event, { state, answer }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};
@@ -280,7 +280,7 @@ describe("the coordinator's machine", () => {
     ).not.toThrow();
   });
 
-  test("the next deadline is ahead, and before it a tick changes nothing", () => {
+  test("has its next deadline in the future, and a tick before it changes nothing", () => {
     expect(
       always((_, __, { state }) => {
         // Within a plan somebody polls every few milliseconds, and that is soon enough to see that another is not heard.
@@ -300,7 +300,7 @@ describe("the coordinator's machine", () => {
   });
 
   // Spec: POLL-4
-  test("whatever carries authority is confirmed, and a lease goes to nobody but the one who reigns", () => {
+  test("confirms every reply that grants authority, and grants a lease only to the primary", () => {
     expect(
       always((_, event, { state, answer, confirm }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};
@@ -321,7 +321,7 @@ describe("the coordinator's machine", () => {
   });
 
   // Spec: STATE-1
-  test("what an operator failed is neither promoted nor put back by anything but an operator's request", () => {
+  test("neither promotes nor recovers a member that an operator failed, except at an operator's request", () => {
     expect(
       always(({ durable: a }, event, { state: { durable: b } }) => {
         if (event.kind === "command" || a.plan?.kind === "recover" || b.plan?.kind === "recover") return {};
@@ -493,13 +493,13 @@ function memberAlways(look: MemberLook, { step = memberStep, numRuns = 400 } = {
   return () => fc.assert(fc.property(memberDestination, run), { numRuns });
 }
 
-describe("a member's machine", () => {
-  test("is a function of plain data", () => {
+describe("a member's state machine", () => {
+  test("is a pure function of plain data", () => {
     expect(memberAlways(() => ({}), { step: purely(memberStep), numRuns: 150 })).not.toThrow();
   });
 
   // Spec: ID-5, ID-6
-  test("epochs, operations and what it vouches for only grow, and are written with fsync", () => {
+  test("never decreases its epoch and operation counters, and writes every increase with fsync", () => {
     const counts = ["epochSeen", "opSeen", "attempted", "released"] as const;
     expect(
       memberAlways(({ durable: a }, _, { state: { durable: b }, fsync }) => ({
@@ -510,7 +510,7 @@ describe("a member's machine", () => {
   });
 
   // Spec: LEASE-1
-  test("never opens, or stays open, without a lease that runs by every clock, or has no end", () => {
+  test("is never writable without a lease that is valid by every clock or unlimited", () => {
     expect(
       memberAlways((_, { clocks }, { state: { phase, durable, live } }) => {
         if (phase.kind !== "open" && phase.kind !== "opening") return {};
@@ -528,7 +528,7 @@ describe("a member's machine", () => {
     ).not.toThrow();
   });
 
-  test("opens nothing while its data directory is damaged, and says so until a rebuild has ended well", () => {
+  test("never promotes a damaged data directory, and reports the damage until a rebuild succeeds", () => {
     expect(
       memberAlways(({ durable: before }, event, { state, effects }) => {
         const opens = effects.some((effect) => effect.kind === "run" && effect.task.kind === "promote");
@@ -541,7 +541,7 @@ describe("a member's machine", () => {
     ).not.toThrow();
   });
 
-  test("sessions are blocked only while it is open for writes", () => {
+  test("blocks sessions only while the server is writable", () => {
     expect(
       memberAlways((_, { clocks }, { state }) => {
         const { phase } = state;
@@ -556,7 +556,7 @@ describe("a member's machine", () => {
   });
 
   // Spec: OPEN-2
-  test("sets out in no epoch twice, and in none that it vouched for", () => {
+  test("never attempts an epoch twice, or one that it has released", () => {
     expect(
       memberAlways(({ durable: before }, _, { state, effects }) => {
         const opens = effects.some(
@@ -569,7 +569,7 @@ describe("a member's machine", () => {
     ).not.toThrow();
   });
 
-  test("leaves no command waiting for a task that was overtaken", () => {
+  test("leaves no accepted command without a running task", () => {
     expect(
       memberAlways((_, __, { state: { phase, live } }) => {
         const running = phase.kind === "observing" ? null : phase.running;
@@ -579,7 +579,7 @@ describe("a member's machine", () => {
     ).not.toThrow();
   });
 
-  test("the time to its next deadline is never negative", () => {
+  test("never has its next deadline in the past", () => {
     expect(
       memberAlways((_, { clocks }, { state }) => ({
         "it is ahead or is now": (nextDeadlineMs(state, clocks) ?? 0) >= 0,
@@ -588,7 +588,7 @@ describe("a member's machine", () => {
   });
 
   // Spec: POLL-3
-  test("a reply to a poll that was answered already changes nothing", () => {
+  test("ignores a second reply to the same poll", () => {
     expect(
       memberAlways((_, event, { state }) => {
         // Whoever has just heard that its lease has an end, and that it is past, is fenced by whatever comes next.

@@ -66,12 +66,12 @@ const codesOf = ({ state }: Cluster) => listProblems(state).map(({ member, code 
 
 // Spec: REACH-1
 describe("a replica's address", () => {
-  test("is tried by every other member", () => {
+  test("is probed by every other member", () => {
     const { state } = probed(allBut());
     expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 3, 3, 3]);
   });
 
-  test("that nobody reaches is one problem, and `validate` names another successor", () => {
+  test("that no member can reach is listed as one problem, and `validate` names another successor", () => {
     const cluster = probed(allBut("db2"));
     expect(codesOf(cluster)).toEqual(["db2 unreachable"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -84,7 +84,7 @@ describe("a replica's address", () => {
     expect(codesOf(probed((from, to) => to !== "db2" || from === "db4"))).toEqual([]);
   });
 
-  test("whose name does not resolve is said to be that, and no firewall is blamed", () => {
+  test("that does not resolve is reported as a name service problem, not as a firewall problem", () => {
     const cluster = runningCluster();
     live(cluster, 2_000);
     probe(cluster, allBut("db2"), { isUnresolved: true });
@@ -96,7 +96,7 @@ describe("a replica's address", () => {
 });
 
 // Spec: REACH-2
-describe("a candidate that nobody reaches", () => {
+describe("a candidate that no member can reach", () => {
   /** db1 dies when db2 has its log up to `ahead`, and the others up to where they were. */
   function elect(cluster: Cluster, { ahead = serverOf(cluster, "db2").position, hasTail = false } = {}) {
     const told = listen(cluster);
@@ -111,26 +111,26 @@ describe("a candidate that nobody reaches", () => {
     return { winner, lost: reasonsOf(told, "possible-loss").map(({ bytes }) => bytes) };
   }
 
-  test("loses against its equals", () => {
+  test("loses to equally advanced replicas", () => {
     expect(elect(probed(allBut("db2")))).toEqual({ winner: "db3", lost: [] });
   });
 
-  test("wins if nobody reaches the others either, as it was forecast", () => {
+  test("wins if the others are unreachable too, as forecast", () => {
     const cluster = probed(allBut(...REPLICAS));
     const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server.";
     expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
     expect(elect(cluster).winner).toBe("db2");
   });
 
-  test("loses with more log, which the winner takes from the dead primary's disk", () => {
+  test("loses even with more log, which the winner fetches from the dead primary's disk", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD, hasTail: true })).toEqual({ winner: "db3", lost: [] });
   });
 
-  test("loses without that too, and the loss is reported", () => {
+  test("loses even if its extra log cannot be fetched, and the loss is reported", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD })).toEqual({ winner: "db3", lost: [0x700] });
   });
 
-  test("wins if the others lack more than may be lost", () => {
+  test("wins if electing another would exceed the loss limit", () => {
     const ahead = position(further(AHEAD.lsn, maxLossBytes));
     expect(elect(probed(allBut("db2")), { ahead })).toEqual({ winner: "db2", lost: [] });
   });
@@ -150,7 +150,7 @@ describe("a candidate that nobody reaches", () => {
 
 // Spec: REACH-3
 describe("a switch", () => {
-  test("is refused to a member that nobody reaches, and goes to another by itself", () => {
+  test("to an unreachable member is refused, and without a named target picks another", () => {
     const cluster = probed(allBut("db2"));
     expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
     ask(cluster, { kind: "switch", to: null });
@@ -160,7 +160,7 @@ describe("a switch", () => {
   test.each([
     ["succeeded", allBut()],
     ["target-unreachable", allBut("db2")],
-  ])("holds no client before its target was tried again: %s", (end, reaches) => {
+  ])("holds no client until its target has been probed again: %s", (end, reaches) => {
     const cluster = probed(allBut());
     const told = listen(cluster);
     ask(cluster, { kind: "switch", to: "db2" });
@@ -211,11 +211,11 @@ describe("a login that is refused on a new connection", () => {
     return cluster;
   }
 
-  test("is no problem after a single attempt", () => {
+  test("is not listed after a single attempt", () => {
     expect(codesOf(logIn(probed(allBut()), (from, to) => (from === to ? OWN : STREAM), { forMs: 0 }))).toEqual([]);
   });
 
-  test("keeps a member from being forecast if it is the agent's own, and stops nothing", () => {
+  test("of the agent's own account removes the member from the forecast, and triggers no failover", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from === to && to === "db2" && OWN);
     expect(codesOf(cluster)).toEqual(["db2 login-refused"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -225,14 +225,14 @@ describe("a login that is refused on a new connection", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1" });
   });
 
-  test("leaves PostgreSQL its failover, which works on the sessions that are open", () => {
+  test("does not prevent a failover on PostgreSQL, where the agent uses its open sessions", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from === to && OWN, { engine: "postgres" });
     expect(evaluateReadiness(cluster.state).detail).toBe(
       "If db1 fails now, db2 takes over, although it refuses its agent.",
     );
   });
 
-  test("is one problem of the primary if the replication account is at fault everywhere", () => {
+  test("is listed as one problem of the primary if the replication account is refused everywhere", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from !== to && STREAM);
     expect(codesOf(cluster)).toEqual(["db1 replication-refused"]);
     expect(evaluateReadiness(cluster.state).detail).toMatch(/although it would let no replica stream/);
@@ -282,7 +282,7 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     return [...causes, ...reasonsOf(told, "primary-opened").map(({ member }) => member)];
   }
 
-  test("is succeeded by its neighbour, which is reached", () => {
+  test("is replaced by a member of its own site that the other site reaches", () => {
     expect(causesWhere(allBut())).toEqual(["cut-off", "db2"]);
   });
 
@@ -298,40 +298,40 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     expect(causesWhere(allBut(), { cutOff: ["db3"] })).toEqual([]);
   });
 
-  test("is succeeded if one of two that must acknowledge is cut off", () => {
+  test("is replaced if one of two replicas that must acknowledge is cut off", () => {
     const cluster = remotelySynchronous({ k: 2 });
     expect(causesWhere(allBut(), { cutOff: ["db3"], cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("is succeeded if the replica that reaches the neighbour has left the sync set", () => {
+  test("is replaced even if the replica that reaches the local candidate has left the sync set", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db3", { server: { receiver: { state: "none" } } });
     while (cluster.state.durable.syncTold["db1"]?.members.includes("db3") === true) round(cluster);
     expect(causesWhere((from) => from !== "db4", { cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays if only a shunned replica reaches the neighbour", () => {
+  test("stays if only a shunned replica reaches the local candidate", () => {
     const cluster = remotelySynchronous();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     round(cluster);
     expect(causesWhere((from) => from !== "db4", { cluster })).toEqual([]);
   });
 
-  test("is succeeded if the other site has never reached it", () => {
+  test("is replaced if the other site has never reached it", () => {
     expect(causesWhere(allBut("db1"), { wasReached: false })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays if the other site reaches it, and does not replicate for another reason", () => {
+  test("stays if the other site can connect to it, but does not replicate for another reason", () => {
     expect(causesWhere(allBut(), { wasReached: false })).toEqual([]);
   });
 
-  test("stays if its neighbour does not replicate", () => {
+  test("stays if the local candidate does not replicate", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db2", { server: { receiver: { state: "none" } } });
     expect(causesWhere(allBut(), { cluster })).toEqual([]);
   });
 
-  test.each(["db2", "db3"])("of two neighbours is succeeded by %s, which alone is reached", (heir) => {
+  test.each(["db2", "db3"])("is replaced by %s, the only one of two local candidates that is reached", (heir) => {
     const cluster = remotelySynchronous({ west: ["db4"] });
     const reaches: Reaches = (from, to) => from !== "db4" || to === heir;
     expect(causesWhere(reaches, { cutOff: ["db4"], cluster })).toEqual(["cut-off", heir]);

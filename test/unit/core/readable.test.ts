@@ -20,14 +20,14 @@ function wordOf({ state }: Member, patch: { primary?: string; epoch?: number; ma
 }
 
 // Spec: READ-2
-describe("a replica may be read from", () => {
-  test("while it streams from the primary that was asked about, no older than was asked", () => {
+describe("a replica confirms that it is readable", () => {
+  test("while it streams from the expected primary within the allowed lag", () => {
     expect(wordOf(replica())).toEqual({ member: "db1", host: "db1.example", port: 5432 });
     expect(wordOf(replica(), { maxLatencyMs: 39 })).toBe(null);
     expect(wordOf(replica({ latencyMs: null }))).toBe(null);
   });
 
-  test("under no other primary, and under no reign that it has seen a later one of", () => {
+  test("not for another primary, or for an epoch older than one that it has seen", () => {
     const member = replica();
     expect(wordOf(member, { primary: "db3" })).toBe(null);
     expect(wordOf(member, { epoch: member.state.durable.epochSeen - 1 })).toBe(null);
@@ -42,7 +42,7 @@ describe("a replica may be read from", () => {
     expect(wordOf(replica({ report: WRITABLE }))).toBe(null);
   });
 
-  test("not once it was told to open: nobody writes through the port for readers", () => {
+  test("not once its promotion has begun, so that nobody writes through the read port", () => {
     const member = replica();
     give(member, ordered(member, commandOf(member, "promote")));
     expect(member.state.phase.kind).toBe("opening");

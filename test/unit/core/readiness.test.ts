@@ -48,8 +48,8 @@ function aboutMember(cluster: Cluster, name: string): ReadinessView["members"][n
   return readiness(cluster).members.find(({ member }) => member === name);
 }
 
-describe("where all is well", () => {
-  test("nothing is found, and who takes over is the one that a real failover elects", () => {
+describe("in a healthy dataservice", () => {
+  test("there are no findings, and the forecast successor is the one that a real failover elects", () => {
     const cluster = healthy();
     configure(cluster, "db3", { priority: 200 });
     live(cluster, 100);
@@ -66,7 +66,7 @@ describe("where all is well", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db3" });
   });
 
-  test("members that report at different moments of a busy primary count as equal", () => {
+  test("replicas that report at different moments under write load count as equally advanced", () => {
     const cluster = healthy();
     const ahead = { position: position("0/5000000"), applied: 83_886_080 };
     pass(cluster, 10);
@@ -77,7 +77,7 @@ describe("where all is well", () => {
   });
 });
 
-describe("a member that cannot take over is told why, and what ends it", () => {
+describe("a member that cannot take over is listed with the reason and a remedy", () => {
   test.each<[string, (cluster: Cluster) => void, { code: string; remedy: string }]>([
     [
       "set never to be the primary",
@@ -90,7 +90,7 @@ describe("a member that cannot take over is told why, and what ends it", () => {
       { code: "not-in-electorate", remedy: "`datasource db2 recover`" },
     ],
     ["silent", (cluster) => live(cluster, 5_000, { silent: ["db2"] }), { code: "silent", remedy: "Start the agent" }],
-  ])("%s", (_, happen, { code, remedy }) => {
+  ])("if it is %s", (_, happen, { code, remedy }) => {
     const cluster = healthy();
     happen(cluster);
     live(cluster, 100, { silent: code === "silent" ? ["db2"] : [] });
@@ -99,7 +99,7 @@ describe("a member that cannot take over is told why, and what ends it", () => {
   });
 });
 
-describe("nobody would take over", () => {
+describe("no member would take over", () => {
   function obstacle(cluster: Cluster): Pick<ReadinessView, "ready" | "successor" | "code"> {
     const { ready, successor, code, findings } = readiness(cluster);
     expect(findings.map((finding) => finding.code)).toContain(code);
@@ -114,14 +114,14 @@ describe("nobody would take over", () => {
     expect(readiness(cluster).remedy).toContain("`set policy automatic`");
   });
 
-  test("because no replica is left that may", () => {
+  test("because all replicas are never-primary", () => {
     const cluster = healthy();
     for (const name of ["db2", "db3", "db4"]) configure(cluster, name, { neverPrimary: true });
     live(cluster, 100);
     expect(obstacle(cluster)).toEqual({ ready: false, successor: null, code: "no-candidate" });
   });
 
-  test("because the replica that may is too far behind", () => {
+  test("because the only candidate is too far behind", () => {
     const cluster = healthy();
     for (const name of ["db3", "db4"]) configure(cluster, name, { neverPrimary: true });
     const written = nextPoll(cluster, "db1", { server: { position: position("0/9000000") } });
@@ -130,7 +130,7 @@ describe("nobody would take over", () => {
     expect(obstacle(cluster)).toEqual({ ready: false, successor: null, code: "loss-exceeds-limit" });
   });
 
-  test("before members are back that may hold acknowledged commits", () => {
+  test("until the members return that may hold acknowledged commits", () => {
     const cluster = synchronous({ k: 1 });
     live(cluster, 2_000);
     const members = ["db2", "db3"].map((name) => ({ name, incarnation: `incarnation-${name}` }));
@@ -139,7 +139,7 @@ describe("nobody would take over", () => {
     expect(readiness(cluster).findings.map(({ code }) => code)).toContain("read-quorum-missing");
   });
 
-  test("at once, because primaries have failed too often", () => {
+  test("immediately, because the failover budget is exhausted", () => {
     const cluster = healthy();
     const { wallMs } = clocksAt(cluster.atMs);
     setDurable(cluster, { failoversWallMs: [wallMs, wallMs, wallMs] });
@@ -147,8 +147,8 @@ describe("nobody would take over", () => {
   });
 });
 
-describe("a risk", () => {
-  test("is a clock that differs from the coordinator's", () => {
+describe("the risk findings", () => {
+  test("include a clock that differs from the coordinator's", () => {
     const cluster = healthy();
     expect(readiness(cluster, 1_000).ready).toBe(true);
     const [finding] = readiness(cluster, 63_000).findings;
@@ -156,7 +156,7 @@ describe("a risk", () => {
     expect(finding?.detail).toBe("The clock of db1 is 63 s behind the coordinator's.");
   });
 
-  test("is not a poll or a reply that was under way for long", () => {
+  test("do not mistake a delayed poll or reply for a clock difference", () => {
     const cluster = healthy();
     const late = nextPoll(cluster, "db2");
     live(cluster, 6_000, { silent: ["db2", "db3"] });
@@ -165,7 +165,7 @@ describe("a risk", () => {
     expect(readiness(cluster).findings).toEqual([]);
   });
 
-  test("is a promise that outlasts a lease; that of one late reply is only a warning", () => {
+  test("include a promise that outlasts a lease, while a short one is only a warning", () => {
     const cluster = healthy();
     const after = (remainingMs: number) => {
       say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs }] });
@@ -177,7 +177,7 @@ describe("a risk", () => {
     expect(after(60_000).findings).toEqual([promise]);
   });
 
-  test("is a replica with much to apply; a paused one is a problem already", () => {
+  test("include a replica with a large apply backlog, but list a paused one only as paused", () => {
     const cluster = healthy();
     const late = (troubles: { code: ProblemCode; detail: string }[]) =>
       nextPoll(cluster, "db2", { server: { applied: 1, health: { ...UNKNOWN_HEALTH, troubles } } });
@@ -190,7 +190,7 @@ describe("a risk", () => {
   });
 });
 
-test("before the bootstrap it is said what that waits for", () => {
+test("before the bootstrap, readiness fails with not-founded", () => {
   expect(readiness(createdCluster())).toMatchObject({
     ready: false,
     successor: null,
@@ -199,7 +199,7 @@ test("before the bootstrap it is said what that waits for", () => {
   });
 });
 
-test("without a primary it is said why nobody takes over, once", () => {
+test("without a primary, readiness gives the reason why no member takes over, once", () => {
   const cluster = healthy();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   killServer(cluster, "db1");

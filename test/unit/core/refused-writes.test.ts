@@ -22,7 +22,7 @@ test.each([
   ["storage-read-only", [], true],
   ["read-only-default", [], false],
   ["offline-mode", [], false],
-] as const)("%s %s", (code, names, isTotal) => {
+] as const)("a primary that reports %s %s is listed as critical, but not replaced", (code, names, isTotal) => {
   const { state } = reporting(code, names);
   expect(state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1" });
   expect(writeRefusal(state, "db1")).toMatchObject({ code, isTotal });
@@ -32,7 +32,7 @@ test.each([
 test.each([
   ["wraparound-near", ["transaction"]],
   ["read-only-default", ["overridden"]],
-] as const)("%s %s is only a warning", (code, names) => {
+] as const)("a primary that reports %s %s is only a warning", (code, names) => {
   const { state } = reporting(code, names);
   expect(writeRefusal(state, "db1")).toBeNull();
   const { findings, warnings } = evaluateReadiness(state);

@@ -73,7 +73,7 @@ describe("a replica is FAILED(not-replicating)", () => {
   test.each([
     ["writes", 0x1000],
     ["writes nothing", 0],
-  ])("however often the agent of a primary that %s falls silent", (_, writes) => {
+  ])("even if the agent of a primary that %s repeatedly goes silent", (_, writes) => {
     const writing = new Writing();
     const lsn = writing.ago(0);
     const stuck = stuckAt(lsn, endedPatch("db1"));
@@ -101,7 +101,7 @@ describe("a replica is FAILED(not-replicating)", () => {
     expect(["db2", "db3"].map((name) => writing.stateOf(name))).toEqual(["online(none)", "online(none)"]);
   });
 
-  test("until it replays again, and not in the instant between two errors of its receiver", () => {
+  test("until it replays again, even if its receiver streams for a moment between errors", () => {
     const writing = new Writing();
     writing.seconds(3);
     const lsn = writing.ago(0);
@@ -125,11 +125,11 @@ describe("a replica is FAILED(not-replicating)", () => {
   });
 });
 
-describe("a replica is slow, not broken,", () => {
+describe("a slow replica stays ONLINE", () => {
   test.each([
-    ["that receives and applies nothing: it is paused, or waits for a reader", 0, null],
-    ["that delays what it applies", 0, 20],
-    ["that is behind, and moves", 25, 25],
+    ["if it receives log but applies none, as when paused or blocked by a query", 0, null],
+    ["if it applies with a delay", 0, 20],
+    ["if it is behind but makes progress", 25, 25],
   ])("%s", (_, receivedAgo, appliedAgo) => {
     const writing = new Writing();
     writing.seconds(40);
@@ -141,7 +141,7 @@ describe("a replica is slow, not broken,", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test("that has no stream and takes the log from an archive", () => {
+  test("if it has no stream and restores log from an archive", () => {
     const writing = new Writing();
     let lsn = writing.ago(0);
     // A segment comes now and then.
@@ -153,7 +153,7 @@ describe("a replica is slow, not broken,", () => {
   });
 });
 
-describe("nobody is called broken", () => {
+describe("a replica is not marked as not replicating", () => {
   // Spec: STATE-3
   test("while the primary is silent, or does not answer its agent", () => {
     for (const says of [null, { server: { report: { state: "unresponsive" } } } as const]) {
@@ -167,7 +167,7 @@ describe("nobody is called broken", () => {
     }
   });
 
-  test("for what was missed while the primary did not answer its agent", () => {
+  test("for time during which the primary did not answer its agent", () => {
     const writing = new Writing();
     const stuck = stuckAt(writing.ago(0), streamingPatch("db1"));
     writing.seconds(3, () => ({ db3: stuck }));
@@ -178,7 +178,7 @@ describe("nobody is called broken", () => {
     expect(writing.stateOf("db3")).toBe("failed(not-replicating)");
   });
 
-  test("by a coordinator that has not watched for as long", () => {
+  test("by a restarted coordinator before a full timeout has passed", () => {
     const writing = new Writing();
     const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
     writing.seconds(SECONDS_SILENT - 3, () => ({ db3: stuck }));
@@ -189,7 +189,7 @@ describe("nobody is called broken", () => {
     expect(writing.stateOf("db3")).toBe("failed(not-replicating)");
   });
 
-  test("in MAINTENANCE; but it is not read from", () => {
+  test("in MAINTENANCE, but it gets no readers", () => {
     const writing = new Writing();
     ask(writing.cluster, { kind: "set-policy", policy: "maintenance" });
     writing.seconds(SECONDS_SILENT + 3, () => ({ db3: endedPatch("db1") }));
@@ -197,7 +197,7 @@ describe("nobody is called broken", () => {
     expect(writing.readers()).toEqual(["db2", "db4"]);
   });
 
-  test("who was let in again a moment ago", () => {
+  test("right after it was welcomed", () => {
     const writing = new Writing();
     ask(writing.cluster, { kind: "set-policy", policy: "manual" });
     const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
@@ -209,7 +209,7 @@ describe("nobody is called broken", () => {
   });
 });
 
-describe("a replica whose next log is gone from the primary", () => {
+describe("a replica that needs log which the primary has removed", () => {
   const gone = (writing: Writing, lsn: number, { server }: PollPatch = endedPatch("db1")) => {
     const stuck = stuckAt(lsn, { server: { report: IN_RECOVERY, ...server } });
     return () => ({ db1: begins(writing.ago(2)), db3: stuck });
@@ -234,7 +234,7 @@ describe("a replica whose next log is gone from the primary", () => {
     ]);
   });
 
-  test("is called broken like any other where nobody says where the log begins: an agent of the first version", () => {
+  test("is FAILED(not-replicating) if the primary's agent is too old to report where its log begins", () => {
     const writing = new Writing();
     const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
     writing.seconds(5, () => ({ db3: stuck }));
@@ -246,7 +246,7 @@ describe("a replica whose next log is gone from the primary", () => {
 
 describe("the age of a replica's data", () => {
   // Spec: READ-1
-  test("is nothing while nothing is known to be lacking, whatever its host's clock says", () => {
+  test("is 0 while no log is known to be missing, whatever its host's clock says", () => {
     const writing = new Writing();
     writing.seconds(20, () => ({ db3: { server: { latencyMs: 5_000_000 } } }));
     expect(dataAgeMs(writing.state, "db3")).toBe(0);
@@ -254,7 +254,7 @@ describe("the age of a replica's data", () => {
   });
 
   // Spec: READ-1
-  test.each([10, 100, 1_000])("is about %i s where it is as much behind", (seconds) => {
+  test.each([10, 100, 1_000])("is about %i s if it is that far behind", (seconds) => {
     const writing = new Writing();
     writing.seconds(3 * seconds, () => ({ db3: at(writing.ago(-1), writing.ago(seconds - 1)) }));
     const ages = Array.from({ length: seconds }, () => {
@@ -265,7 +265,7 @@ describe("the age of a replica's data", () => {
     expect(Math.max(...ages)).toBeLessThanOrEqual(seconds);
   });
 
-  test("grows while its replay is paused, until nobody reads there", () => {
+  test("grows while its replay is paused, until it gets no more readers", () => {
     const writing = new Writing();
     setDurable(writing.cluster, { settings: { ...MEDIUM_SETTINGS, maxLatencyMs: 60_000 } });
     writing.seconds(5);
@@ -279,7 +279,7 @@ describe("the age of a replica's data", () => {
     expect(writing.readers()).toContain("db3");
   });
 
-  test("continues growing while the primary refuses its agent: others may still write there", () => {
+  test("keeps growing while the primary refuses its agent, because clients may still write", () => {
     const writing = new Writing();
     writing.seconds(3);
     const stuck = stuckAt(writing.ago(0), { server: { latencyMs: 0 } });
@@ -297,7 +297,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db2")).toBe(0);
   });
 
-  test("is its agent's report where the primary's agent could not tell for a while", () => {
+  test("is taken from its agent's report if the primary's position was unknown for a while", () => {
     const writing = new Writing();
     writing.seconds(3);
     const lsn = writing.ago(0);
@@ -308,7 +308,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is its agent's report until it polls again after the primary had refused its own agent", () => {
+  test("is taken from its agent's report until its next poll after the primary refused its own agent", () => {
     const writing = new Writing();
     writing.seconds(3);
     const paused = writing.ago(0);
@@ -318,7 +318,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is its agent's report to a coordinator that has not seen it up to date", () => {
+  test("is taken from its agent's report by a restarted coordinator that has not seen it caught up", () => {
     const writing = new Writing();
     writing.seconds(20);
     restartCoordinator(writing.cluster);
@@ -326,7 +326,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(10_000);
   });
 
-  test("is not judged by the head of a page that the primary has begun, nor by a piece of a record", () => {
+  test("ignores a bare page header or a partial record at the end of the primary's log", () => {
     const cluster: Cluster = runningCluster();
     for (const primary of [0x4000028, 0x4002000]) {
       for (let second = 0; second < 2 * SECONDS_SILENT; second += 1) {

@@ -45,7 +45,7 @@ describe("a lease that is made shorter", () => {
     return cluster;
   }
 
-  test("counts as long as before until the primary has the shorter one and no longer one can reach it", () => {
+  test("is waited for at its old length until the primary has the shorter one and no longer lease can still arrive", () => {
     const cluster = healthy();
     const { nonce, nonceClocks } = nextPoll(cluster, "db1");
     withLongLease(cluster);
@@ -60,7 +60,7 @@ describe("a lease that is made shorter", () => {
     expect(waitMs(cluster)).toBeGreaterThanOrEqual(12_000 + 1_500 + 1_500);
   });
 
-  test("is of the new length when the old one has run out, and renewed in time all along", () => {
+  test("has the new length once the old lease has run out, and is renewed in time throughout", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     live(cluster, 60_000);
@@ -68,7 +68,7 @@ describe("a lease that is made shorter", () => {
     expect(cluster.state.lease).toMatchObject({ ttlMs: 5_000, marginMs: 500 });
   });
 
-  test("counts as before for a coordinator that was restarted meanwhile", () => {
+  test("is waited for at its old length by a coordinator that restarted meanwhile", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     restartCoordinator(cluster);
@@ -78,7 +78,7 @@ describe("a lease that is made shorter", () => {
 
 // Spec: SETTING-3
 describe("the poll interval", () => {
-  test("grows only when the primary has the lease that it needs", () => {
+  test("grows only once the primary holds the longer lease that it requires", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     // The change's own event would shorten the interval too.
@@ -93,7 +93,7 @@ describe("the poll interval", () => {
   });
 
   // Spec: POLL-7
-  test("is a second after an event, and while the lease's renewal is late", () => {
+  test("is one second after an event, and while the lease renewal is late", () => {
     const cluster = healthy();
     set(cluster, TIMINGS.economy);
     live(cluster, 2_000);
@@ -104,7 +104,7 @@ describe("the poll interval", () => {
     expect(replyTo(cluster, "app1").nextPollMs).toBe(1_000);
   });
 
-  test("that was shortened lets nobody look silent who was told to wait longer, also after a restart", () => {
+  test("that is shortened does not fail a member that was told the longer interval", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     live(cluster, 3_000);
@@ -119,7 +119,7 @@ describe("the poll interval", () => {
 });
 
 // Spec: SETTING-4
-test("while an operation is under way only what does not time it can be changed", () => {
+test("during an operation, only settings that do not affect its timing can be changed", () => {
   const cluster = healthy();
   ask(cluster, { kind: "switch", to: "db2" });
   expect(set(cluster, { drainMs: 1_000 })).toMatchObject({ refusal: { code: "operation-under-way" } });
@@ -137,7 +137,7 @@ function fast(protocol: number): Cluster {
 
 // Spec: SETTING-5
 describe("timings", () => {
-  test.each(TIMING_NAMES)("%s contradicts no setting, and is recognised", (name) => {
+  test.each(TIMING_NAMES)("%s has no conflicting settings, and is recognised by name", (name) => {
     const settings = { ...MEDIUM_SETTINGS, ...TIMINGS[name] };
     expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
     expect([findTimingName(settings), findTimingName({ ...settings, marginMs: 777 })]).toEqual([name, null]);
@@ -154,14 +154,14 @@ describe("timings", () => {
     }
   });
 
-  test("an older agent gets the lease that its firewall needs, and that one is waited for", () => {
+  test("an older agent gets the longer lease that its firewall needs, and the coordinator waits that long", () => {
     const cluster = fast(2);
     pass(cluster, 1_000);
     expect(replyTo(cluster, "db1").lease).toMatchObject({ ttlMs: 3_000 });
     expect(waitMs(cluster)).toBe(3_250);
   });
 
-  test("a switch has the usual lease for its stop, and its target a short one", () => {
+  test("a switch gives the old primary the normal lease for its shutdown, and the target a short one", () => {
     const cluster = fast(3);
     ask(cluster, { kind: "switch", to: "db2" });
     liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "stopping");

@@ -99,19 +99,19 @@ const onTick =
     kind === "tick" ? (made.shift() ?? {}) : {};
 
 /** Spec: ID-5 */
-describe("what a step has changed", () => {
+describe("a state change of the agent", () => {
   const effects: MemberEffect[] = [
     { kind: "firewall", id: 1, rule: { kind: "none" } },
     { kind: "run", task: FREEZE },
   ];
 
-  test("is kept before the guardian is told, and before anything is done, in the order of the step", () => {
+  test("is stored before the guardian is told and before its effects run, in order", () => {
     const host = new Host(onTick({ effects, isKept: true }));
     host.tick();
     expect(host.told).toEqual(["tick", "kept", "guardian", "firewall", "freeze"]);
   });
 
-  test("has not happened where it could not be kept", () => {
+  test("is discarded if it cannot be stored", () => {
     const host = new Host(onTick({ effects, isKept: true }));
     host.hasRoom = false;
     const before = host.shell.state;
@@ -120,7 +120,7 @@ describe("what a step has changed", () => {
     expect(host.shell.state).toBe(before);
   });
 
-  test("holds in memory where it need not outlive the kernel", () => {
+  test("that needs no fsync stays in memory even if it cannot be stored", () => {
     const host = new Host(onTick({ effects, isKept: true, fsync: false }));
     host.hasRoom = false;
     host.tick();
@@ -129,7 +129,7 @@ describe("what a step has changed", () => {
 });
 
 // Spec: LEASE-1
-test("the machine looks at the time right after its deadline, although nothing else happens", () => {
+test("the state machine gets a tick right after its deadline, even if nothing else happens", () => {
   const host = new Host(() => ({}));
   host.deadlineMs = 5_000;
   host.tick();
@@ -153,7 +153,7 @@ test("the primary's agent gives no route to a barred host", () => {
 describe("the end of a task", () => {
   const run = () => onTick({ effects: [{ kind: "run", task: FREEZE }] });
 
-  test("is told after an observation that began after it, however many more are wanted", () => {
+  test("is reported after the first observation that began after it, even if more are requested", () => {
     const host = new Host(run());
     host.tick();
     host.shell.observe();
@@ -165,7 +165,7 @@ describe("the end of a task", () => {
     expect(host.told).toContain("finished");
   });
 
-  test("is told again when it could not be kept", () => {
+  test("is reported again if it could not be stored", () => {
     const begin = run();
     const host = new Host((event) => (event.kind === "finished" ? { isKept: true } : begin(event)));
     host.tick();
@@ -180,7 +180,7 @@ describe("the end of a task", () => {
 });
 
 /** Spec: KERNEL-3 */
-describe("an opening that rests on a lease firewall", () => {
+describe("a promotion that depends on a lease firewall", () => {
   const phase: MemberState["phase"] = { kind: "opening", epoch: 3, running: { id: 7, kind: "promote", command: null } };
   const firewall = (id: number): MemberEffect => ({ kind: "firewall", id, rule: { kind: "none" } });
   const opening: Made = { effects: [firewall(1), { kind: "run", task: PROMOTE }], phase };
@@ -194,14 +194,14 @@ describe("an opening that rests on a lease firewall", () => {
     return { host, answers };
   }
 
-  test("waits for it, and is refused without", () => {
+  test("waits for the firewall, and is refused if that fails", () => {
     const { host, answers } = open();
     expect(answers).toEqual([]);
     host.firewalls[0]?.({ ok: false, code: "nft-refused", detail: "" });
     expect(answers).toMatchObject([{ ok: false, code: "no-door" }]);
   });
 
-  test("waits for that of the extended lease, whose rule has overtaken the first", () => {
+  test("waits for the rule of the renewed lease if that superseded the first rule", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.({ ok: false, code: "overtaken", detail: "" });
     expect(answers).toEqual([]);
@@ -209,13 +209,13 @@ describe("an opening that rests on a lease firewall", () => {
     expect(answers).toEqual([OK]);
   });
 
-  test("waits for no newer one when the first stands", () => {
+  test("waits for no newer rule once the first is installed", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.(OK);
     expect(answers).toEqual([OK]);
   });
 
-  test("is called off when a fence has overtaken it", () => {
+  test("is cancelled if a fence has superseded it", () => {
     const { host, answers } = open({ phase: { kind: "closed", running: null, queued: null } });
     host.firewalls[0]?.(OK);
     expect(answers).toMatchObject([{ ok: false, code: "called-off" }]);
@@ -225,7 +225,7 @@ describe("an opening that rests on a lease firewall", () => {
 describe("a poll", () => {
   const poll = () => onTick({ effects: [{ kind: "poll", concernsOthers: true }] });
 
-  test("waits for an observation, and leaves without it when that takes long", () => {
+  test("waits for an observation, and is sent without it if that takes too long", () => {
     const host = new Host(poll());
     host.tick();
     expect(host.polls).toHaveLength(0);
@@ -237,7 +237,7 @@ describe("a poll", () => {
   });
 
   /** Spec: POLL-1 */
-  test("tells the machine when it was sent, for a lease counts from there", () => {
+  test("passes its send time to the state machine, because a lease counts from then", () => {
     const sent: MemberEvent[] = [];
     const begin = poll();
     const host = new Host((event) => (sent.push(event), begin(event)));
@@ -248,7 +248,7 @@ describe("a poll", () => {
     expect(sent.at(-1)).toEqual({ kind: "replied", clocks: clocksAt(400), sent: clocksAt(0), reply: REPLY });
   });
 
-  test("serves whatever has asked for one before it left", () => {
+  test("satisfies all requests for a poll that were made before it was sent", () => {
     const host = new Host(poll());
     host.tick();
     host.shell.pollSoon();
@@ -258,7 +258,7 @@ describe("a poll", () => {
     expect(host.timers.map(({ ms }) => ms)).toEqual([1_000]);
   });
 
-  test("follows at once on one that was answered when there is news meanwhile, and after a pause on one that was not", () => {
+  test("requested during another is sent at once if that one was answered, and after a pause if not", () => {
     for (const isAnswered of [true, false]) {
       const host = new Host(poll());
       host.tick();
@@ -273,7 +273,7 @@ describe("a poll", () => {
 });
 
 // Spec: POLL-3
-test("a reply after its poll's timeout counts from sending that poll", () => {
+test("a reply that arrives after the poll's timeout still counts from when that poll was sent", () => {
   const events: MemberEvent[] = [];
   const host = new Host((event) => (events.push(event), {}));
   host.shell.pollSoon();

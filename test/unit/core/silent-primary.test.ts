@@ -6,7 +6,7 @@ import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
 const codesOf = ({ state }: Cluster) => listProblems(state).map(({ code }) => code);
 
-test("replicas that have lost their streams are blamed only when the primary has been heard since", () => {
+test("replicas that lost their streams are blamed only if the primary has polled since", () => {
   const cluster = synchronous({});
   for (let turn = 0; turn < 30; turn += 1) {
     pass(cluster, 100);

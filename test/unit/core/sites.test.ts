@@ -65,7 +65,7 @@ describe("the primary stays in its site", () => {
     }
   });
 
-  test("when that is lost just as another returns, and `ls` names that one", () => {
+  test("when that site is lost just as another returns, and `ls` suggests a failover to the other", () => {
     const cluster = inSites();
     run(cluster, 20_000, { silent: WEST });
     run(cluster, 12_000, NO_EAST);
@@ -78,7 +78,7 @@ describe("the primary stays in its site", () => {
     expect(primaryOf(cluster)).toBe("db3");
   });
 
-  test("when that is lost, and continues when a member of it returns", () => {
+  test("when that site is lost, and writes resume when one of its members returns", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);
     expect(buildStatus(cluster.state, "").problems[0]).toMatchObject({
@@ -93,7 +93,7 @@ describe("the primary stays in its site", () => {
     expect(primaryOf(cluster)).toBe("db2");
   });
 
-  test("if it is alone there: its server is started again", () => {
+  test("if it is the only member there, and its server is restarted", () => {
     const cluster = inSites();
     setSite(cluster, "west", ["db2"]);
     expect(saidBy(ask(cluster, { kind: "switch", to: null }))).toContain("`switch to site west`");
@@ -102,7 +102,7 @@ describe("the primary stays in its site", () => {
     expect(phaseOf(cluster)).toMatchObject({ primary: "db1", epoch: 2, opened: true });
   });
 
-  test("unless failovers may leave it, or an operator names a site", () => {
+  test("unless site failover is automatic, or an operator names a site", () => {
     const zones = inSites({ siteFailover: "automatic" });
     run(zones, 12_000, NO_EAST);
     expect(primaryOf(zones)).toBe("db3");
@@ -119,7 +119,7 @@ describe("the primary stays in its site", () => {
     });
   });
 
-  test("and hosts without a site are near to all", () => {
+  test("and hosts without a site count as local to every site", () => {
     const cluster = runningCluster();
     expect(saidBy(setSite(cluster, "east", ["db1", "db9"]))).toMatch(/^unknown-member/);
     expect(buildStatus(cluster.state, "")).not.toHaveProperty("sites");
@@ -149,7 +149,7 @@ test("a local successor first fetches what only a remote replica has", () => {
 
 // Spec: SITE-3
 describe("a failover to another site", () => {
-  test("waits for the proof", () => {
+  test("waits for the proof that the old primary has stopped", () => {
     const cluster = inSites();
     const accepting = { ...TO_WEST, acceptLoss: true };
     expect(saidBy(ask(cluster, accepting))).toMatch(/^primary-is-healthy.*`switch to site west`/);
@@ -165,7 +165,7 @@ describe("a failover to another site", () => {
   test.each([
     ["async", undefined, "not every commit waited"],
     ["sync within the site", {}, "db2 may have acknowledged"],
-  ])("states the loss under %s, and changes nothing before that is accepted", (_, sync, why) => {
+  ])("states the possible loss under %s, and changes nothing until it is accepted", (_, sync, why) => {
     const cluster = inSites({ syncSite: "local" }, sync);
     poll(cluster, "db1", { server: { position: position("0/3000100") } });
     endAt(cluster, "db1", "0/3000000");
@@ -184,7 +184,7 @@ describe("a failover to another site", () => {
     expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
   });
 
-  test.each(["manual", "maintenance"] as const)("is the remedy in the policy %s too", (policy) => {
+  test.each(["manual", "maintenance"] as const)("is the suggested remedy under the policy %s too", (policy) => {
     const cluster = inSites();
     ask(cluster, { kind: "set-policy", policy });
     run(cluster, 1_000);
@@ -192,7 +192,7 @@ describe("a failover to another site", () => {
     expect(buildStatus(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
   });
 
-  test("cannot be had by another label, and says if commits will wait", () => {
+  test("cannot be bypassed by relabelling a member's site, and warns if commits will wait", () => {
     const cluster = inSites(REMOTE, {});
     setSite(cluster, "east", ["db4"]);
     run(cluster, 1_000);
@@ -220,23 +220,26 @@ describe("a failover to another site", () => {
   });
 
   // Spec: COMMAND-3
-  test.each(["before", "after"])("covers only the candidate that was shown, if that fails %s the answer", (when) => {
-    const cluster = inSites();
-    run(cluster, 12_000, NO_EAST);
-    const { answer } = ask(cluster, TO_WEST);
-    const loss = answer.kind === "refused" ? answer.refusal.loss : undefined;
-    expect(loss).toEqual({ member: "db3", bytes: 0 });
-    const accept = () => saidBy(ask(cluster, { ...TO_WEST, acceptLoss: loss }));
-    const first = when === "after" ? accept() : "accepted";
-    run(cluster, 12_000, { silent: [...EAST, "db3"] });
-    expect([first, accept()]).toEqual([
-      "accepted",
-      expect.stringMatching(/^loss-not-accepted: .*accepted with db3.*db4 has all/),
-    ]);
-    expect(primaryOf(cluster)).toBeNull();
-  });
+  test.each(["before", "after"])(
+    "accepts the loss only for the candidate that was shown, if that fails %s the acceptance",
+    (when) => {
+      const cluster = inSites();
+      run(cluster, 12_000, NO_EAST);
+      const { answer } = ask(cluster, TO_WEST);
+      const loss = answer.kind === "refused" ? answer.refusal.loss : undefined;
+      expect(loss).toEqual({ member: "db3", bytes: 0 });
+      const accept = () => saidBy(ask(cluster, { ...TO_WEST, acceptLoss: loss }));
+      const first = when === "after" ? accept() : "accepted";
+      run(cluster, 12_000, { silent: [...EAST, "db3"] });
+      expect([first, accept()]).toEqual([
+        "accepted",
+        expect.stringMatching(/^loss-not-accepted: .*accepted with db3.*db4 has all/),
+      ]);
+      expect(primaryOf(cluster)).toBeNull();
+    },
+  );
 
-  test("claims neither a proof nor that nothing is lost after a forced takeover", () => {
+  test("after a forced coordinator takeover needs both force and an accepted loss", () => {
     const cluster = inSites(REMOTE, {});
     ask(cluster, { kind: "coordinator-takeover", random: 0.5 }, { force: true });
     expect(saidBy(ask(cluster, TO_WEST, { force: true }))).toMatch(/^proof-awaited/);
@@ -262,7 +265,7 @@ describe("a failover to another site", () => {
 
 // Spec: SITE-4
 describe("sync_site", () => {
-  test("decides the primary's set, and those with which replicas would open", () => {
+  test("determines the primary's sync set, and the sets that replicas would use as primary", () => {
     const cluster = inSites(REMOTE, {});
     expect(cluster.state.durable.syncTold).toMatchObject({
       db1: { members: WEST },
@@ -275,14 +278,14 @@ describe("sync_site", () => {
   test.each([
     ["block", "commits-wait", false],
     ["degrade", "sync-site-unmet", true],
-  ] as const)("without the remote site, with %s: %s", (onLoss, code, isLocal) => {
+  ] as const)("with the remote site down and the policy %s reports %s", (onLoss, code, isLocal) => {
     const cluster = inSites(REMOTE, { onLoss });
     run(cluster, 15_000, { silent: WEST });
     expect(acknowledgers(cluster).flat().includes("db2")).toBe(isLocal);
     expect(problemsOf(cluster)).toContain(code);
   });
 
-  test("does not wait for a site that was given up, until that is back", () => {
+  test("does not wait for the site that a failover has left, until that site is back", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
@@ -296,7 +299,7 @@ describe("sync_site", () => {
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
   });
 
-  test("gives the successor in another site its neighbours with its epoch, and waits for no silent member", () => {
+  test("gives a successor in another site a sync set of its local replicas at once, and waits for no silent member", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
@@ -309,7 +312,7 @@ describe("sync_site", () => {
     expect(commands["db4"]).toMatchObject({ kind: "follow", upstream: { member: "db3" } });
   });
 
-  test("is not confirmed by a primary that has no remote replica to wait for", () => {
+  test("is reported as unconfirmed by a primary that has no remote replica to wait for", () => {
     const cluster = inSites({}, {});
     run(cluster, 15_000, { silent: WEST });
     const told = listen(cluster);
@@ -344,9 +347,12 @@ test.each<[Partial<Settings>, number, string | null, string[], string[]]>([
   [REMOTE, 0, null, ["sync-site-unused"], []],
   [{}, 1, null, ["sync-in-one-site"], []],
   [{ syncSite: "local" }, 1, null, [], ["sync-in-one-site"]],
-])("validate with %j, sync %d and the coordinator in %j", (settings, k, site, ...expected) => {
-  const { findings, warnings } = evaluateReadiness(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
-  expect(
-    [findings, warnings].map((list) => list.map(({ code }) => code).filter((code) => code.includes("site"))),
-  ).toEqual(expected);
-});
+])(
+  "validate gives the expected site findings for %j, sync %d and the coordinator in %j",
+  (settings, k, site, ...expected) => {
+    const { findings, warnings } = evaluateReadiness(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
+    expect(
+      [findings, warnings].map((list) => list.map(({ code }) => code).filter((code) => code.includes("site"))),
+    ).toEqual(expected);
+  },
+);

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { buildStatus } from "#shared/core/cluster/status.ts";
 import { createdCluster, poll } from "./builders.ts";
 
-test("a member whose agent was not heard is shown with the engine of the others", () => {
+test("a member whose agent has not reported is shown with the engine of the others", () => {
   const cluster = createdCluster();
   poll(cluster, "db2", { server: { engine: "mariadb" } });
   const engines = buildStatus(cluster.state, "rome").datasources.map(({ dataserver }) => dataserver.engine);

@@ -37,7 +37,7 @@ function afterOutage(): Cluster {
 }
 
 // Spec: READ-1
-test("replicas keep their readers after an outage, until they have had the time to report", () => {
+test("after a coordinator outage, replicas keep their readers until they have had time to report", () => {
   const cluster = afterOutage();
   expect(readersOf(cluster)).toEqual(["db2", "db3", "db4"]);
   poll(cluster, "db2", { server: { receiver: { state: "ended", upstream: "db1" } } });
@@ -47,7 +47,7 @@ test("replicas keep their readers after an outage, until they have had the time 
   expect(readersOf(cluster)).toEqual(["db2", "db4"]);
 });
 
-test("the next coordinator sends no list before it has heard them", () => {
+test("a restarted coordinator sends no routes before the members have polled", () => {
   const cluster = afterOutage();
   restartCoordinator(cluster);
   cluster.atMs = 0;
@@ -55,7 +55,7 @@ test("the next coordinator sends no list before it has heard them", () => {
 });
 
 // Spec: OPEN-8
-test("a promotion does not time out while nobody is heard, or members promise to the promoted one", () => {
+test("a promotion does not time out while no host polls, or while members give promises to the promoted one", () => {
   const cluster = switchRows["switch-stopping, promoting"]();
   const holder = subjectOf(cluster);
   poll(cluster, holder);
@@ -67,7 +67,7 @@ test("a promotion does not time out while nobody is heard, or members promise to
 });
 
 // Spec: OPEN-8
-test("a promotion that could not be handed over has its whole time after an outage", () => {
+test("a promotion that was never delivered gets its full timeout after a coordinator outage", () => {
   const cluster = createdCluster();
   for (const name of MEMBERS) poll(cluster, name);
   expect([kindOf(phaseOf(cluster)), cluster.state.lease]).toEqual(["reigning-opening", null]);
@@ -82,17 +82,20 @@ test("a promotion that could not be handed over has its whole time after an outa
 test.each([
   [10_000, false],
   [16_000, true],
-])("a switch whose two members are silent for %i ms after the stop elects a third: %s", (ms, isElected) => {
-  const cluster = switchRows["switch-stopping"]();
-  setDurable(cluster, { settings: DEFAULT_SETTINGS });
-  liveUntil(cluster, () => phaseOf(cluster).kind === "collecting", { silent: ["db3"] });
-  const epoch = epochOf(cluster);
-  live(cluster, ms, { silent: ["db2", "db3"] });
-  expect(epochOf(cluster) > epoch).toBe(isElected);
-});
+])(
+  "whether a third member is elected if both members of a switch are silent for %i ms after the stop is %s",
+  (ms, isElected) => {
+    const cluster = switchRows["switch-stopping"]();
+    setDurable(cluster, { settings: DEFAULT_SETTINGS });
+    liveUntil(cluster, () => phaseOf(cluster).kind === "collecting", { silent: ["db3"] });
+    const epoch = epochOf(cluster);
+    live(cluster, ms, { silent: ["db2", "db3"] });
+    expect(epochOf(cluster) > epoch).toBe(isElected);
+  },
+);
 
 // Spec: ALONE-4
-test("a replica promises before its first command, once a coordinator has answered it", () => {
+test("a replica gives promises before its first command, once a coordinator has replied to it", () => {
   const member = memberPhases.observing();
   member.state = { ...member.state, durable: { ...member.state.durable, place: "here" } };
   expect(give(member, askedToPromise(member, 1)).effects).toContainEqual({ kind: "answer-promise", refusal: null });

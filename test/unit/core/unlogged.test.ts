@@ -17,7 +17,7 @@ function load(cluster: Cluster): Cluster {
   return cluster;
 }
 
-test("the remedy lifts the durability meanwhile if `provision` would be refused for it", () => {
+test("the remedy switches to async temporarily if sync durability would block `provision`", () => {
   const cluster = load(synchronous());
   const commandsOf = () => listProblems(cluster.state).find(({ code }) => code === "unlogged-transactions")?.commands;
   expect(commandsOf()).toEqual(["datasource db2 provision"]);
@@ -28,8 +28,8 @@ test("the remedy lifts the durability meanwhile if `provision` would be refused 
 describe.each([
   ["asynchronous", runningCluster],
   ["synchronous", () => synchronous()],
-])("%s", (_, make) => {
-  test("it is one problem", () => {
+])("unlogged transactions on the primary, under %s durability,", (_, make) => {
+  test("are listed as one problem", () => {
     const { state } = load(make());
     expect(listProblems(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
       { member: "db1", facts: { count: UNLOGGED, lacking: REPLICAS } },
@@ -37,13 +37,13 @@ describe.each([
     expect(computeOutlook(state, []).detail).toContain("lacks transactions that db1 has not logged");
   });
 
-  test("a switch is refused", () => {
+  test("make a switch be refused", () => {
     const cluster = load(make());
     for (const to of [null, "db2"])
       expect(JSON.stringify(ask(cluster, { kind: "switch", to }))).toContain("has not logged");
   });
 
-  test("no replica takes over by itself, and an operator's failover is told as a loss", () => {
+  test("block an automatic failover, and a manual one reports them as lost", () => {
     const cluster = load(make());
     const told = listen(cluster);
     killServer(cluster, "db1");

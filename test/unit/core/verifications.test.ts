@@ -72,7 +72,7 @@ const good = ({ state }: Cluster) => lastGoodJob(state, "backup")?.label;
 const warnings = ({ state }: Cluster) =>
   backupWarnings(state).flatMap(({ code }) => (code.startsWith("verification") ? code : []));
 
-test("a replica proves a restore, and a restarted coordinator knows when, of what, and how long it took", () => {
+test("a replica verifies a backup by restoring it, and the result survives a coordinator restart", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "/mnt/a/first");
   carryOut(cluster, "verify", "/srv/a/first");
@@ -84,7 +84,7 @@ test("a replica proves a restore, and a restarted coordinator knows when, of wha
 });
 
 // Spec: VALIDATE-3
-test("a verified backup is not enough for production while the archive has no window", () => {
+test("a verified backup is not enough for production while the archive has no recovery window", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   carryOut(cluster, "verify", "first");
@@ -112,7 +112,7 @@ test("the replica that has made the backup verifies it, because it has the keys"
   expect(listed(cluster)).toEqual(["db3 done", "db3 done", "db2 done"]);
 });
 
-test("no agent before protocol 4 is asked", () => {
+test("no agent older than protocol 4 is asked to verify a backup", () => {
   const cluster = equipped(3);
   expect(begin(cluster, "verify")).toContain("too old");
   say(cluster, "db3", { protocol: 4 });
@@ -121,7 +121,7 @@ test("no agent before protocol 4 is asked", () => {
   expect(listed(cluster)).toEqual(["db3 running"]);
 });
 
-test("a backup that fails is not good and restores no replica, until it passes", () => {
+test("a backup that fails verification does not count as good and restores no replica, until it passes", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "1F");
   carryOut(cluster, "backup", "1F_2D in repo1, 1F_3D in repo2");
@@ -139,7 +139,7 @@ test("a backup that fails is not good and restores no replica, until it passes",
 });
 
 test.each(["no-space", "no-memory", "interrupted", "tool-failed"])(
-  "%s says nothing about the backup, and another host is next",
+  "a verification that fails with %s leaves the backup good, and the next one uses another host",
   (code) => {
     const cluster = equipped();
     carryOut(cluster, "backup", "first");
@@ -153,7 +153,7 @@ test.each(["no-space", "no-memory", "interrupted", "tool-failed"])(
 test.each([
   ["switch", (cluster: Cluster) => ask(cluster, { kind: "switch", to: "db3" })],
   ["failover", (cluster: Cluster) => killServer(cluster, "db1")],
-])("a scheduled one gives way to a %s, which is no problem, and is begun again", (_, move) => {
+])("a scheduled verification is aborted by a %s without a warning, and is started again", (_, move) => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   schedule(cluster, 24 * HOUR_MS);
@@ -167,7 +167,7 @@ test.each([
   expect(listed(cluster)).toEqual([expect.stringContaining("running"), "db2 gave-way"]);
 });
 
-test("the schedule waits for a backup, keeps its interval, and after a verdict waits for a new backup", () => {
+test("scheduled verification waits for a backup, keeps its interval, and after finding damage waits for a new backup", () => {
   const cluster = equipped();
   schedule(cluster, 24 * HOUR_MS);
   begin(cluster, "backup");
@@ -185,7 +185,7 @@ test("the schedule waits for a backup, keeps its interval, and after a verdict w
   expect(listed(cluster)[0]).toBe("db2 running");
 });
 
-test("the pause after a failure without a verdict grows", () => {
+test("the pause after an inconclusive verification grows", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   schedule(cluster, 24 * HOUR_MS);
@@ -198,7 +198,7 @@ test("the pause after a failure without a verdict grows", () => {
   expect(listed(cluster)[0]).toContain("running");
 });
 
-test("one that no member can do is overdue after an hour", () => {
+test("a verification that no member can run is reported as overdue after an hour", () => {
   const cluster = equipped(3);
   carryOut(cluster, "backup", "first");
   schedule(cluster, 24 * HOUR_MS);

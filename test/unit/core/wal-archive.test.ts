@@ -19,7 +19,7 @@ test.each([
   expect(cluster.state.durable.reigns.at(-1)?.timeline).toBe(found.above + 1);
 });
 
-test("a gap that samples have shown is a problem until a good backup begins after it was found", () => {
+test("a gap found by sampling the archive is listed until a good backup starts after it", () => {
   const cluster = runningCluster();
   const troubles = [{ code: "archive-lacks-wal" as const, detail: "000000010000000000000007", names: ["5000"] }];
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });

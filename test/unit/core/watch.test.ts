@@ -99,8 +99,8 @@ function offeredCluster(): Cluster {
   return cluster;
 }
 
-describe("while it is watched", () => {
-  test("nothing is ordered or stored, and connectors get no target", () => {
+describe("in watch mode", () => {
+  test("no command is sent, nothing is stored, and connectors get no target", () => {
     const cluster = watchedCluster();
     const { durable } = cluster.state;
     const replies = repliesOf(passWithout(cluster, 30_000, []));
@@ -113,7 +113,7 @@ describe("while it is watched", () => {
     ]);
   });
 
-  test("every command is refused that is not known to be harmless, and so is a backup", () => {
+  test("backups and all commands that are not known to be harmless are refused", () => {
     const refusals = Object.keys(OPERATOR_COMMANDS).map((kind) => {
       const request = { kind, member: "db2", to: null, policy: "manual", sync: null, random: 0.5 } as OperatorRequest;
       return [kind, refusalOf(ask(watchedCluster(), request))];
@@ -171,7 +171,7 @@ describe("while it is watched", () => {
     expect([statusNow(cluster).primary, codes(cluster)]).toEqual(["db1", ["watched-not-replicating"]]);
   });
 
-  test("no poll is refused for a far timeline, a shorter log or a new system, and the state does not grow", () => {
+  test("no poll is refused for a high timeline, a shorter log or a new system identifier, and the state does not grow", () => {
     const cluster = watchedCluster();
     const sizes = [2, 300, 301, 302, 303].map((timeline, index) => {
       const systemId = String(100 + index);
@@ -182,7 +182,7 @@ describe("while it is watched", () => {
     expect(sizes.at(-1)).toBe(sizes[2]);
   });
 
-  test("a member that has never reported can be removed, also if it is named first", () => {
+  test("a member that has never reported can be removed, even if it is the designated primary", () => {
     const cluster = createdCluster({ isWatched: true });
     const remove = (name: string) =>
       refusalOf(send(cluster, { kind: "hosts", change: { kind: "remove-member", name }, by: "x" }));
@@ -192,8 +192,8 @@ describe("while it is watched", () => {
   });
 });
 
-describe("a loss of the primary", () => {
-  test("after a crash the election's choice is told beside the other manager's", () => {
+describe("a loss of the primary in watch mode", () => {
+  test("by a crash is logged with the member that Interrex would have chosen, beside the other manager's choice", () => {
     const cluster = watchedCluster();
     const steps = [poll(cluster, "db1", { server: { report: STOPPED } })];
     pass(cluster, 200);
@@ -208,7 +208,7 @@ describe("a loss of the primary", () => {
     expect(ordersOf(steps)).toEqual([]);
   });
 
-  test("a member that may never be the primary is not chosen", () => {
+  test("does not name a never-primary member as the choice", () => {
     const cluster = watchedCluster();
     for (const name of REPLICAS) {
       send(cluster, { kind: "hosts", change: { kind: "set-member", name, neverPrimary: true }, by: "x" });
@@ -218,7 +218,7 @@ describe("a loss of the primary", () => {
     expect(loss).toMatchObject({ wouldChoose: null, whyNobody: "no-candidate" });
   });
 
-  test("a switchover is told once, and compared with nothing", () => {
+  test("by a switchover is logged once, without a choice to compare", () => {
     const cluster = watchedCluster();
     const steps = [poll(cluster, "db1", { server: { report: STOPPED, shutdownLsn: "0/3000000" } })];
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)), ...passWithout(cluster, 2_000, []));
@@ -228,7 +228,7 @@ describe("a loss of the primary", () => {
     ]);
   });
 
-  test("a stop that ends without a shutdown checkpoint is a failure, although it began like a planned one", () => {
+  test("counts as a failure if the stop left no shutdown checkpoint, even if it began like a planned one", () => {
     const cluster = watchedCluster();
     const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping" as const, detail: "" }] };
     poll(cluster, "db1", { server: { report: { state: "starting" }, health } });
@@ -237,7 +237,7 @@ describe("a loss of the primary", () => {
     expect(lossesOf(steps)).toMatchObject([{ kind: "watched-loss", how: "stopped", wouldChoose: "db2" }]);
   });
 
-  test("a silent host counts when its lease would have expired", () => {
+  test("by a silent host is logged when its lease would have expired", () => {
     const cluster = watchedCluster();
     expect(lossesOf(passWithout(cluster, WAIT_MS - 100, ["db1"]))).toEqual([]);
     expect(lossesOf(passWithout(cluster, 100, ["db1"]))).toMatchObject([
@@ -249,7 +249,7 @@ describe("a loss of the primary", () => {
     expect(codes(cluster)).toEqual(["watched-no-primary", "watched-silent"]);
   });
 
-  test("neither the absence nor a restart of the coordinator is one", () => {
+  test("is not inferred from an outage or a restart of the coordinator", () => {
     const cluster = watchedCluster();
     pass(cluster, 60_000);
     const steps = [send(cluster, { kind: "tick" })];
@@ -284,7 +284,7 @@ describe("adopt", () => {
     expect(refusalOf(ask(cluster, { kind: "adopt" }, { force: true }))).toBe("not-adoptable");
   });
 
-  test("needs force where another manager cannot be seen, as with an older agent", () => {
+  test("needs force if an agent is too old to detect another manager", () => {
     const cluster = watchedCluster();
     poll(cluster, "db2", { protocol: 3, watch: undefined });
     expect(refusalOf(ask(cluster, { kind: "adopt" }))).toBe("needs-force");
@@ -315,7 +315,7 @@ describe("adopt", () => {
     expect(statusNow(cluster).watch).toBeUndefined();
   });
 
-  test("brings the durability that was set while it was watched, and nothing before", () => {
+  test("applies the durability that was set in watch mode, and not before the adoption", () => {
     const cluster = watchedCluster();
     ask(cluster, { kind: "set-durability", sync: { k: 1, onLoss: "block" } });
     expect(statusNow(cluster).durability).toMatchObject({ mode: "async", goal: "sync", k: 0 });
@@ -345,7 +345,7 @@ describe("adopt", () => {
     expect([ordersOf(steps), endsOf(steps), cluster.state.durable.epoch]).toEqual([[], ["failed not-adoptable"], 0]);
   });
 
-  test("does not promote a primary that was demoted while its order was under way, and can be typed again", () => {
+  test("does not promote a primary that was demoted while the command was in flight, and can be run again", () => {
     const cluster = offeredCluster();
     const steps = [poll(cluster, "db1", watching("db2")), ...lead(cluster, "db2"), ...passWithout(cluster, 20_000, [])];
     expect([ordersOf(steps), endsOf(steps)]).toEqual([[], ["failed not-adoptable"]]);
@@ -367,7 +367,7 @@ describe("adopt", () => {
   });
 });
 
-test("a host that only watches holds off the bootstrap of a dataservice that is not watched", () => {
+test("a host in watch mode blocks the bootstrap of a dataservice that is not in watch mode", () => {
   const cluster = createdCluster();
   expect(ordersOf(lead(cluster, "db1", { lacks: ["set it up"] }))).toEqual([]);
   expect(statusNow(cluster).founding?.obstacle).toBe("host-only-watches");

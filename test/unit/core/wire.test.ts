@@ -7,8 +7,8 @@ import { memberEvents, memberPhases, type MemberEventKind, type MemberPhaseKind 
 
 const orders = ["told-to-promote", "told-to-adopt", "told-to-fence", "told-to-follow"] as const;
 
-describe.each(Object.keys(memberPhases) as MemberPhaseKind[])("a member that was %s", (phase) => {
-  test.each(orders)("%s, and then anything", (order) => {
+describe.each(Object.keys(memberPhases) as MemberPhaseKind[])("a member in the phase %s", (phase) => {
+  test.each(orders)("builds a valid poll after %s and any further event", (order) => {
     for (const event of Object.keys(memberEvents) as MemberEventKind[]) {
       const member = memberPhases[phase]();
       memberEvents[order](member);

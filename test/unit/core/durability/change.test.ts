@@ -52,7 +52,7 @@ function toldOf({ state }: Cluster): number[] {
   return MEMBERS.map((name) => state.durable.syncTold[name]?.k ?? -1);
 }
 
-test("a change says what it drops, and its remedy brings that back", () => {
+test("a durability change warns of the options that it drops, and prints the command that restores them", () => {
   const cluster = synchronous({ k: 2, onLoss: "degrade" });
   round(cluster);
   const linesOf = (sync: SyncPolicy | null) =>
@@ -132,7 +132,7 @@ function relaxed(): Cluster {
 
 // Spec: SYNC-8
 describe("from asynchronous to synchronous", () => {
-  test("the replicas' servers come first, then the primary's, and it is promised when enough hold what was before", () => {
+  test("configures the replicas, then the primary, and takes effect once enough replicas have the earlier commits", () => {
     const cluster = running();
     set(cluster, ONE);
     expect(viewOf(cluster)).toEqual({
@@ -161,7 +161,7 @@ describe("from asynchronous to synchronous", () => {
     expect(isProtected(cluster.state)).toBe(true);
   });
 
-  test("a failover before it is promised asks nobody, and leaves everybody waiting for nobody", () => {
+  test("a failover during the change needs no read quorum, and leaves all members asynchronous", () => {
     const cluster = armed();
     talk(cluster, "db1");
     poll(cluster, "db1", releasedPatch(1));
@@ -170,7 +170,7 @@ describe("from asynchronous to synchronous", () => {
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("it is taken back when the operator thinks better of it", () => {
+  test("is rolled back if the operator sets async again", () => {
     const cluster = armed();
     const { events } = set(cluster, null);
     expect(events).toContainEqual(
@@ -181,14 +181,14 @@ describe("from asynchronous to synchronous", () => {
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("it is taken back when fewer are left than are to acknowledge: no commit waits for a promise that nobody gave", () => {
+  test("is rolled back if fewer replicas are left than must acknowledge", () => {
     const cluster = armed({ k: 3, onLoss: "degrade" });
     talk(cluster, "db4", { server: { report: { state: "stopped" } } });
     expect(cluster.state.durable).toMatchObject({ durability: "async", durabilityChange: null });
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("a member that fails meanwhile is left out, and one set is told after the other", () => {
+  test("leaves out a member that fails during the change, and sends the primary a new sync set", () => {
     const cluster = armed();
     talk(cluster, "db1");
     talk(cluster, "db4", { server: { report: { state: "stopped" } } });
@@ -198,7 +198,7 @@ describe("from asynchronous to synchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", members: ["db2", "db3"] });
   });
 
-  test("what does not come about within two minutes is given up", () => {
+  test("is given up after two minutes", () => {
     const cluster = armed();
     const before = cluster.atMs;
     while (cluster.atMs < before + 119_000) {
@@ -211,7 +211,7 @@ describe("from asynchronous to synchronous", () => {
     expect(cluster.state.durable).toMatchObject({ durability: "async", durabilityChange: null, operation: null });
   });
 
-  test("a fresh incarnation continues with it", () => {
+  test("continues after a coordinator restart", () => {
     const cluster = armed();
     cluster.state = { ...cluster.state, live: newLiveState(2, cluster.atMs) };
     cluster.atMs = 0;
@@ -219,7 +219,7 @@ describe("from asynchronous to synchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", settled: true });
   });
 
-  test("is refused, with what to do, where it could not be kept", () => {
+  test("is refused with a remedy if there are too few replicas or no primary", () => {
     const cluster = running();
     expect(refusalOf(set(cluster, { k: 4, onLoss: "block" }))).toBe("target-not-eligible");
     talk(cluster, "db3", { server: { receiver: { state: "ended", upstream: "db1" } } });
@@ -236,7 +236,7 @@ describe("from asynchronous to synchronous", () => {
 });
 
 describe("from synchronous to asynchronous", () => {
-  test("nothing more is promised at once, and what was acknowledged is still asked about", () => {
+  test("ends the guarantee at once, but a failover still needs a read quorum for earlier commits", () => {
     const cluster = withdrawn();
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: false, step: "relaxing" });
     expect(isProtected(cluster.state)).toBe(false);
@@ -247,7 +247,7 @@ describe("from synchronous to asynchronous", () => {
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
   });
 
-  test("whoever holds the place from which nobody is waited for answers for all before", () => {
+  test("one replica that has the log up to the change replaces the read quorum", () => {
     const cluster = relaxed();
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
     talk(cluster, "db3", { server: { position: AHEAD } });
@@ -255,7 +255,7 @@ describe("from synchronous to asynchronous", () => {
     expect(missingQuorums(cluster.state, ["db2"])).toMatchObject([{ missing: ["db3", "db4"] }]);
   });
 
-  test("nobody has to be asked any more when every member holds it, not before", () => {
+  test("the old sync set is dropped only when every member has the log up to the change", () => {
     const cluster = relaxed();
     for (const host of ["db2", "db3"]) talk(cluster, host, { server: { position: AHEAD } });
     expect(setsOf(cluster)).toHaveLength(2);
@@ -264,7 +264,7 @@ describe("from synchronous to asynchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: true });
   });
 
-  test("a member that may not be elected now is waited for like any other: it may be when it is back", () => {
+  test("the old sync set is kept for an absent member, which may become electable again", () => {
     const cluster = relaxed();
     round(cluster, ["db4"]);
     round(cluster, ["db4"]);
@@ -274,14 +274,14 @@ describe("from synchronous to asynchronous", () => {
     expect(setsOf(cluster)).toHaveLength(2);
   });
 
-  test("a member whose log has left the line holds nothing, however far it reaches", () => {
+  test("a replica that no longer streams does not count as caught up, whatever its position", () => {
     const cluster = relaxed();
     for (const host of ["db2", "db3"]) talk(cluster, host, { server: { position: AHEAD } });
     talk(cluster, "db4", { server: { position: AHEAD, receiver: { state: "ended", upstream: "db1" } } });
     expect(setsOf(cluster)).toHaveLength(2);
   });
 
-  test("a successor needs what was acknowledged also after the next failover", () => {
+  test("the read quorum for earlier commits still applies after the next failover", () => {
     const cluster = withdrawn();
     poll(cluster, "db1", releasedPatch(1));
     endStreams(cluster);
@@ -290,7 +290,7 @@ describe("from synchronous to asynchronous", () => {
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("however many reigns go by, what is stored stays little", () => {
+  test("the stored sync sets stay few, however many failovers follow", () => {
     const cluster = withdrawn();
     const { durable } = cluster.state;
     const asked = durable.syncSets.find(({ k }) => k === 1);
@@ -314,7 +314,7 @@ describe("from synchronous to asynchronous", () => {
     ]);
   });
 
-  test("and back before it was in force: the older set counts until the new one has covered it", () => {
+  test("after a quick return to sync, the older sync set counts until the new one covers its commits", () => {
     const cluster = withdrawn();
     set(cluster, ONE);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
@@ -323,7 +323,7 @@ describe("from synchronous to asynchronous", () => {
     expect(setsOf(cluster)).toHaveLength(1);
   });
 
-  test("a change that is taken back tells the primary to wait for nobody, though it had been told so before", () => {
+  test("a cancelled return to sync tells the primary again to wait for no replica", () => {
     const cluster = relaxed();
     set(cluster, ONE);
     round(cluster, ["db1"]);
@@ -332,7 +332,7 @@ describe("from synchronous to asynchronous", () => {
     expect(toldOf(cluster)[0]).toBe(0);
   });
 
-  test("a primary is suspected no more, and its replicas follow it again", () => {
+  test("a silent primary is no longer suspected", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -346,9 +346,9 @@ describe("from synchronous to asynchronous", () => {
   });
 });
 
-describe("another number of acknowledgements", () => {
+describe("a change of the number of acknowledgements", () => {
   // Spec: SYNC-8
-  test("is promised when the set that asks for it is the only one", () => {
+  test("takes effect when the new sync set is the only one left", () => {
     const cluster = settled();
     set(cluster, { k: 2, onLoss: "degrade" });
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", step: "adjusting" });
@@ -372,8 +372,8 @@ function restore(cluster: Cluster, past: Cluster): void {
   cluster.atMs = 0;
 }
 
-describe("a coordinator that was restored", () => {
-  test("to a time before it was synchronous learns that it is, from what members keep", () => {
+describe("a coordinator that was restored from a backup", () => {
+  test("with async durability learns from the members that the dataservice is now synchronous", () => {
     const cluster = settled({ k: 2, onLoss: "degrade" });
     restore(cluster, running());
     report(cluster);
@@ -384,7 +384,7 @@ describe("a coordinator that was restored", () => {
     });
   });
 
-  test("to a time when it was synchronous learns that it is no more, and still asks who may hold what was acknowledged", () => {
+  test("with sync durability learns that it is now async, but still needs a read quorum for earlier commits", () => {
     const cluster = settled();
     const past: Cluster = { ...cluster };
     set(cluster, null);
@@ -398,7 +398,7 @@ describe("a coordinator that was restored", () => {
     expect(setsOf(cluster)).toEqual([]);
   });
 
-  test("has forgotten a change that was under way: nothing is promised, and nobody is waited for", () => {
+  test("abandons a durability change that it does not know, and leaves all members asynchronous", () => {
     const cluster = armed();
     restore(cluster, running());
     report(cluster);
@@ -408,7 +408,7 @@ describe("a coordinator that was restored", () => {
   });
 
   // Spec: POLICY-7
-  test("commands nobody with a number below that of an operation that it has forgotten", () => {
+  test("never uses an operation number below one that the members have seen", () => {
     const cluster = running();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     ask(cluster, { kind: "datasource-recover", member: "db3" });
@@ -422,7 +422,7 @@ describe("a coordinator that was restored", () => {
 });
 
 // Spec: SYNC-8
-test("a replica that connects again while it takes its set is waited for, as on MySQL", () => {
+test("a change to sync waits for a replica that reconnects to apply its settings, as on MySQL", () => {
   const cluster = running();
   set(cluster, { ...ONE, k: REPLICAS.length });
   endStreams(cluster, ["db2"]);

@@ -127,7 +127,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(durabilityProblem(cluster.state)?.remedy).toMatch(/^Much log has not reached db2 yet. If VACUUM FULL/);
   });
 
-  test("but never with block", () => {
+  test("but never with the policy `block`", () => {
     const cluster = pair({ onLoss: "block" });
     const told = listen(cluster);
     block(cluster, 60, { db2: null });
@@ -141,7 +141,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(cluster.state.durable.electorate.members).toEqual(["db1"]);
   });
 
-  test("and the primary's agent is told that time, unless it is too old to read it", () => {
+  test("and the primary's agent is sent degrade_ms, unless it is too old to read it", () => {
     const cluster = pair();
     expect(poll(cluster, "db1").answer).toMatchObject({ reply: { degradeMs } });
     expect(poll(cluster, "db1", { protocol: 6 }).answer).not.toHaveProperty("reply.degradeMs");
@@ -174,7 +174,7 @@ describe("set durability sync 1 degrade", () => {
   });
 });
 
-test("block is refused while commits continue unprotected, because they would go on doing so", () => {
+test("changing to `block` is refused while replication is degraded to async", () => {
   const command = { kind: "set-durability", sync: { k: 1, onLoss: "block" } } as const;
   const cluster = pair();
   block(cluster, 12, { db2: null });
@@ -261,11 +261,11 @@ describe.each([
   { kind: "datasource-provision", member: "db2", from: null },
   { kind: "replicator-offline", member: "db2" },
 ] as const)("$kind of the only replica", (command) => {
-  test("is refused with block", () => {
+  test("is refused with the policy `block`", () => {
     expect(refusalOf(ask(pair({ onLoss: "block" }), command))).toBe("wrong-state");
   });
 
-  test("is allowed with degrade, and commits do not wait for it", () => {
+  test("is allowed with the policy `degrade`, and commits stop waiting for the replica", () => {
     const cluster = pair();
     expect(ask(cluster, command).answer.kind).not.toBe("refused");
     expect(primarySet(cluster)).toEqual(UNPROTECTED);

@@ -48,7 +48,7 @@ function statusNow({ state }: Cluster) {
 test.each([
   ["unacknowledged-commits", "sync"],
   [LOCAL.code, "async"],
-] as const)("a change to synchronous that meets %s for a while ends as %s", (code, durability) => {
+] as const)("a change to sync during which the primary briefly reports %s ends as %s", (code, durability) => {
   const cluster = runningCluster();
   round(cluster);
   ask(cluster, ONE);
@@ -61,23 +61,26 @@ test.each([
 });
 
 // Spec: WATCH-3
-test.each(["db1", "db2"])("a setting on %s ends the claim and refuses the promise, until it is fixed", (host) => {
-  const cluster = settled();
-  expect(statusNow(cluster).durability.doubt).toBeUndefined();
-  report(cluster, host, { troubles: [LOCAL] });
-  expect(statusNow(cluster)).toMatchObject({
-    durability: { mode: "sync", doubt: { kind: "broken", detail: `on ${host}, it is local` } },
-    problems: [{ member: host, code: LOCAL.code, remedy: "Reset it." }],
-  });
-  expect(ask(cluster, ONE).answer).toMatchObject({
-    refusal: { detail: expect.stringContaining("it is local. Reset it.") },
-  });
-  report(cluster, host, {});
-  round(cluster);
-  expect(statusNow(cluster).durability.doubt).toBeUndefined();
-});
+test.each(["db1", "db2"])(
+  "an unsafe setting on %s marks sync durability as broken, and `set durability sync` is refused until it is fixed",
+  (host) => {
+    const cluster = settled();
+    expect(statusNow(cluster).durability.doubt).toBeUndefined();
+    report(cluster, host, { troubles: [LOCAL] });
+    expect(statusNow(cluster)).toMatchObject({
+      durability: { mode: "sync", doubt: { kind: "broken", detail: `on ${host}, it is local` } },
+      problems: [{ member: host, code: LOCAL.code, remedy: "Reset it." }],
+    });
+    expect(ask(cluster, ONE).answer).toMatchObject({
+      refusal: { detail: expect.stringContaining("it is local. Reset it.") },
+    });
+    report(cluster, host, {});
+    round(cluster);
+    expect(statusNow(cluster).durability.doubt).toBeUndefined();
+  },
+);
 
-test("it is no problem of an asynchronous dataservice, and ends a change that it comes between", () => {
+test("an unsafe setting is not a problem under async, but aborts a change to sync", () => {
   const cluster = runningCluster();
   round(cluster);
   expect(ask(cluster, ONE).answer.kind).toBe("accepted");
@@ -91,14 +94,14 @@ test.each([
   ["does not answer", (cluster: Cluster) => poll(cluster, "db1", { server: { report: { state: "unresponsive" } } })],
   ["not yet seen", (cluster: Cluster) => poll(cluster, "db1", { server: { sync: null } })],
   ["too old", (cluster: Cluster) => poll(cluster, "db1", { protocol: 2 })],
-])("nothing is claimed of a primary that %s", (_, act) => {
+])("sync durability is shown as unconfirmed when the primary's state is: %s", (_, act) => {
   const cluster = settled();
   act(cluster);
   expect(statusNow(cluster).durability.doubt?.kind).toBe("unseen");
 });
 
 // Spec: WATCH-1, WATCH-4
-test("a repair is logged once, also across a restart, and its gap lasts until a replica holds its commits", () => {
+test("a repaired sync setting is logged once, even across a restart, and commits are unprotected until a replica has them", () => {
   const cluster = settled();
   poll(cluster, "db1", { server: { position: AHEAD } });
   expect(report(cluster, "db1", { repairs: [REPAIR] })).toEqual(["condition-restored", "durability-broken"]);
@@ -115,7 +118,7 @@ test("a repair is logged once, also across a restart, and its gap lasts until a 
 test.each([
   [true, []],
   [false, [LOCAL]],
-])("a silent primary is suspected: %s, after the troubles %j", (isSuspected, troubles) => {
+])("whether a silent primary is suspected is %s if it last reported the troubles %j", (isSuspected, troubles) => {
   const cluster = settled();
   report(cluster, "db1", { troubles });
   round(cluster, ["db1"]);
@@ -125,23 +128,26 @@ test.each([
 test.each([
   [0, []],
   [1, [LOCAL]],
-])("a failover says %i times that commits may be lost, after the troubles %j", (count, troubles) => {
-  const cluster = settled();
-  report(cluster, "db1", { troubles });
-  const kinds: string[] = [];
-  cluster.stepWith = (state, event) => {
-    const result = step(state, event);
-    kinds.push(...result.events.map(({ kind }) => kind));
-    return result;
-  };
-  poll(cluster, "db1", releasedPatch(1));
-  endStreams(cluster);
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
-  expect(kinds.filter((kind) => kind === "commits-unprotected")).toHaveLength(count);
-});
+])(
+  "a failover logs %i warnings of unprotected commits if the primary last reported the troubles %j",
+  (count, troubles) => {
+    const cluster = settled();
+    report(cluster, "db1", { troubles });
+    const kinds: string[] = [];
+    cluster.stepWith = (state, event) => {
+      const result = step(state, event);
+      kinds.push(...result.events.map(({ kind }) => kind));
+      return result;
+    };
+    poll(cluster, "db1", releasedPatch(1));
+    endStreams(cluster);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
+    expect(kinds.filter((kind) => kind === "commits-unprotected")).toHaveLength(count);
+  },
+);
 
 // Spec: WATCH-4
-test("a gap counts although the primary reports it only while its successor is being chosen", () => {
+test("a gap in sync protection counts even if the old primary reports it only during the election", () => {
   const cluster = settled();
   poll(cluster, "db1", releasedPatch(1));
   expect([phaseOf(cluster).kind, isProtected(cluster.state)]).toEqual(["collecting", true]);
@@ -151,12 +157,12 @@ test("a gap counts although the primary reports it only while its successor is b
 
 // Spec: WATCH-4
 test.each<[string, { polls: number; isWhole?: boolean; answersAgain?: boolean }, number]>([
-  ["says so", { polls: 3 }, 1],
-  ["is silent about a moment", { polls: 1 }, 0],
-  ["is silent where the winner has all of its log", { polls: 3, isWhole: true }, 0],
-  ["is silent once the server was read again", { polls: 3, answersAgain: true }, 0],
+  ["is logged", { polls: 3 }, 1],
+  ["is not logged for a brief hang", { polls: 1 }, 0],
+  ["is not logged if the winner has the whole log", { polls: 3, isWhole: true }, 0],
+  ["is not logged if the server responded again", { polls: 3, answersAgain: true }, 0],
 ])(
-  "a failover from a server that did not answer its agent %s",
+  "after a failover from an unresponsive server, the warning of unconfirmed durability %s",
   (_, { polls, answersAgain = false, isWhole = false }, count) => {
     const cluster = settled();
     const running = cluster.state.live.hosts["db1"]?.poll.server?.report;

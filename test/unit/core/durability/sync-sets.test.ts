@@ -61,7 +61,7 @@ describe("a coordinator whose clock was set forward", () => {
     return { cluster, clocks, states: () => Object.values(cluster.state.durable.members).map(({ state }) => state) };
   }
 
-  test("suspects nobody, and fails no replica, also if a page is the first to ask", () => {
+  test("neither suspects the primary nor fails a replica, even if a tick comes before the polls", () => {
     const { cluster, clocks, states } = setForward();
     send(cluster, { kind: "tick" });
     for (const host of ["db2", "db3", "db4"]) talk(cluster, host, { clocks });
@@ -69,13 +69,13 @@ describe("a coordinator whose clock was set forward", () => {
     expect(states()).toEqual(MEMBERS.map(() => "online"));
   });
 
-  test("takes no dead member for a living one", () => {
+  test("still fails a member that is really dead", () => {
     const { cluster, clocks, states } = setForward(["db4"]);
     for (const host of ["db2", "db3"]) talk(cluster, host, { clocks });
     expect(states()).toEqual(["online", "online", "online", "failed"]);
   });
 
-  test("leads no readers to a dead member in MAINTENANCE, where its state says nothing", () => {
+  test("routes no readers to a dead member in MAINTENANCE, where it stays ONLINE", () => {
     const cluster = synchronous();
     round(cluster);
     setDurable(cluster, { policy: "maintenance" });
@@ -86,9 +86,9 @@ describe("a coordinator whose clock was set forward", () => {
 });
 
 // Spec: SYNC-5
-describe("a set", () => {
+describe("a sync set", () => {
   // Spec: SYNC-2
-  test("is stored in the step that tells it, and counts beside the one before", () => {
+  test("is stored when it is sent to the primary, and counts alongside the previous set", () => {
     const cluster = synchronous();
     pass(cluster, 1_000);
     for (const host of REPLICAS) talk(cluster, host);
@@ -99,14 +99,14 @@ describe("a set", () => {
   });
 
   // Spec: SYNC-1
-  test("is the only one when enough of its members hold what was acknowledged before it", () => {
+  test("replaces the previous set once enough of its members have the earlier commits", () => {
     const cluster = synchronous();
     round(cluster);
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
   // Spec: SYNC-1
-  test("covers nothing while its members are behind the place where it was taken", () => {
+  test("does not replace the previous set while its members are behind the position where it took effect", () => {
     const cluster = synchronous();
     pass(cluster, 1_000);
     talk(cluster, "db1", { server: { position: position("0/4000000") } });
@@ -117,7 +117,7 @@ describe("a set", () => {
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
-  test("loses a member that has failed, and wins it back when it streams", () => {
+  test("drops a failed member, and adds it again when it streams", () => {
     const cluster = synchronous();
     round(cluster);
     round(cluster, ["db4"]);
@@ -129,14 +129,14 @@ describe("a set", () => {
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
-  test("stays as it is when too few are left and writes are to wait", () => {
+  test("is unchanged when too few replicas are left and the policy is `block`", () => {
     const cluster = synchronous();
     round(cluster);
     for (let turn = 0; turn < 4; turn += 1) round(cluster, REPLICAS);
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
-  test("asks nobody when too few are left and writes are to continue, and the one before still counts", () => {
+  test("becomes empty when too few replicas are left and the policy is `degrade`, and the previous set still counts", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     for (let turn = 0; turn < 4; turn += 1) round(cluster, REPLICAS);
@@ -144,7 +144,7 @@ describe("a set", () => {
   });
 });
 
-describe("a replica that gets nothing, though its agent is heard,", () => {
+describe("a replica that receives no log while its agent still polls", () => {
   /** The primary writes, and these replicas get no further. */
   function cutOff(cluster: Cluster, names: readonly string[], seconds: number): void {
     let end = positionNumber(cluster.polls["db1"]?.server?.position ?? position("0/5000000"));
@@ -157,7 +157,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     }
   }
 
-  test.each(["automatic", "maintenance"] as const)("leaves the set, in %s", (policy) => {
+  test.each(["automatic", "maintenance"] as const)("leaves the sync set under the policy %s", (policy) => {
     const cluster = synchronous();
     round(cluster);
     ask(cluster, { kind: "set-policy", policy });
@@ -165,7 +165,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     expect(setsOf(cluster)).toEqual([{ ...ALL, members: ["db2", "db3"] }]);
   });
 
-  test("is waited for no longer where writes are to continue", () => {
+  test("is no longer waited for with `degrade`", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     cutOff(cluster, REPLICAS, 14);
@@ -173,7 +173,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     expect(setsOf(cluster).at(-1)).toEqual({ k: 0, members: [], isTaken: true });
   });
 
-  test("is waited for no longer, though the set before never came into force", () => {
+  test("is no longer waited for, even if the previous sync set never took effect", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     const inForce = cluster.polls["db1"]?.server?.sync ?? null;
@@ -189,7 +189,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
   });
 
   // Spec: SYNC-5
-  test.each(["block", "degrade"] as const)("is reported once each time, with onLoss %s", (onLoss) => {
+  test.each(["block", "degrade"] as const)("is reported once per outage, with onLoss %s", (onLoss) => {
     const cluster = synchronous({ onLoss });
     const events = shortagesOf(cluster);
     for (let turn = 0; turn < 2; turn += 1) {
@@ -228,7 +228,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
     expect(events).toHaveLength(1);
   });
 
-  test("is named where writes wait", () => {
+  test("is named in the remedy when commits are blocked", () => {
     const cluster = synchronous();
     round(cluster);
     expect(durabilityProblem(cluster.state)).toBeNull();
@@ -244,7 +244,7 @@ describe("a replica that gets nothing, though its agent is heard,", () => {
 
 describe("a failover", () => {
   // Spec: SYNC-1
-  test("reads one more than those who need not have acknowledged", () => {
+  test("needs the positions of all three replicas if one must acknowledge", () => {
     const cluster = synchronous();
     round(cluster);
     expect(missingQuorums(cluster.state, REPLICAS)).toEqual([]);
@@ -252,7 +252,7 @@ describe("a failover", () => {
     expect(missingQuorums(cluster.state, ["db2"])).toMatchObject([{ missing: ["db3", "db4"] }]);
   });
 
-  test("asks fewer where more must acknowledge", () => {
+  test("needs the positions of fewer replicas if more must acknowledge", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toEqual([]);
@@ -260,7 +260,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-4
-  test("counts nobody whose data directory is another than the one that acknowledged", () => {
+  test("does not count a replica for the read quorum if its data directory was replaced", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     const { durable } = cluster.state;
@@ -272,7 +272,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-1
-  test("waits for the read quorum, and continues when it is there", () => {
+  test("waits for the read quorum, and continues once it is reached", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db1", releasedPatch(1));
@@ -285,7 +285,7 @@ describe("a failover", () => {
   });
 
   // Spec: FREEZE-1
-  test("does not count what was looked at before the reign was over: the stream may have come back for a moment", () => {
+  test("ignores a position that was read before the primary stopped, because streaming may have resumed since", () => {
     const cluster = synchronous();
     round(cluster);
     // The agent of db4 looks while its stream is down, hangs, and speaks when the primary is dead.
@@ -303,7 +303,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-3
-  test("opens a successor with a set of its own, and the old one still counts", () => {
+  test("promotes the successor with a new sync set, and the old set still counts", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db1", releasedPatch(1));
@@ -319,7 +319,7 @@ describe("a failover", () => {
 
 // Spec: SYNC-6
 describe("a primary that is silent", () => {
-  test("is suspected after two seconds, and succeeded when too few are left to acknowledge to it", () => {
+  test("is suspected after two seconds, and replaced once too few replicas are left to acknowledge its commits", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -332,7 +332,7 @@ describe("a primary that is silent", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, proof: "revoked" });
   });
 
-  test("is suspected by no incarnation that is younger than a lease: one that was replaced may still be answering it", () => {
+  test("is not suspected within one lease of a coordinator restart, because the old instance may still answer it", () => {
     const cluster = synchronous();
     round(cluster);
     restartCoordinator(cluster);
@@ -347,7 +347,7 @@ describe("a primary that is silent", () => {
     }
   });
 
-  test("stays suspected across a restart of the coordinator, until it is heard", () => {
+  test("stays suspected across a restart of the coordinator, until it polls again", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -359,7 +359,7 @@ describe("a primary that is silent", () => {
     expect(phaseOf(cluster)).toMatchObject({ epoch: 1, isSuspected: false });
   });
 
-  test("is no longer suspected when it is heard, and its replicas follow it again", () => {
+  test("is no longer suspected when it polls again, and its replicas follow it again", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -372,7 +372,7 @@ describe("a primary that is silent", () => {
     expect(cluster.state.durable.commands["db2"]).toMatchObject({ kind: "follow", upstream: { member: "db1" } });
   });
 
-  test("is waited for outside AUTOMATIC", () => {
+  test("is not suspected unless the policy is AUTOMATIC", () => {
     const cluster = synchronous();
     round(cluster);
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -386,9 +386,9 @@ function epochsOf({ state }: Cluster): number[] {
   return state.durable.syncSets.map(({ epoch }) => epoch);
 }
 
-describe("who acknowledges can be read", () => {
+describe("the sync set and the electorate", () => {
   // Spec: SYNC-5
-  test("a member that is back joins the set when the primary has confirmed it in the electorate, not before", () => {
+  test("a returning member joins the sync set only after the primary has confirmed it in the electorate", () => {
     const cluster = synchronous();
     for (const silent of [[], ["db4"], ["db4"], ["db4"]]) round(cluster, silent);
     expect(cluster.state.durable.electorate.members).not.toContain("db4");
@@ -404,7 +404,7 @@ describe("who acknowledges can be read", () => {
   });
 
   // Spec: SYNC-6
-  test("nobody is suspected with the help of those who may not be elected", () => {
+  test("a silent primary is not suspected while the electorate is unconfirmed", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db2", { electorateVersion: 7 });
@@ -430,8 +430,8 @@ function electedAndLost(): Cluster {
 }
 
 // Spec: SYNC-1
-describe("the set of an epoch that nobody began", () => {
-  test("counts while its member has not said so since the end of its reign", () => {
+describe("the sync set of an epoch whose promotion never began", () => {
+  test("counts until the elected member reports, after the epoch has ended, that it never began", () => {
     const cluster = electedAndLost();
     expect(epochsOf(cluster)).toEqual([1, 2]);
     live(cluster, 5_000, { silent: ["db1", "db2"] });
@@ -439,7 +439,7 @@ describe("the set of an epoch that nobody began", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 2 });
   });
 
-  test("is dropped when it has: whoever it names need not be read, and a successor is found", () => {
+  test("is dropped after that report, so that a successor can be elected without its read quorum", () => {
     const cluster = electedAndLost();
     // The first poll may have been sent before the end. The second returns the nonce of a reply from after it.
     poll(cluster, "db2");
@@ -450,7 +450,7 @@ describe("the set of an epoch that nobody began", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 3, opened: true });
   });
 
-  test("is kept when it was begun, or may have been by an agent that has forgotten", () => {
+  test("is kept if the promotion did begin, or may have begun before the agent lost its state", () => {
     const begun = electedAndLost();
     poll(begun, "db2", { attempted: 2, ownEpoch: 2, released: 2, releaseCause: "lease-lost" });
     poll(begun, "db2");
@@ -476,7 +476,7 @@ function report(cluster: Cluster, silent: readonly string[] = []): void {
 }
 
 // Spec: ID-9
-describe("what a restored coordinator assumes of a set", () => {
+describe("the sync set that a restored coordinator assumes", () => {
   /** Its operator has said so; all have reported, and db1 has not taken a set of the time after it yet. */
   function assumed(): Cluster {
     const cluster = synchronous();
@@ -490,7 +490,7 @@ describe("what a restored coordinator assumes of a set", () => {
     return cluster;
   }
 
-  test("says whom to read, and not what its primary waits for: nobody is suspected by it, nothing is safe by it", () => {
+  test("defines the read quorum, but neither counts as protection nor lets the primary be suspected", () => {
     const cluster = assumed();
     expect(isProtected(cluster.state)).toBe(false);
     pass(cluster, MEDIUM_SETTINGS.suspicionMs);
@@ -499,7 +499,7 @@ describe("what a restored coordinator assumes of a set", () => {
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toContainEqual({ version: 0, missing: ["db4"] });
   });
 
-  test("is over with the first set that covers it", () => {
+  test("is replaced by the first real sync set that covers it", () => {
     const cluster = assumed();
     round(cluster);
     round(cluster);
@@ -512,7 +512,7 @@ describe("what a restored coordinator assumes of a set", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
   });
 
-  test("is asked of more than an older log, where an operator has given up the newest writer", () => {
+  test("needs more than the older logs for a read quorum after an operator has given up the newest primary", () => {
     const cluster = synchronous();
     round(cluster);
     const past: Pick<ClusterState, "durable" | "lease"> = structuredClone(cluster.state);
@@ -553,7 +553,7 @@ function talkFor(cluster: Cluster, seconds: number, hosts: readonly string[]): v
 }
 
 // Spec: SYNC-1
-test("the last that is known to have written did not begin it, and that says nothing of whom it was given to", () => {
+test("a restored coordinator still needs a read quorum after a member reports a failed promotion in the newest epoch", () => {
   const cluster = handedToDb2();
   restartCoordinator(cluster);
   ask(cluster, { kind: "coordinator-restored" });
@@ -576,7 +576,7 @@ test("the last that is known to have written did not begin it, and that says not
   expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", code: "read-quorum-missing" } });
 });
 
-test("its primary was given up for lost, and nobody is elected without force who may lack what it had acknowledged", () => {
+test("after a restore that gave up the primary, a member that may lack acknowledged commits is elected only by force", () => {
   const cluster = handedToDb2();
   const at = position("0/3000100", 2, [[1, "0/3000000"]]);
   pass(cluster, 50);

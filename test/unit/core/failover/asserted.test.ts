@@ -64,8 +64,8 @@ function proofsOf({ state }: Cluster): string[] {
   return state.durable.reigns.map(({ proof }) => proof);
 }
 
-describe("a failover by force, where `revoked` had ended the reign and not all could be read", () => {
-  test("continues, as asserted, and says whose acknowledgements may be lost", () => {
+describe("a failover after the proof `revoked`, with an incomplete read quorum", () => {
+  test("with force continues with the proof `asserted`, and names the replicas that could not be read", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("accepted");
     expect(reasonsOf(told, "reign-ended")).toMatchObject([{ epoch: 1, member: "db1", proof: "asserted" }]);
@@ -76,7 +76,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
     expect(reasonsOf(told, "read-quorum-overridden")).toMatchObject([{ member: winner, missing: ["db4"] }]);
   });
 
-  test("takes who holds the most of those that are there, or whom it names", () => {
+  test("with force promotes the named target", () => {
     const { cluster } = unread();
     ask(cluster, { kind: "failover", to: "db3" }, { force: true });
     liveWithout4(cluster, 2_000);
@@ -84,7 +84,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
   });
 
   // Spec: POLICY-3
-  test("is bound by no promise that was given to the old holder", () => {
+  test("with force ignores promises that were given to the old primary", () => {
     const { cluster } = unread();
     say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 5_000 }] });
     poll(cluster, "db2");
@@ -93,7 +93,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "asserted" });
   });
 
-  test("without force waits for them again, and the proof stays what it is", () => {
+  test("without force waits for the missing replicas again, and keeps the proof `revoked`", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("accepted");
     liveWithout4(cluster, 2_000);
@@ -103,7 +103,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
     expect(reasonsOf(told, "read-quorum-overridden")).toEqual([]);
   });
 
-  test("continues with them when they are back, and nothing is told as lost", () => {
+  test("with force reports no possible loss if the missing replicas are back", () => {
     const { cluster, told } = unread();
     say(cluster, "db4", frozenPatch(cluster));
     ask(cluster, { kind: "failover", to: null }, { force: true });
@@ -113,7 +113,7 @@ describe("a failover by force, where `revoked` had ended the reign and not all c
   });
 });
 
-test("a member that is welcomed by force after `revoked` reigns as asserted", () => {
+test("a member that is welcomed by force after the proof `revoked` becomes primary with the proof `asserted`", () => {
   const { cluster, told } = unread();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   expect(refusalOf(ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true }))).toBe("accepted");
@@ -122,7 +122,7 @@ test("a member that is welcomed by force after `revoked` reigns as asserted", ()
   expect(reasonsOf(told, "read-quorum-overridden")).toMatchObject([{ member: "db3", missing: ["db4"] }]);
 });
 
-describe("a failover by force of a primary that is suspected", () => {
+describe("a forced failover of a suspected primary", () => {
   /** db1 is suspected, and its replicas do not freeze. */
   function suspected(): Cluster {
     const cluster = synchronous();
@@ -133,13 +133,13 @@ describe("a failover by force of a primary that is suspected", () => {
     return cluster;
   }
 
-  test("is refused while it was heard within a lease", () => {
+  test("is refused if the primary has polled within the last lease", () => {
     const cluster = suspected();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("primary-is-live");
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
   });
 
-  test("ends its reign as asserted, and does not continue without those who may have acknowledged", () => {
+  test("ends the epoch with the proof `asserted`, but still waits for the read quorum", () => {
     const cluster = suspected();
     pass(cluster, ttlMs - suspicionMs);
     for (const host of ["db2", "db3"]) talk(cluster, host);
@@ -152,7 +152,7 @@ describe("a failover by force of a primary that is suspected", () => {
 });
 
 // Spec: POLICY-3
-test("an assertion is not undone by a promotion that was refused", () => {
+test("a forced failover keeps the proof `asserted` after a refused promotion", () => {
   // db1 lives on promises; db2 is elected by time, and refuses: that it opens in no epoch says nothing of db1.
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
@@ -169,7 +169,7 @@ test("an assertion is not undone by a promotion that was refused", () => {
 });
 
 // Spec: POLICY-3
-test("a primary that was heard within a lease cannot be asserted to be dead", () => {
+test("a forced failover is refused until the primary has been silent for a whole lease", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", openPatch(1));
   pass(cluster, ttlMs - 1);
@@ -180,7 +180,7 @@ test("a primary that was heard within a lease cannot be asserted to be dead", ()
 });
 
 // Spec: POLICY-3
-describe("of a first primary that was never adopted, whose end an operator asserts", () => {
+describe("a forced failover before the first primary was adopted", () => {
   const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;
 
   /** Its agent has not been heard since it was told to take its server over. */
@@ -196,13 +196,13 @@ describe("of a first primary that was never adopted, whose end an operator asser
     return { cluster, told };
   }
 
-  test("the server is fenced when it is seen to write all the same, though its agent only observes", () => {
+  test("fences that server if it still accepts writes, although its agent only observes", () => {
     const { cluster } = assertedBeforeAdoption();
     const { answer } = poll(cluster, "db1", SERVING);
     expect(answer).toMatchObject({ kind: "reply", reply: { commands: [{ kind: "fence" }] } });
   });
 
-  test("a server that is none of a reign's is left to its owner", () => {
+  test("does not fence a writable server that was never given an epoch", () => {
     const cluster = createdCluster();
     for (const host of REPLICAS) poll(cluster, host);
     poll(cluster, "db1", SERVING);
@@ -211,7 +211,7 @@ describe("of a first primary that was never adopted, whose end an operator asser
   });
 });
 
-test("a start that is refused is not asked for again at once, by an operator's word neither", () => {
+test("a refused start is not retried at once, even for an operator's `recover`", () => {
   const cluster = phases.vacant();
   const { phase } = cluster.state.durable;
   const deposed = phase.kind === "vacant" ? phase.deposed : "";

@@ -48,7 +48,7 @@ describe("the candidate with the most log", () => {
   test.each([
     ["its stream ends late", STILL_RECEIVING],
     ["its server answers late", SLOW],
-  ])("is elected though %s", (_, server) => {
+  ])("is elected even if %s", (_, server) => {
     const cluster = electing();
     poll(cluster, "db4", { server });
     pollFor(cluster, 2_500, ["db2", "db3", "db4"]);
@@ -56,7 +56,7 @@ describe("the candidate with the most log", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db4" });
   });
 
-  test("is elected though the coordinator was held up, and handles another's poll first", () => {
+  test("is elected even if the coordinator was delayed and handles another replica's poll first", () => {
     const cluster = electing();
     pass(cluster, 3 * collectMs);
     send(cluster, { kind: "tick" });
@@ -64,12 +64,12 @@ describe("the candidate with the most log", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db4" });
   });
 
-  test("costs collectMs if its host is dead", () => {
+  test("delays the election by collectMs if its host is dead", () => {
     const cluster = electing();
     expect(pollFor(cluster, 10_000, ["db2", "db3"])).toBe(collectMs);
   });
 
-  test("costs collectMs if it cannot be frozen", () => {
+  test("delays the election by collectMs if its replication cannot be stopped", () => {
     const cluster = electing();
     poll(cluster, "db4", { server: STILL_RECEIVING });
     const freeze = cluster.state.durable.commands["db4"];
@@ -78,7 +78,7 @@ describe("the candidate with the most log", () => {
     expect(pollFor(cluster, 10_000, ["db2", "db3", "db4"])).toBe(collectMs);
   });
 
-  test.each([STILL_RECEIVING, SLOW])("is passed over if it never gets further: %j", (server) => {
+  test.each([STILL_RECEIVING, SLOW])("is skipped if it never reports a final position: %j", (server) => {
     const cluster = electing();
     poll(cluster, "db4", { server });
     expect(pollFor(cluster, 10_000, ["db2", "db3", "db4"])).toBe(recentMs(cluster.state));
@@ -87,7 +87,7 @@ describe("the candidate with the most log", () => {
 });
 
 // Spec: CHOOSE-10
-describe("a binary log that its agent still reads", () => {
+describe("a dead primary's binary log that its agent is still reading", () => {
   function reading(): Cluster {
     const cluster = runningCluster();
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host, endedPatch("db1"));
@@ -123,7 +123,7 @@ describe("a switch whose target's server misses a probe", () => {
     return { cluster, told, asBefore: { server: { report, receiver } } };
   }
 
-  test("succeeds when it answers again", () => {
+  test("succeeds when the server responds again", () => {
     const { cluster, told, asBefore } = switching();
     say(cluster, "db2", asBefore);
     liveUntil(cluster, () => endOf(told, "switch") !== "running");
@@ -133,7 +133,7 @@ describe("a switch whose target's server misses a probe", () => {
   test.each([
     ["hangs", () => {}],
     ["dies", killServer],
-  ])("is undone if it %s, and the primary was never stopped", (_, fault) => {
+  ])("is rolled back without stopping the primary if the target %s", (_, fault) => {
     const { cluster, told } = switching();
     fault(cluster, "db2");
     live(cluster, recentMs(cluster.state));

@@ -41,7 +41,7 @@ function reported(patches: Record<string, PollPatch> = {}): Cluster {
   return cluster;
 }
 
-test("standbys that are members, or anybody, are no obstacle", () => {
+test("synchronous_standby_names that lists members or * does not block the bootstrap", () => {
   for (const names of ["ANY 1 (db2, db3)", "*"]) {
     const cluster = reported({ db2: { server: { health: withNames(names) } } });
     expect(phaseOf(cluster).kind).toBe("reigning");
@@ -49,7 +49,7 @@ test("standbys that are members, or anybody, are no obstacle", () => {
 });
 
 // Spec: FOUND-10
-test("a primary's own standby names must hold after a failover too", () => {
+test("synchronous_standby_names that only some members have blocks the bootstrap until sync durability is set", () => {
   const health = withNames("ANY 1 (db1, db2, db3)");
   const db1 = { server: { ...SERVING.server, health } };
   const cluster = reported({ db1, db2: { server: { health } } });
@@ -63,7 +63,7 @@ test("a primary's own standby names must hold after a failover too", () => {
 });
 
 // Spec: FOUND-10
-test("the servers' own durability is named, and the dataservice can be given it", () => {
+test("semi-synchronous replication on the primary blocks the bootstrap until sync durability is set", () => {
   const cluster = reported({ db1: { server: { ...SERVING.server, health: SEMI_SYNC } } });
   expect(buildStatus(cluster.state, "").founding?.detail).toMatch(
     /`set durability sync 2`.*`SET GLOBAL rpl_semi_sync_source_enabled = 0`/,
@@ -77,7 +77,7 @@ test("the servers' own durability is named, and the dataservice can be given it"
   });
 });
 
-test("a member that reports without a position is not called silent", () => {
+test("a member that reports no log position is listed with the cause, not as silent", () => {
   const health = {
     ...UNKNOWN_HEALTH,
     troubles: [{ code: "several-domains" as const, detail: "it has GTID domains 0 and 7" }],
@@ -86,7 +86,7 @@ test("a member that reports without a position is not called silent", () => {
   expect(problem).toMatchObject({ detail: expect.stringContaining("db2 has no position (it has GTID"), remedy: "" });
 });
 
-test("where nothing does, the first epoch starts for the named primary", () => {
+test("without an obstacle, the first epoch starts on the named primary", () => {
   const cluster = reported();
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "adopt", epoch: 1 });
 });
@@ -94,26 +94,26 @@ test("where nothing does, the first epoch starts for the named primary", () => {
 describe("a dataservice is not bootstrapped", () => {
   test.each([
     [
-      "over servers of several systems",
+      "if the servers have different system identifiers",
       { db3: { server: { systemId: OTHER_SYSTEM, position: { ...position("0/3000000"), systemId: OTHER_SYSTEM } } } },
       { why: "several-systems", members: ["db1", "db2", "db3", "db4"] },
     ],
     [
-      "over a member that has seen an epoch: it is a restore",
+      "if a member has already seen an epoch, which calls for a restore",
       { db2: { epochSeen: 4 } },
       { why: "member-has-an-epoch", members: ["db2"] },
     ],
     [
-      "over a member that has set out to open",
+      "if a member has already attempted a promotion",
       { db2: { epochSeen: 4, attempted: 4 }, db4: { opSeen: 9 } },
       { why: "member-has-an-epoch", members: ["db2", "db4"] },
     ],
     [
-      "beside a server that does not answer: it may be writable",
+      "if a server does not respond, because it may be writable",
       { db3: { server: { report: { state: "unresponsive" } } } },
       { why: "another-member-is-unclear", members: ["db3"] },
     ],
-    ["beside another writable server", { db4: SERVING }, { why: "another-member-is-writable", members: ["db4"] }],
+    ["if another server is writable", { db4: SERVING }, { why: "another-member-is-writable", members: ["db4"] }],
     [
       "while the named primary's server is down",
       { db1: { server: { phase: "observing", report: STOPPED } } },
@@ -135,12 +135,12 @@ describe("a dataservice is not bootstrapped", () => {
       { why: "commits-would-wait", members: ["db3"] },
     ],
     [
-      "by promoting one who lacks what another member holds",
+      "if the named primary has less log than another member",
       { db1: { server: { phase: "observing" } }, db3: { server: { position: position("0/3000100") } } },
       { why: "another-member-is-ahead", members: ["db3"] },
     ],
     [
-      "by promoting one of an older line",
+      "if the named primary is on an older timeline",
       {
         db1: { server: { phase: "observing", position: position("0/3000900") } },
         db2: { server: { position: position("0/3000800", 2, [[1, "0/3000400"]]) } },
@@ -175,7 +175,7 @@ describe("a dataservice is not bootstrapped", () => {
     expect(phaseOf(cluster).kind).toBe("founding");
   });
 
-  test("with a primary whose writes would be taken for a replica's, until it is read-only and is promoted", () => {
+  test("if the primary writes under a replica's server id, until it is made read-only and then promoted", () => {
     const troubles = [{ code: "server-id-reset" as const, detail: "it writes under server_id 1" }];
     const cluster = createdCluster();
     const heard = listen(cluster);
@@ -187,7 +187,7 @@ describe("a dataservice is not bootstrapped", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "promote" });
   });
 
-  test("by what was reported long ago: who is writable now may be another", () => {
+  test("from outdated reports, because another server may be writable by now", () => {
     const cluster = createdCluster();
     for (const host of REPLICAS) poll(cluster, host);
     pass(cluster, 3 * MEDIUM_SETTINGS.pollMs + 1);
@@ -200,11 +200,11 @@ describe("a dataservice is not bootstrapped", () => {
 });
 
 // Spec: FOUND-8
-describe("what an operator may ask before it", () => {
+describe("before the bootstrap", () => {
   const AHEAD = { server: { position: position("0/3000100") } };
   const UNFIT: Record<string, PollPatch> = { db1: { server: { phase: "observing" } }, db3: AHEAD };
 
-  test("is another first primary, which is promoted then", () => {
+  test("`failover to` chooses another first primary, which is then promoted", () => {
     const cluster = reported(UNFIT);
     expect(buildStatus(cluster.state, "test").founding).toMatchObject({
       obstacle: "another-member-is-ahead",
@@ -223,7 +223,7 @@ describe("what an operator may ask before it", () => {
     expect(buildStatus(cluster.state, "test").founding).toBeNull();
   });
 
-  test("is the one that lacks something all the same, by force, and that holds for the one that was named only", () => {
+  test("force accepts a first primary that lacks log, but only the member named with force", () => {
     const cluster = createdCluster();
     for (const host of ["db1", "db2", "db3"]) poll(cluster, host, UNFIT[host]);
     ask(cluster, { kind: "failover", to: "db2" }, { force: true });
@@ -234,7 +234,7 @@ describe("what an operator may ask before it", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", epoch: 1 });
   });
 
-  test("is that an agent which has lost its state is taken for the member's, by force only", () => {
+  test("an agent that has lost its state is readmitted only by force", () => {
     const cluster = createdCluster();
     for (const host of ["db2", "db3"]) poll(cluster, host);
     const forgetful = { incarnation: "another", startCount: 7, server: { systemId: "7299999999999999999" } };
@@ -246,7 +246,7 @@ describe("what an operator may ask before it", () => {
     expect(poll(cluster, "db3", forgetful).answer.kind).toBe("reply");
   });
 
-  test("is not another first primary than one that may come back writable, but by force", () => {
+  test("choosing another first primary needs force if the current one may come back writable", () => {
     for (const report of [STOPPED, { state: "unresponsive" } as const, WRITABLE]) {
       const cluster = createdCluster();
       poll(cluster, "db1", { server: { phase: "observing", report } });
@@ -257,7 +257,7 @@ describe("what an operator may ask before it", () => {
     }
   });
 
-  test("is nothing else, and the refusal says what the bootstrap waits for", () => {
+  test("any other command is refused, with what the bootstrap is waiting for", () => {
     const cluster = createdCluster();
     poll(cluster, "db2");
     expect(ask(cluster, { kind: "failover", to: null }).answer).toMatchObject({

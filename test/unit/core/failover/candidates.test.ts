@@ -42,7 +42,7 @@ function parted(): Cluster {
   return cluster;
 }
 
-test("stop a failover: they are named, and nobody is elected", () => {
+test("candidates with diverged logs abort the failover, and are named", () => {
   const cluster = parted();
   const told = listen(cluster);
   live(cluster, 20_000, { silent: ["db1"] });
@@ -57,7 +57,7 @@ test.each([
   ["nobody", null, false],
   ["one of them", "db3", false],
   ["one of them by force", "db3", true],
-])("stop an operator's failover that names %s, too", (_, to, force) => {
+])("candidates with diverged logs also abort a manual failover that names %s", (_, to, force) => {
   const cluster = parted();
   live(cluster, 20_000, { silent: ["db1"] });
   expect(ask(cluster, { kind: "failover", to }, { force }).answer.kind).toBe("accepted");
@@ -65,7 +65,7 @@ test.each([
   expect(cluster.state.durable.phase).toMatchObject({ kind: "vacant", code: "candidates-diverged" });
 });
 
-test("are chosen from by a person, who excludes the member whose writes may be lost", () => {
+test("an operator resolves diverged candidates by shunning one of them", () => {
   const cluster = parted();
   live(cluster, 20_000, { silent: ["db1"] });
   expect(ask(cluster, { kind: "datasource-shun", member: "db2" }).answer.kind).toBe("accepted");
@@ -75,7 +75,7 @@ test("are chosen from by a person, who excludes the member whose writes may be l
   expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "shunned" });
 });
 
-test("are none where the log of one is all in that of the other", () => {
+test("candidates have not diverged if one's log is a prefix of the other's", () => {
   const cluster = parted();
   const same: PollPatch = { server: { position: position("0/3000000") } };
   say(cluster, "db3", same);
@@ -105,7 +105,7 @@ const withoutFollowing: Fault = {
 };
 
 describe("a named target that is behind", () => {
-  test("first fetches the rest from the most advanced, and then takes over", () => {
+  test("first fetches the missing log from the most advanced replica, and then takes over", () => {
     const cluster = withOneAhead();
     const told = listen(cluster);
     expect(refusalOf(ask(cluster, { kind: "failover", to: "db2" }))).toBe("accepted");
@@ -117,7 +117,7 @@ describe("a named target that is behind", () => {
     expect(endOf(told, "failover")).toBe("succeeded");
   });
 
-  test("does not take over without it: the failover is given up, and nothing is lost", () => {
+  test("is not promoted if it cannot catch up, and the failover fails without loss", () => {
     const cluster = withOneAhead();
     const told = listen(cluster);
     ask(cluster, { kind: "failover", to: "db2" });
@@ -126,7 +126,7 @@ describe("a named target that is behind", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "vacant", code: "target-behind" } });
   });
 
-  test("gives way to nobody else in the operator's failover; another attempt may name another", () => {
+  test("is not replaced by another member automatically, but a second failover may name one", () => {
     const cluster = withOneAhead();
     ask(cluster, { kind: "failover", to: "db2" });
     live(cluster, failoverMs + 1_000, withoutFollowing);
@@ -136,7 +136,7 @@ describe("a named target that is behind", () => {
   });
 });
 
-describe("a named target that has everything", () => {
+describe("a named target that has the whole log", () => {
   test("takes over at once, whatever the priorities are", () => {
     const cluster = withOneAhead();
     const told = listen(cluster);
@@ -147,12 +147,12 @@ describe("a named target that has everything", () => {
   });
 });
 
-describe("a named target that can take over nothing", () => {
+describe("a named target that is not eligible", () => {
   test.each([
     ["its server is stopped", { server: { report: STOPPED } }],
     ["its data directory is damaged", { server: { isDamaged: true } }],
-    ["its log is of another line", { ownEpoch: 7, server: { report: IN_RECOVERY } }],
-  ] as const)("is refused by name, and nothing changes: %s", (_, patch) => {
+    ["its log has diverged", { ownEpoch: 7, server: { report: IN_RECOVERY } }],
+  ] as const)("is refused, and nothing changes, if %s", (_, patch) => {
     const cluster = withOneAhead();
     poll(cluster, "db4", patch);
     const before = cluster.state;
@@ -172,7 +172,7 @@ function lose(cluster: Cluster, says: Record<string, PollPatch>): void {
 }
 
 // Spec: CHOOSE-2
-test("one that was promoted by hand and wrote is FAILED(diverged), and the primary's true successor takes over", () => {
+test("a replica that was promoted by hand and wrote is FAILED(diverged), and another replica takes over", () => {
   const writing = new Writing();
   const told = listen(writing.cluster);
   writing.seconds(5, () => ({ db3: OWN }));
@@ -184,7 +184,7 @@ test("one that was promoted by hand and wrote is FAILED(diverged), and the prima
 });
 
 // Spec: CHOOSE-3
-test("one that hung is not elected for being the first whose position is final", () => {
+test("a stalled replica is not elected just because its position is final first", () => {
   const writing = new Writing();
   const place = writing.ago(0);
   const stuck = stuckAt(place, endedPatch("db1"));
@@ -215,8 +215,8 @@ test.each([
       },
     },
   ],
-  ["has an hour's work before it", { applied: 0x1000000 }],
-])("one whose replay %s gives way to another that has as much, whatever its priority", (_, server) => {
+  ["has a large backlog", { applied: 0x1000000 }],
+])("a replica whose replay %s loses to an equally advanced one, whatever its priority", (_, server) => {
   const writing = new Writing();
   const { members } = writing.state.durable;
   const db2 = members["db2"];
@@ -230,7 +230,7 @@ test.each([
   expect(writing.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, primary: "db3" });
 });
 
-test("one that was to be promoted, failed and wrote nothing follows the next primary without any repair", () => {
+test("a replica whose promotion failed before any write follows the next primary without a rebuild", () => {
   const writing = new Writing();
   const { cluster } = writing;
   const successor = at(writing.ago(0), writing.ago(0), endedPatch("db1"));

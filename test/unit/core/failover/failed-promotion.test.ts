@@ -29,6 +29,6 @@ test.each([
   ["follows, and has not replayed the fork yet", { position: AT_THE_FORK, isWhole: false }, 3, false],
   ["was told to follow in an earlier epoch", { position: AT_THE_FORK, isWhole: false }, 2, true],
   ["follows with a log beyond the fork", { position: position("0/3000800"), isWhole: false }, 3, true],
-])("a member that has attempted an epoch and %s", (_, log, toldIn, isDiverged) => {
+])("decides whether a member has diverged after a failed promotion if it %s", (_, log, toldIn, isDiverged) => {
   expect(hasDiverged(afterFailedPromotion(log, toldIn), "db3")).toBe(isDiverged);
 });

@@ -19,7 +19,7 @@ function stopInOrder(cluster: Cluster): void {
 }
 
 describe("a former primary", () => {
-  test("that was stopped in good order comes back as a replica by itself", () => {
+  test("that was shut down cleanly rejoins as a replica automatically", () => {
     const cluster = runningCluster();
     stopInOrder(cluster);
     live(cluster, 5_000);
@@ -27,7 +27,7 @@ describe("a former primary", () => {
     expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "online" });
   });
 
-  test("that crashed stays out until somebody recovers it", () => {
+  test("that crashed stays SHUNNED until it is recovered", () => {
     const cluster = runningCluster();
     killServer(cluster, "db1");
     live(cluster, 30_000);
@@ -37,7 +37,7 @@ describe("a former primary", () => {
     });
   });
 
-  test("that was stopped in good order while an operator had failed it stays out", () => {
+  test("that an operator failed stays SHUNNED, even after a clean shutdown", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-fail", member: "db1" });
     live(cluster, 30_000);
@@ -46,7 +46,7 @@ describe("a former primary", () => {
 });
 
 // Spec: CHOOSE-2
-test("a MariaDB server that somebody wrote on while it was no primary is one again, and its replicas still belong to it", () => {
+test("a former MariaDB primary with writes of its own can be reopened, and its replicas do not count as diverged", () => {
   const cluster = runningCluster();
   const hosts = ["db1", "db2", "db3", "db4"];
   for (const host of hosts) {
@@ -68,8 +68,8 @@ test("a MariaDB server that somebody wrote on while it was no primary is one aga
   for (const host of ["db2", "db3", "db4"]) expect(hasDiverged(cluster.state, host)).toBe(false);
 });
 
-describe("where members rejoin by themselves", () => {
-  test("one that crashed is recovered, without an operator and one at a time", () => {
+describe("with auto_rejoin", () => {
+  test("a crashed primary is recovered as a replica without an operator", () => {
     const cluster = runningCluster();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     const told = listen(cluster);
@@ -81,7 +81,7 @@ describe("where members rejoin by themselves", () => {
     expect(reasonsOf(told, "operator-command")).toEqual([]);
   });
 
-  test("one whose log nobody can read while its server is stopped is started for that", () => {
+  test("a stopped member whose log position is unknown is started to read it", () => {
     const cluster = runningCluster();
     killServer(cluster, "db1");
     live(cluster, 2_000);
@@ -93,7 +93,7 @@ describe("where members rejoin by themselves", () => {
     expect(reasonsOf(told, "command-issued")).toMatchObject([{ member: "db1", command: "start" }]);
   });
 
-  test("an operator's request goes before a recovery that nobody asked for", () => {
+  test("an operator's command takes precedence over an automatic recovery", () => {
     const cluster = runningCluster();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
@@ -105,7 +105,7 @@ describe("where members rejoin by themselves", () => {
     liveUntil(cluster, () => cluster.state.durable.members["db1"]?.state === "online");
   });
 
-  test("nobody is recovered any more once an operator is at work in MAINTENANCE", () => {
+  test("entering MAINTENANCE stops an automatic recovery", () => {
     const cluster = runningCluster();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
@@ -115,7 +115,7 @@ describe("where members rejoin by themselves", () => {
     expect(cluster.state.durable.plan).toBeNull();
   });
 
-  test("one that holds writes of its own is left to a person", () => {
+  test("a member with diverged writes is not recovered automatically", () => {
     const cluster = runningCluster();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     killServer(cluster, "db1");
@@ -128,7 +128,7 @@ describe("where members rejoin by themselves", () => {
     expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "shunned" });
   });
 
-  test("one that an operator keeps out stays out, and so does everybody outside AUTOMATIC", () => {
+  test("a member is not recovered if an operator shunned it, or if the policy is not AUTOMATIC", () => {
     const cluster = runningCluster();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     ask(cluster, { kind: "datasource-shun", member: "db3" });

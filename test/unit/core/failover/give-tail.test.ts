@@ -17,7 +17,7 @@ function dead(): MemberState {
 }
 
 // Spec: PEER-2
-test("a dead primary's is given, as far as it reaches", () => {
+test("the agent of a dead primary serves the tail of its log, but nothing beyond its end", () => {
   expect(mayGiveTail(dead(), CLAIM)).toBe(true);
   expect(mayGiveTail(dead(), { ...CLAIM, until: { timeline: 2, lsn: "0/3000600" } })).toBe(true);
   expect(mayGiveTail(dead(), { ...CLAIM, until: { timeline: 2, lsn: "0/3000701" } })).toBe(false);
@@ -25,12 +25,12 @@ test("a dead primary's is given, as far as it reaches", () => {
 });
 
 test.each<[string, (state: MemberState) => MemberState]>([
-  ["it reigned in another epoch", (state) => ({ ...state, durable: { ...state.durable, attempted: 4 } })],
-  ["it has not released it", (state) => ({ ...state, durable: { ...state.durable, released: 2 } })],
+  ["it was the primary in another epoch", (state) => ({ ...state, durable: { ...state.durable, attempted: 4 } })],
+  ["it has not released the epoch", (state) => ({ ...state, durable: { ...state.durable, released: 2 } })],
   ["its directory is being rebuilt", (state) => ({ ...state, durable: { ...state.durable, isDamaged: true } })],
   ["it only observes", (state) => ({ ...state, phase: { kind: "observing" } })],
   [
-    "its end is not known",
+    "the end of the log is unknown",
     (state) => ({ ...state, live: { ...state.live, view: { ...UNOBSERVED_SERVER, tail: null } } }),
   ],
   [
@@ -40,6 +40,6 @@ test.each<[string, (state: MemberState) => MemberState]>([
       return { ...state, live: { ...state.live, view } };
     },
   ],
-])("nothing is given when %s", (_, altered) => {
+])("the agent does not serve the tail of its log when %s", (_, altered) => {
   expect(mayGiveTail(altered(dead()), CLAIM)).toBe(false);
 });

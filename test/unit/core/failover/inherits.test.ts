@@ -64,7 +64,7 @@ const withDurable = (change: (durable: DurableState) => Partial<DurableState>) =
 const withReplicas = (server: PollPatch["server"]) => (cluster: Cluster) =>
   REPLICAS.forEach((host) => say(cluster, host, { server: { ...server } }));
 
-describe("the next epoch inherits sessions", () => {
+describe("client sessions may move to the new primary", () => {
   test("with synchronous durability, although the end of the old log is unknown", () => {
     expect(inherited(failOver(settled(), { isWhole: false }))).toBe(1);
   });
@@ -73,7 +73,7 @@ describe("the next epoch inherits sessions", () => {
     expect(inherited(failOver(runningCluster()))).toBe(1);
   });
 
-  test("if the same member is opened again", () => {
+  test("if the same member becomes the primary again", () => {
     const cluster = runningCluster();
     setDurable(cluster, { policy: "manual" });
     killServer(cluster, "db1");
@@ -93,7 +93,7 @@ describe("the next epoch inherits sessions", () => {
   });
 });
 
-describe("the next epoch inherits no sessions", () => {
+describe("client sessions may not move to the new primary", () => {
   test("with asynchronous durability, if the host is lost", () => {
     expect(inherited(secondReign())).toBeUndefined();
   });
@@ -119,7 +119,7 @@ describe("the next epoch inherits no sessions", () => {
     ],
     ["the coordinator's restore is unconfirmed", withDurable(() => ({ restoration: { kind: "unconfirmed" } }))],
     [
-      "the reign was reconstructed",
+      "the epoch was reconstructed after a restore",
       withDurable(({ reigns }) => ({ reigns: reigns.map((each) => ({ ...each, proof: "restated" })) })),
     ],
     [
@@ -133,7 +133,7 @@ describe("the next epoch inherits no sessions", () => {
     expect(inherited(failOver(settled(), { isWhole: false }, meanwhile))).toBeUndefined();
   });
 
-  test("if nobody saw whether the last commits waited", () => {
+  test("if it is unknown whether the last commits waited for a replica", () => {
     const cluster = settled();
     for (let second = 0; second < 3; second += 1) {
       pass(cluster, 1_000);
@@ -143,7 +143,7 @@ describe("the next epoch inherits no sessions", () => {
     expect(inherited(failOver(cluster, { isWhole: false }))).toBeUndefined();
   });
 
-  test("from an epoch that never opened", () => {
+  test("from an epoch whose promotion failed", () => {
     const cluster = settled();
     killServer(cluster, "db1");
     untilOpened(cluster, {
@@ -160,7 +160,7 @@ test.each([
   ["confirmed", 1],
   ["forced", undefined],
 ] as const)(
-  "after a %s takeover and the loss of a synchronous primary's host, inherits is %s",
+  "after a %s coordinator takeover and the loss of a synchronous primary's host, sessions are inherited from epoch %s",
   (standing, expected) => {
     const cluster = settled();
     restartCoordinator(cluster);
@@ -170,7 +170,7 @@ test.each([
   },
 );
 
-describe("the sessions of a failover", () => {
+describe("the sessions moved by a failover", () => {
   function report(cluster: Cluster, moves: Partial<SessionMoves>, protocol = PROTOCOL_VERSION): void {
     const sessions = { epoch: 1, leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
     const forecast = { keepsSessions: true, wouldCut: [] };
@@ -187,7 +187,7 @@ describe("the sessions of a failover", () => {
     return { cluster, op, counted: () => reasonsOf(told, "sessions-moved") };
   }
 
-  test("are counted once, after the failover has ended and none waits any more", () => {
+  test("are counted once, after the failover has ended and no session is still waiting", () => {
     const { cluster, op, counted } = failedOver({ parked: 3 });
     expect(cluster.state.durable.operation).toBeNull();
     live(cluster, 200, STAYS_DOWN);

@@ -38,14 +38,14 @@ function lacking(
   return { cluster, told };
 }
 
-describe("what would be lost", () => {
-  test("stops nobody up to the limit, and is told", () => {
+describe("possible data loss in a failover", () => {
+  test("up to the limit does not block the failover, and is reported", () => {
     const { cluster, told } = lacking(maxLossBytes);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: maxLossBytes }]);
   });
 
-  test("beyond the limit is for a person to accept, whose failover continues with it", () => {
+  test("beyond the limit blocks the automatic failover until an operator runs `failover`", () => {
     const { cluster, told } = lacking(maxLossBytes + 1);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
     live(cluster, 5_000, { silent: ["db1"] });
@@ -56,7 +56,7 @@ describe("what would be lost", () => {
     expect(reasonsOf(told, "possible-loss")).toContainEqual(expect.objectContaining({ bytes: maxLossBytes + 1 }));
   });
 
-  test("is counted in records: the rest of a log file that was ended early is none", () => {
+  test("does not include the padding after an early WAL segment switch", () => {
     const paddingBytes = 8 * maxLossBytes;
     const { cluster, told } = lacking(paddingBytes + 0x80, runningCluster(), { paddingBytes });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
@@ -67,20 +67,20 @@ describe("what would be lost", () => {
     ["before", 8 * maxLossBytes + 0x80, 0x180],
     ["inside", 4 * maxLossBytes, 0x100],
     ["after", -0x80, 0x80],
-  ])("is counted so with records after the padding, where the successor's log ends %s it", (_, toItsEnd, bytes) => {
+  ])("excludes padding that records follow, if the successor's log ends %s the padding", (_, toItsEnd, bytes) => {
     const padding = { paddingBytes: 8 * maxLossBytes, paddingEnd: further(AT, toItsEnd) };
     const { told } = lacking(toItsEnd + 0x100, runningCluster(), padding);
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes }]);
   });
 
-  test("is remembered by a coordinator that starts again, whose limit then holds as before", () => {
+  test("beyond the limit still blocks the failover after a coordinator restart", () => {
     const { cluster } = lacking(maxLossBytes + 1);
     restartCoordinator(cluster);
     live(cluster, 20_000, { silent: ["db1"] });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
   });
 
-  test("beyond the limit has the last primary's server started again, and not without a pause", () => {
+  test("beyond the limit triggers restarts of the old primary's server, with pauses between them", () => {
     const { cluster, told } = lacking(maxLossBytes + 1);
     live(cluster, 60_000, { obey: (_, command) => (command.kind === "start" ? failing(command) : undefined) });
     const starts = reasonsOf(told, "command-issued").filter(({ command }) => command === "start");
@@ -88,14 +88,14 @@ describe("what would be lost", () => {
     expect(starts.length).toBeLessThan(10);
   });
 
-  test("beyond the limit ends with the return of whoever holds it", () => {
+  test("beyond the limit is avoided when the old primary returns and is reopened", () => {
     const { cluster } = lacking(maxLossBytes + 1);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
     live(cluster, 3_000);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1", opened: true });
   });
 
-  test("was acknowledged to nobody where a sync set is in force: no limit holds", () => {
+  test("is not limited under sync durability, because no client saw those commits acknowledged", () => {
     const cluster = synchronous();
     round(cluster);
     lacking(maxLossBytes + 1, cluster);
@@ -103,7 +103,7 @@ describe("what would be lost", () => {
   });
 });
 
-test("what a member lacks that was welcomed by force is told, also where it has gone another way than the others", () => {
+test("the loss is reported for a member that is welcomed by force, even if its log has diverged", () => {
   const cluster = secondReign();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   // The former primary holds what db2's reign does not, and nothing of db2's reign.
@@ -121,7 +121,7 @@ test("what a member lacks that was welcomed by force is told, also where it has 
 });
 
 // Spec: CHOOSE-7
-describe("the budget of failovers", () => {
+describe("the failover budget", () => {
   /** One failover is what there is, and it is spent: db2 has succeeded db1, and its server dies as well. */
   function spent(): Cluster {
     const cluster = runningCluster();
@@ -134,13 +134,13 @@ describe("the budget of failovers", () => {
     return cluster;
   }
 
-  test("when spent, has the last primary started again and opened in its place", () => {
+  test("when exhausted, restarts and reopens the last primary instead of failing over", () => {
     const cluster = spent();
     live(cluster, 500);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 3, primary: "db2", opened: true });
   });
 
-  test("when spent, holds the others back, a little longer each time, and then lets one of them succeed", () => {
+  test("when exhausted, delays the promotion of a replica, longer each time", () => {
     const cluster = spent();
     const told = listen(cluster);
     const never = { obey: (host: string, command: Command) => (host === "db2" ? failing(command) : undefined) };
@@ -155,7 +155,7 @@ describe("the budget of failovers", () => {
     expect(reasonsOf(told, "failover-held-back")).toMatchObject([{ forMs: 1_000 }, { forMs: 2_000 }]);
   });
 
-  test("when spent, holds up no operator", () => {
+  test("when exhausted, does not delay a manual failover", () => {
     const cluster = spent();
     const never = { obey: (host: string, command: Command) => (host === "db2" ? failing(command) : undefined) };
     live(cluster, 100, never);
@@ -165,7 +165,7 @@ describe("the budget of failovers", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 3 });
   });
 
-  test("has room again when its window is over", () => {
+  test("allows failovers again when its time window has passed", () => {
     const cluster = spent();
     live(cluster, budgetWindowMs + 1_000);
     const told = listen(cluster);

@@ -36,7 +36,7 @@ function moved(): Cluster {
   return cluster;
 }
 
-test("a replica whose stream has ended is told the new address, once", () => {
+test("after the primary's address changes, a replica whose stream has ended is sent the new address once", () => {
   const cluster = moved();
   expect(commandsIn(poll(cluster, "db2"))).toEqual([]);
   expect(followedTo(commandsIn(poll(cluster, "db2", LOST)))).toEqual(["db1.new.example:6000"]);
@@ -53,7 +53,7 @@ test("a replica whose stream has ended is told the new address, once", () => {
 test.each([
   ["its server was started since", (cluster: Cluster) => restarted(cluster)],
   ["the coordinator does not remember what it was told", (cluster: Cluster) => forgetCommands(cluster)],
-])("a replica is told also where %s, when its stream stays away", (_, meanwhile) => {
+])("a replica without a stream is also sent the new address if %s", (_, meanwhile) => {
   const cluster = moved();
   meanwhile(cluster);
   poll(cluster, "db2", LOST);
@@ -75,7 +75,7 @@ test.each([
 test.each([
   ["db1.example", 5_432, ["db1.new.example:6000"]],
   [MOVED.host, MOVED.port, []],
-])("a replica that still reports a stream, and gets no answer at %s:%d, is told %j", (host, port, expected) => {
+])("a replica that reports a stream but cannot reach %s:%d is told to follow %j", (host, port, expected) => {
   const cluster = moved();
   forgetCommands(cluster);
   const health = { ...serverOf(cluster, "db2").health, upstreamWaitMs: 0, unreached: { host, port } };

@@ -55,13 +55,13 @@ function failOver(cluster: Cluster, fault: Fault, beforeRecovery = () => {}) {
 }
 
 describe("after a crash", () => {
-  test("the old primary starts at once if all connectors have heard of the successor", () => {
+  test("the old primary is restarted at once if all connectors know of the successor", () => {
     const { startedMs, awaited } = failOver(settled(), {});
     expect(startedMs).toBeLessThan(500);
     expect(awaited).toEqual([]);
   });
 
-  test("a silent connector delays the old primary's start until its proof has ended, and not the successor", () => {
+  test("a silent connector delays the old primary's restart until its route expires, but not the promotion", () => {
     const cluster = settled();
     const { validMs } = routeOf(cluster, "read-write");
     const { openedMs, startedMs, awaited } = failOver(cluster, ROUTER_SILENT);
@@ -89,9 +89,9 @@ describe("after a crash", () => {
   test.each([
     ["no route", undefined, false],
     ["a route to another host", ["db2"], false],
-    ["it a route", [ROUTER], true],
+    ["a route to that connector", [ROUTER], true],
     ["unknown routes", "unknown" as const, true],
-  ])("a connector that has long been silent matters only by the old agent, which has given %s", (_, hosts, waits) => {
+  ])("for a long-silent connector, the restart depends on the old agent, which reports %s", (_, hosts, waits) => {
     const cluster = settled();
     live(cluster, WAIT_MS, ROUTER_SILENT);
     say(cluster, "db1", { routedHosts: hosts });
@@ -105,7 +105,7 @@ describe("after a crash", () => {
     expect(givenTo(told, "db1")).toContain("start");
   });
 
-  test("a restarted coordinator assumes that a silent connector has just got a proof", () => {
+  test("a restarted coordinator assumes that a silent connector's route was just renewed", () => {
     const cluster = settled();
     live(cluster, WAIT_MS, ROUTER_SILENT);
     const { startedMs } = failOver(cluster, ROUTER_SILENT, () => {
@@ -131,7 +131,7 @@ test.each([
   expect(reasonsOf(told, "epoch-minted")).toHaveLength(1);
 });
 
-test("a closed route of the old epoch is not enough beside a running server, where a session may be open", () => {
+test("the promotion waits for a silent connector with a closed route while the old server runs, since a session may be open", () => {
   const cluster = settled();
   ask(cluster, { kind: "datasource-fail", member: "db1" });
   for (const _ of [1, 2]) {
@@ -170,22 +170,25 @@ test("a server does not count as stopped while its agent carries out a command",
 test.each([
   ["after", true],
   ["before", false],
-])("a restarted coordinator gets a report of a stopped server from %s the member's last command", (_, opens) => {
-  const cluster = settled();
-  killServer(cluster, "db1");
-  poll(cluster, "db1");
-  const { commands, version } = cluster.state.durable;
-  const id = `${version + 1}.db1.freeze`;
-  const freeze = { kind: "freeze", proof: "released", id, op: 2, epoch: 1, deadlineMs: 2_000 } as const;
-  if (!opens) setDurable(cluster, { commands: { ...commands, db1: freeze } });
-  restartCoordinator(cluster);
-  poll(cluster, "db1");
-  live(cluster, 3_000, { silent: [ROUTER, "db1"] });
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: opens });
-});
+])(
+  "a restarted coordinator trusts a stopped-server report only if it follows the last command (report from %s it)",
+  (_, opens) => {
+    const cluster = settled();
+    killServer(cluster, "db1");
+    poll(cluster, "db1");
+    const { commands, version } = cluster.state.durable;
+    const id = `${version + 1}.db1.freeze`;
+    const freeze = { kind: "freeze", proof: "released", id, op: 2, epoch: 1, deadlineMs: 2_000 } as const;
+    if (!opens) setDurable(cluster, { commands: { ...commands, db1: freeze } });
+    restartCoordinator(cluster);
+    poll(cluster, "db1");
+    live(cluster, 3_000, { silent: [ROUTER, "db1"] });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: opens });
+  },
+);
 
 // Spec: DOOR-1
-test("a restarted coordinator gives no proof on the primary's first poll, which may be of any age", () => {
+test("a restarted coordinator grants no write route on the primary's first poll, which may be of any age", () => {
   const cluster = settled();
   restartCoordinator(cluster);
   pass(cluster, 100);
@@ -196,7 +199,7 @@ test("a restarted coordinator gives no proof on the primary's first poll, which 
 });
 
 // Spec: DOOR-1
-test("a proof counts from when the primary's poll was sent, however late that arrives", () => {
+test("a write route's validity counts from when the primary's poll was sent, however late it arrives", () => {
   const cluster = settled();
   const late = nextPoll(cluster, "db1", { leaseRemainingMs: 1_000 });
   pass(cluster, 2_000);
@@ -208,7 +211,7 @@ test("a proof counts from when the primary's poll was sent, however late that ar
 describe("the old primary's agent", () => {
   const durable = { ...closedDurable({ epoch: 1, op: 1 }), promiseBindsMs: WAIT_MS };
 
-  test("starts a server that was left stopped only when its routes have ended, if it has restarted", () => {
+  test("after its own restart, starts the stopped server only when its earlier routes have expired", () => {
     const { state } = begin(durable, liveOf(STOPPED), clocksAt(0));
     expect(nextDeadlineMs(state, clocksAt(0))).toBe(WAIT_MS);
     const phaseAt = (ms: number) => step(state, { kind: "tick", clocks: clocksAt(ms) }).state.phase;
@@ -216,13 +219,13 @@ describe("the old primary's agent", () => {
     expect(phaseAt(WAIT_MS)).toMatchObject({ running: { kind: "start" } });
   });
 
-  test("starts it at once if it has followed another primary since", () => {
+  test("starts the server at once if it has followed another primary since", () => {
     const upstream = { member: "db2", host: "db2.example", port: 5432 };
     const { state } = begin({ ...durable, upstream }, liveOf(STOPPED), clocksAt(0));
     expect(state.phase).toMatchObject({ running: { kind: "start" } });
   });
 
-  test("reports its routes until they end, and cannot know those of its predecessor", () => {
+  test("reports the routes that it gave until they expire, and reports those from before its restart as unknown", () => {
     const routes = new GivenRoutes(durable, clocksAt(0));
     routes.record(ROUTER, { base: clocksAt(1_000), forMs: WAIT_MS });
     routes.record(ROUTER, { base: clocksAt(1_100), forMs: 100 });

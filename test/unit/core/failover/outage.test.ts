@@ -42,8 +42,8 @@ function bootPrimary(cluster: Cluster): void {
 }
 
 // Spec: CHOOSE-11
-describe("after all members were away at once", () => {
-  test("the first to be back is not opened while others may hold more, and it is said for whom it waits", () => {
+describe("after all members were down at once", () => {
+  test("the first member back is not promoted while others may have more log, and the awaited members are named", () => {
     const cluster = servingCluster();
     const told = listen(cluster);
     pass(cluster, 30_000);
@@ -53,19 +53,22 @@ describe("after all members were away at once", () => {
     expect(reasonsOf(told, "members-awaited")).toMatchObject([{ members: OTHERS, forMs: bootWaitMs }]);
   });
 
-  test.each([10_000, 60_000, 600_000])("also if a connector's host has seen the lease expire, %i ms long", (ms) => {
-    const cluster = servingCluster();
-    live(cluster, ms, { silent: ["db2", ...OTHERS] });
-    // The members may live on promises. Spec: PROOF-7
-    expect(phaseOf(cluster).kind).toBe("reigning");
-    boot(cluster, "db2");
-    live(cluster, 60_000, { silent: OTHERS });
-    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
-    live(cluster, bootWaitMs, { silent: OTHERS });
-    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
-  });
+  test.each([10_000, 60_000, 600_000])(
+    "the first member back waits even if a router saw the lease expire, in an outage of %i ms",
+    (ms) => {
+      const cluster = servingCluster();
+      live(cluster, ms, { silent: ["db2", ...OTHERS] });
+      // The members may live on promises. Spec: PROOF-7
+      expect(phaseOf(cluster).kind).toBe("reigning");
+      boot(cluster, "db2");
+      live(cluster, 60_000, { silent: OTHERS });
+      expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
+      live(cluster, bootWaitMs, { silent: OTHERS });
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
+    },
+  );
 
-  test("a poll that the primary sent before, and that arrives after the first is back, changes nothing", () => {
+  test("a delayed poll that the primary sent before the outage does not end the wait", () => {
     const cluster = servingCluster();
     pass(cluster, 3_000);
     boot(cluster, "db2");
@@ -75,7 +78,7 @@ describe("after all members were away at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "members-awaited" });
   });
 
-  test("the last primary ends the waiting: it holds all that it ever acknowledged", () => {
+  test("the wait ends when the last primary returns, because it has every acknowledged commit", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     live(cluster, 3_000, { silent: ["db3", "db4"] });
@@ -83,14 +86,14 @@ describe("after all members were away at once", () => {
   });
 
   // Spec: CHOOSE-7
-  test("its return spends no budget", () => {
+  test("the return of the last primary does not use the failover budget", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     live(cluster, 3_000, { silent: ["db3", "db4"] });
     expect(cluster.state.durable).toMatchObject({ epoch: 2, failoversWallMs: [] });
   });
 
-  test("it is given the time that it needs to say what it holds", () => {
+  test("the last primary gets enough time to report its log position", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     const isReadyMs = cluster.atMs + MEDIUM_SETTINGS.failsafeReturnMs + 3_000;
@@ -101,7 +104,7 @@ describe("after all members were away at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1", opened: true });
   });
 
-  test("it is still waited for after a restart of the coordinator, which has not heard it yet", () => {
+  test("the last primary is still waited for after a coordinator restart", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     liveUntil(cluster, () => phaseOf(cluster).kind === "collecting", { silent: ["db3", "db4"] });
@@ -112,7 +115,7 @@ describe("after all members were away at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1", opened: true });
   });
 
-  test("who does not come is waited for as long as a boot may take, and no longer", () => {
+  test("missing members are waited for at most boot_wait_ms", () => {
     const cluster = firstIsBack();
     const beganMs = cluster.atMs;
     while (cluster.atMs - beganMs < bootWaitMs && phaseOf(cluster).kind !== "reigning") {
@@ -123,7 +126,7 @@ describe("after all members were away at once", () => {
     expect(cluster.atMs - beganMs).toBeGreaterThan(bootWaitMs / 2);
   });
 
-  test("a pause of the network does not end the waiting", () => {
+  test("a network pause does not end the wait", () => {
     const cluster = firstIsBack();
     pass(cluster, MEDIUM_SETTINGS.silentMs - 2_000);
     send(cluster, { kind: "tick" });
@@ -131,7 +134,7 @@ describe("after all members were away at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
   });
 
-  test("an operator's failover ends it", () => {
+  test("a manual failover ends the wait", () => {
     const cluster = firstIsBack();
     expect(phaseOf(cluster)).toMatchObject({ code: "members-awaited" });
     ask(cluster, { kind: "failover", to: null });
@@ -140,14 +143,14 @@ describe("after all members were away at once", () => {
   });
 });
 
-test("a member that was there all along has what the primary sent: nobody is waited for", () => {
+test("the failover waits for no missing member if one replica stayed up throughout", () => {
   const cluster = servingCluster();
   boot(cluster, "db2");
   live(cluster, 15_000, { silent: ["db1", "db3"] });
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
 });
 
-test("a coordinator that was away alone waits for nobody either", () => {
+test("the failover waits for no missing member if only the coordinator was down", () => {
   const cluster = servingCluster();
   pass(cluster, 30_000);
   poll(cluster, "db2");

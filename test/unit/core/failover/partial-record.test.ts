@@ -7,8 +7,8 @@ import { further, killServer, live, say, serverOf } from "../living.ts";
 test.each([
   ["only a part of a record", 8_192, false],
   ["a whole record, and a part of the next", 8_168, true],
-  ["what its agent says nothing about", undefined, true],
-])("with %s", (_, partialBytes, isDiverged) => {
+  ["bytes that its agent does not describe", undefined, true],
+])("decides whether a replica has diverged if, beyond the fork, it has %s", (_, partialBytes, isDiverged) => {
   const cluster = runningCluster();
   killServer(cluster, "db1");
   live(cluster, 5_000);

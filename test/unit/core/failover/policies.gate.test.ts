@@ -218,17 +218,20 @@ function under(policy: Policy): Cluster {
   return cluster;
 }
 
-describe.each(Object.keys(table) as Happening[])("%s", (happening) => {
-  test.each(Object.keys(table[happening]) as Policy[])("in %s", (policy) => {
-    const cluster = under(policy);
-    happenings[happening](cluster);
-    const subject = happening.startsWith("a ") ? "db4" : "db1";
-    expect(standing(cluster, subject)).toBe(table[happening][policy]);
-  });
+describe.each(Object.keys(table) as Happening[])("when %s,", (happening) => {
+  test.each(Object.keys(table[happening]) as Policy[])(
+    "the outcome under the policy %s is as the table says",
+    (policy) => {
+      const cluster = under(policy);
+      happenings[happening](cluster);
+      const subject = happening.startsWith("a ") ? "db4" : "db1";
+      expect(standing(cluster, subject)).toBe(table[happening][policy]);
+    },
+  );
 });
 
-describe("what MAINTENANCE left unmarked", () => {
-  test("is marked when it is over, and in AUTOMATIC it is then acted upon", () => {
+describe("a primary that died in MAINTENANCE", () => {
+  test("is marked as failed and replaced when the policy returns to AUTOMATIC", () => {
     const cluster = under("maintenance");
     killServer(cluster, "db1");
     live(cluster, 5_000);
@@ -238,7 +241,7 @@ describe("what MAINTENANCE left unmarked", () => {
     expect(standing(cluster, "db1")).toBe("db2 in 2; db1 primary shunned(failed-over-to)");
   });
 
-  test("is marked in MANUAL and goes no further", () => {
+  test("is marked as failed but not replaced when the policy changes to MANUAL", () => {
     const cluster = under("maintenance");
     killServer(cluster, "db1");
     live(cluster, 5_000);
@@ -248,7 +251,7 @@ describe("what MAINTENANCE left unmarked", () => {
   });
 });
 
-describe("an endless lease", () => {
+describe("the unlimited lease of MAINTENANCE", () => {
   /** In MAINTENANCE, as every agent knows; then db1 is heard no more. */
   function unheard(): Cluster {
     const cluster = under("maintenance");
@@ -256,20 +259,20 @@ describe("an endless lease", () => {
     return cluster;
   }
 
-  test("expires never, however long nobody is heard", () => {
+  test("never expires, however long the primary is silent", () => {
     const cluster = unheard();
     expect(standing(cluster, "db1")).toBe("db1 in 1; db1 primary online");
     expect(cluster.state.lease?.epoch).toBe(1);
   });
 
-  test("stays endless after MAINTENANCE for a holder that has not confirmed the end of it", () => {
+  test("stays unlimited after MAINTENANCE until the primary confirms the new policy", () => {
     const cluster = unheard();
     ask(cluster, { kind: "set-policy", policy: "automatic" });
     live(cluster, 10 * WAIT_MS, { silent: ["db1"] });
     expect(standing(cluster, "db1")).toBe("db1 in 1; db1 primary online");
   });
 
-  test("has an end again for a holder that has confirmed it", () => {
+  test("can expire again once the primary has confirmed the new policy", () => {
     const cluster = under("maintenance");
     ask(cluster, { kind: "set-policy", policy: "automatic" });
     live(cluster, 2_000);
@@ -277,7 +280,7 @@ describe("an endless lease", () => {
     expect(standing(cluster, "db1")).toBe("db2 in 2; db1 primary shunned(failed-over-to)");
   });
 
-  test("is counted from when its holder has learnt of the end, not from its last extension", () => {
+  test("expires counting from when the primary learnt of the new policy, not from its last renewal", () => {
     const cluster = unheard();
     ask(cluster, { kind: "set-policy", policy: "automatic" });
     live(cluster, 1_000, { silent: ["db1"] });
@@ -288,14 +291,14 @@ describe("an endless lease", () => {
     expect(standing(cluster, "db1")).toBe("db2 in 2; db1 primary shunned(failed-over-to)");
   });
 
-  test("is not one yet for a holder that has never heard of MAINTENANCE, though the coordinator counts as if it were", () => {
+  test("is assumed by the coordinator even if the primary never learnt of MAINTENANCE", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     live(cluster, 10 * WAIT_MS, { silent: ["db1"] });
     expect(standing(cluster, "db1")).toBe("db1 in 1; db1 primary online");
   });
 
-  test("is ended by the operator's assertion, by force and only while the holder is not reporting", () => {
+  test("of a silent primary is ended only by a forced failover", () => {
     const cluster = unheard();
     expect(ask(cluster, { kind: "failover", to: null }).answer).toMatchObject({
       refusal: { code: "needs-force" },
@@ -306,7 +309,7 @@ describe("an endless lease", () => {
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ proof: "asserted" });
   });
 
-  test("is not ended by an assertion against a holder that is heard", () => {
+  test("is not ended by a forced failover while the primary still polls", () => {
     const cluster = under("maintenance");
     const before = cluster.state;
     expect(ask(cluster, { kind: "failover", to: null }, { force: true }).answer).toMatchObject({
@@ -315,7 +318,7 @@ describe("an endless lease", () => {
     expect(cluster.state).toBe(before);
   });
 
-  test("ends at once with the holder's own report", () => {
+  test("ends at once when the primary's agent reports that its server has stopped", () => {
     const cluster = under("maintenance");
     killServer(cluster, "db1");
     live(cluster, 500);

@@ -55,8 +55,8 @@ function everybodyReports(cluster: Cluster, but: readonly string[] = []) {
 const restoration = ({ state }: Cluster) => state.durable.restoration?.kind ?? null;
 
 // Spec: ID-9
-describe("a coordinator restored to the past", () => {
-  test("extends the lease of the holder of an epoch that it does not remember, and commands nothing", () => {
+describe("a coordinator restored from an old backup", () => {
+  test("renews the lease of a primary from an epoch that it does not know, and sends no commands", () => {
     const cluster = restoredBeforeFailover();
     const { answer } = poll(cluster, "db2", openPatch(2));
     expect(answer).toMatchObject({
@@ -70,14 +70,14 @@ describe("a coordinator restored to the past", () => {
     expect(restoration(cluster)).toBe("reporting");
   });
 
-  test("gives no lease to the primary that it remembers once another epoch is vouched for", () => {
+  test("gives no lease to the primary in its backup once a member presents a voucher of a later epoch", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db3");
     const { answer } = poll(cluster, "db1", openPatch(1));
     expect(answer).toMatchObject({ kind: "reply", reply: { lease: null, commands: [] } });
   });
 
-  test("continues above everything that was vouched for, in MANUAL, when all have reported", () => {
+  test("continues in MANUAL once all have reported, with counters above those of every voucher", () => {
     const later = secondReign();
     const { epoch, op, version, policyVersion, electorate } = later.state.durable;
     const cluster = restored(later, runningCluster().state);
@@ -98,7 +98,7 @@ describe("a coordinator restored to the past", () => {
     expect(durable.members["db3"]).toMatchObject({ role: "replica", state: "online" });
   });
 
-  test("knows from the rebuilt reign whose log is of its line", () => {
+  test("reconstructs the missing epoch, with its timeline and fork point", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     const reign = cluster.state.durable.reigns.at(-1);
@@ -106,7 +106,7 @@ describe("a coordinator restored to the past", () => {
     expect(reign?.fork).toMatchObject({ timeline: 1, lsn: "0/3000000" });
   });
 
-  test("takes the fork from the primary's history, if the copy was made between its election and its opening", () => {
+  test("takes the fork point from the primary's history if the backup was made between election and promotion", () => {
     const now = expiredCluster();
     for (const host of REPLICAS) poll(now, host);
     for (const host of ["db3", "db4", "db2"]) poll(now, host, frozenPatch(now));
@@ -130,7 +130,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", member: "db1" });
   });
 
-  test("believes the member that opened an epoch, if the copy had given that epoch to another", () => {
+  test("trusts the member that opened an epoch, even if the backup assigns that epoch to another", () => {
     const now = runningCluster();
     const { durable } = structuredClone(now.state);
     const reigns = durable.reigns.map((reign) => ({ ...reign, member: "db3", opened: false }));
@@ -142,7 +142,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.lease).toMatchObject({ epoch: 1, member: "db1" });
   });
 
-  test("gives one of two members a lease that have opened the same epoch in different histories", () => {
+  test("grants a lease to only one of two members that opened the same epoch", () => {
     const cluster = restored(secondReign(), runningCluster().state);
     poll(cluster, "db2", openPatch(2));
     const { answer } = poll(cluster, "db3", openPatch(2));
@@ -150,7 +150,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.lease).toMatchObject({ epoch: 2, member: "db2" });
   });
 
-  test("refuses every request but the one that ends the waiting", () => {
+  test("refuses other commands while it waits for the members' reports", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     expect(ask(cluster, { kind: "failover", to: null }, { force: true }).answer).toMatchObject({
@@ -161,7 +161,7 @@ describe("a coordinator restored to the past", () => {
     });
   });
 
-  test("waits for a member that is away until an operator forces it, and then leaves the next primary to a person", () => {
+  test("waits for a missing member until an operator uses force, and then elects no primary automatically", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db3");
     everybodyReports(cluster, ["db1", "db2"]);
@@ -180,7 +180,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant" } });
   });
 
-  test("reopens the member that wrote last when nobody holds a lease any more", () => {
+  test("reopens the last primary when no member holds a lease any more", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", { ...releasedPatch(2), server: { phase: "closed", receiver: { state: "none" } } });
     const past: [number, string][] = [[1, "0/3000000"]];
@@ -198,7 +198,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ parent: 2, timeline: 3 });
   });
 
-  test("keeps out whom an operator had shunned after the backup", () => {
+  test("keeps a member shunned that an operator shunned after the backup", () => {
     const later = secondReign();
     ask(later, { kind: "datasource-shun", member: "db4" });
     poll(later, "db3");
@@ -213,7 +213,7 @@ describe("a coordinator restored to the past", () => {
     });
   });
 
-  test("keeps out whom an operator had shunned before the backup, whoever reigns now", () => {
+  test("keeps a member shunned that an operator shunned before the backup, whichever member is primary now", () => {
     const past = runningCluster();
     ask(past, { kind: "datasource-shun", member: "db1" }, { force: true });
     const cluster = restored(secondReign(), past.state);
@@ -222,7 +222,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable.members["db1"]).toMatchObject(shunned);
   });
 
-  test("is itself again when an operator sets the policy", () => {
+  test("resumes normal operation when an operator sets the policy", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     poll(cluster, "db1", { ...releasedPatch(1) });
@@ -235,7 +235,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 3, phase: { kind: "reigning", primary: "db3" } });
   });
 
-  test("takes no member's claim without a voucher", () => {
+  test("ignores a member's claim of a later epoch without a voucher", () => {
     const cluster = runningCluster();
     const { answer } = poll(cluster, "db4", { epochSeen: 9, opSeen: 30, version: 300, mac: "" });
     expect(answer.kind).toBe("reply");
@@ -243,7 +243,7 @@ describe("a coordinator restored to the past", () => {
     expect(cluster.state.durable.epoch).toBe(1);
   });
 
-  test("an operator who says so makes it wait for every report", () => {
+  test("waits for all members' reports when an operator declares it restored", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "coordinator-restored" });
     expect(restoration(cluster)).toBe("reporting");
@@ -256,7 +256,7 @@ describe("a coordinator restored to the past", () => {
     });
   });
 
-  test("calls a log astray that is of an epoch with the number of one of ours", () => {
+  test("marks a member as stray whose voucher is for a different epoch with the same number", () => {
     const cluster = secondReign();
     const other = { ...buildVoucher(cluster.state.durable), mintedWallMs: 1 };
     const { events } = poll(cluster, "db4", { mac: serializeVoucher(other) });
@@ -283,7 +283,7 @@ describe("a coordinator that lost its storage", () => {
     return restored(secondReign(), { durable, lease: null });
   }
 
-  test("takes over the reign that it finds", () => {
+  test("adopts the current primary and its epoch", () => {
     const cluster = recreated();
     poll(cluster, "db1", { ...releasedPatch(1) });
     poll(cluster, "db2", openPatch(2));
@@ -296,7 +296,7 @@ describe("a coordinator that lost its storage", () => {
     });
   });
 
-  test("without the secret that signed what members hold, takes their claims over only by force", () => {
+  test("and its signing secret accepts the members' unsigned claims only by force", () => {
     const cluster = recreated();
     for (const host of MEMBERS) {
       const last = cluster.polls[host];
@@ -315,7 +315,7 @@ describe("a coordinator that lost its storage", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", deposed: "db2" } });
   });
 
-  test("is bootstrapped like any other when no member has ever had an epoch", () => {
+  test("bootstraps normally if no member has ever had an epoch", () => {
     const durable = bootstrapState({
       dataservice: "alpha",
       members: [{ name: "db1", priority: 100 }],
@@ -351,7 +351,7 @@ describe("a coordinator that lost its storage", () => {
   });
 });
 
-test("streaming again from the holder is what makes a replica of a former primary", () => {
+test("after a restore, a former primary that streams from the current primary becomes an ONLINE replica", () => {
   const cluster = restoredBeforeFailover();
   poll(cluster, "db2", openPatch(2));
   const past: [number, string][] = [[1, "0/3000000"]];
@@ -370,7 +370,7 @@ test.each([
   [{ state: "unresponsive" }, { kind: "vacant", code: "upstream-writable" }],
   [{ state: "stopped" }, { kind: "reigning", primary: "db2" }],
 ] as const)(
-  "after an adoption that was lost with the storage, a failover from a server %j ends in %j",
+  "after a restore that lost the adoption, a failover from a server in the state %j ends in %j",
   (report, phase) => {
     const cluster = createdCluster();
     const past = cluster.state;

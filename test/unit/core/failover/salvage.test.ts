@@ -92,7 +92,7 @@ describe("the tail of a dead primary's log", () => {
     });
   });
 
-  test("is fetched by the winner alone, and the promotion comes with the answer to its success", () => {
+  test("is fetched only by the winner, which is promoted as soon as it reports success", () => {
     const cluster = dead();
     const { until } = tailOf(cluster);
     const told = poll(cluster, "db3", { server: ENDED });
@@ -113,7 +113,7 @@ describe("the tail of a dead primary's log", () => {
     expect(elected.events.map(({ kind }) => kind)).not.toContain("possible-loss");
   });
 
-  test("leaves the dead primary on the line of its successor: it lacks nothing, and holds nothing more", () => {
+  test("once fetched, moves the fork point to the end of that log, so that the old primary has not diverged", () => {
     const cluster = dead();
     const { until } = tailOf(cluster);
     poll(cluster, "db3", { server: ENDED });
@@ -121,7 +121,7 @@ describe("the tail of a dead primary's log", () => {
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", parent: 2, fork: { lsn: until.lsn } });
   });
 
-  test("that cannot be had is told as lost, and the promotion continues at once", () => {
+  test("is reported as lost if the fetch fails, and the promotion continues at once", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     const { events, ...elected } = poll(cluster, "db3", answered(cluster, "failed"));
@@ -142,7 +142,7 @@ describe("the tail of a dead primary's log", () => {
     });
   });
 
-  test("that does not come is given up when its time is over", () => {
+  test("is given up if the fetch times out", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     pass(cluster, salvageMs - 1);
@@ -163,7 +163,7 @@ describe("the tail of a dead primary's log", () => {
     });
   }
 
-  test("is waited for as long as its fetcher is at work, also if one of its polls is lost", () => {
+  test("is waited for while the fetch makes progress, even if a poll is lost", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     workFor(cluster, 2 * MEDIUM_SETTINGS.failoverMs);
@@ -173,7 +173,7 @@ describe("the tail of a dead primary's log", () => {
     expect(events.map(({ kind }) => kind)).toContain("tail-salvaged");
   });
 
-  test("is waited for while its fetcher polls, and the replies with the command are lost", () => {
+  test("is waited for while the fetching replica polls, even if the replies with the command are lost", () => {
     const cluster = dead();
     for (let turn = 0; turn < 4; turn += 1) {
       pass(cluster, salvageMs / 2);
@@ -183,7 +183,7 @@ describe("the tail of a dead primary's log", () => {
     expect(events.map(({ kind }) => kind)).toContain("tail-salvaged");
   });
 
-  test("is fetched by another when its fetcher falls silent at work", () => {
+  test("is fetched by another replica if the first goes silent", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     workFor(cluster, salvageMs);
@@ -191,7 +191,7 @@ describe("the tail of a dead primary's log", () => {
     expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "fetch-tail" });
   });
 
-  test("takes its fetcher off the list for readers", () => {
+  test("is fetched by a replica that gets no readers meanwhile", () => {
     const cluster = dead();
     const { answer } = poll(cluster, ROUTER);
     const routes = answer.kind === "reply" ? answer.reply.routes : [];
@@ -199,7 +199,7 @@ describe("the tail of a dead primary's log", () => {
     expect(listed.map(({ member }) => member)).toEqual(["db4"]);
   });
 
-  test("is given up after recoverMs, however long its fetcher is at work", () => {
+  test("is given up after recoverMs, even if the fetch is still running", () => {
     const cluster = dead();
     const recoverMs = 5 * salvageMs;
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs } });
@@ -210,7 +210,7 @@ describe("the tail of a dead primary's log", () => {
     expect(events).toContainEqual(expect.objectContaining({ kind: "tail-lost", code: "not-in-time" }));
   });
 
-  test("is fetched by another when its fetcher has died", () => {
+  test("is fetched by another replica if the first one's server dies", () => {
     const cluster = dead();
     poll(cluster, "db3", { server: ENDED });
     poll(cluster, "db3", { server: { report: STOPPED } });
@@ -219,15 +219,15 @@ describe("the tail of a dead primary's log", () => {
   });
 
   test.each([
-    ["it was read", { tail: false }],
-    ["its agent can be spoken to", { peer: null as unknown as typeof PEER }],
+    ["the old primary's agent has read it", { tail: false }],
+    ["the old primary's agent is reachable", { peer: null as unknown as typeof PEER }],
     ["salvage is on", { salvage: 0 }],
   ])("is fetched only if %s", (_, without) => {
     const cluster = dead(without);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db3" });
   });
 
-  test("is fetched only from a server that is dead, and whose agent has vouched for that", () => {
+  test("is fetched only from a server that its agent confirms to be stopped", () => {
     const startsAgain = phases["reigning-opened"]();
     const { until, beyond } = tailOf(startsAgain);
     const released = releasedPatch(2);
@@ -248,7 +248,7 @@ describe("the tail of a dead primary's log", () => {
     expect(givenIn(silent)).not.toContain("fetch-tail");
   });
 
-  test("keeps nobody waiting who has it already", () => {
+  test("is not fetched if a replica already has it", () => {
     const cluster = phases["reigning-opened"]();
     const { until, beyond } = tailOf(cluster);
     const released = releasedPatch(2);

@@ -14,7 +14,7 @@ function waiting(cluster: Cluster, commitWaitMs: number): void {
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, commitWaitMs } } });
 }
 
-test("is succeeded once that has lasted", () => {
+test("a primary whose commits stall is replaced after stall_ms", () => {
   const cluster = runningCluster();
   waiting(cluster, stallMs - 1);
   live(cluster, 2_000);
@@ -25,7 +25,7 @@ test("is succeeded once that has lasted", () => {
   expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "shunned" });
 });
 
-test("whose processes outlive their fence is succeeded when its lease is over", () => {
+test("a stalled primary that cannot be fenced is replaced when its lease expires", () => {
   const cluster = runningCluster();
   waiting(cluster, stallMs);
   const fence = { obey: (host: string) => (host === "db1" ? {} : undefined) };
@@ -35,7 +35,7 @@ test("whose processes outlive their fence is succeeded when its lease is over", 
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "expired" });
 });
 
-test("continues where whoever could take over lacks more than the limit allows", () => {
+test("a stalled primary stays if every candidate would lose more than the limit", () => {
   const cluster = runningCluster();
   const { position } = serverOf(cluster, "db1");
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });
@@ -46,7 +46,7 @@ test("continues where whoever could take over lacks more than the limit allows",
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
 });
 
-test("continues where nobody could take over, and where an operator decides", () => {
+test("a stalled primary stays if there is no candidate, or if the policy is MANUAL", () => {
   const alone = runningCluster();
   for (const host of ["db2", "db3", "db4"]) killServer(alone, host);
   live(alone, 100, { obey: () => ({}) });
@@ -62,7 +62,7 @@ test("continues where nobody could take over, and where an operator decides", ()
 });
 
 // Spec: FENCE-8
-test("that answers no new connection is a problem at once, and is succeeded once that has lasted", () => {
+test("a primary that accepts no new connections is reported at once, and replaced after stall_ms", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const after = (acceptWaitMs: number) => {
@@ -90,7 +90,7 @@ function causesAfter(cluster: Cluster, reports: Record<string, Partial<ServerHea
 }
 
 // Spec: FENCE-9
-test("that no replica can reach is succeeded only if its commits wait, and its successor's would not", () => {
+test("a primary that no replica can reach is replaced only if its commits block and its successor's would not", () => {
   const cutOff = { upstreamWaitMs: stallMs };
   const all = { db2: cutOff, db3: cutOff, db4: cutOff };
   const streamless = (cluster: Cluster): Cluster => {
@@ -118,7 +118,7 @@ function irreplaceable(streaming: readonly string[] = []): Cluster {
   return cluster;
 }
 
-test("that nobody can replace is restarted if it keeps out all replicas, and opened again with its whole log", () => {
+test("an irreplaceable primary that locks out all replicas is restarted and reopened with its whole log", () => {
   const db1 = { commitWaitMs: stallMs };
   expect(causesAfter(irreplaceable(["db2"]), { db1 })).toEqual([]);
   const cluster = irreplaceable();
@@ -140,7 +140,7 @@ test("that nobody can replace is restarted if it keeps out all replicas, and ope
 });
 
 // Spec: FENCE-10
-test("without disk space is succeeded once that has lasted, if the others have some", () => {
+test("a primary with a full disk is replaced after stall_ms if the replicas have space", () => {
   const db1 = { noSpaceMs: stallMs };
   expect(causesAfter(runningCluster(), { db1 })).toEqual(["disk-full"]);
   expect(causesAfter(runningCluster(), { db1: { noSpaceMs: stallMs - 1 } })).toEqual([]);
@@ -154,7 +154,7 @@ const FREED = { wasDiskFull: true };
 test.each([
   ["commits hang", { commitWaitMs: stallMs }],
   ["logins hang", { acceptWaitMs: stallMs }],
-])("whose %s on a full disk is succeeded only by a member that can commit", (_, symptom) => {
+])("a primary whose %s on a full disk is replaced only by a member that can commit", (_, symptom) => {
   const db1 = { ...FULL, ...symptom };
   expect(causesAfter(runningCluster(), { db1 })).toEqual(["disk-full"]);
   expect(causesAfter(runningCluster(), { db4: FULL, db1 })).toEqual(["disk-full"]);
@@ -165,7 +165,7 @@ test.each([
 });
 
 // Spec: FENCE-10
-test("is not succeeded by the most advanced replica if that has no space", () => {
+test("a primary with a full disk is not replaced if the most advanced replica's disk is full too", () => {
   const cluster = runningCluster();
   const { position } = serverOf(cluster, "db1");
   const ahead = position && { ...position, lsn: further(position.lsn, 0x1000) };
@@ -175,7 +175,7 @@ test("is not succeeded by the most advanced replica if that has no space", () =>
 });
 
 // Spec: FENCE-10
-test("has time to try again when all disks have room, and `ls` says so", () => {
+test("a stalled primary gets time to resume once all disks have space again, and `ls` says so", () => {
   const cluster = runningCluster();
   const db1 = { ...FREED, commitWaitMs: stallMs };
   expect(causesAfter(cluster, { db2: FREED, db3: FREED, db4: FREED, db1 })).toEqual([]);
@@ -183,7 +183,7 @@ test("has time to try again when all disks have room, and `ls` says so", () => {
   expect(causesAfter(cluster, { db2: {} })).toEqual(["disk-full"]);
 });
 
-test("that hangs on a full disk is given a remedy that needs no server, and no restart", () => {
+test("the remedy for a primary that hangs on a full disk needs neither SQL nor a restart", () => {
   const cluster = irreplaceable();
   say(cluster, "db1", { server: { engine: "mysql", report: { state: "unresponsive" } } });
   causesAfter(cluster, { db1: { ...FULL, commitWaitMs: stallMs } });

@@ -42,12 +42,12 @@ import { endStreams, round, synchronous } from "../synchronous.ts";
 
 // Spec: LEASE-4
 describe("an expired lease", () => {
-  test("ends the reign it belongs to and not the next one", () => {
+  test("ends only its own epoch, not the next one", () => {
     const cluster = secondReign();
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", opened: true });
   });
 
-  test("is logged with how long its holder had not been heard", () => {
+  test("is logged with how long the primary had been silent", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     live(cluster, WAIT_MS + 2_000, { silent: ["db1"] });
@@ -57,7 +57,7 @@ describe("an expired lease", () => {
     expect(Math.floor((ended?.silentMs ?? 0) / 1_000)).toBe(Math.floor(WAIT_MS / 1_000));
   });
 
-  test("the promoted member is given its lease though the old one has run out", () => {
+  test("does not keep the promoted member from getting a new lease", () => {
     const cluster = silencedCluster();
     answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
@@ -69,9 +69,9 @@ describe("an expired lease", () => {
   });
 });
 
-describe("a primary that vanishes before its promotion has left", () => {
+describe("a first primary that disappears before its promotion is sent", () => {
   // Spec: PROOF-4
-  test("is succeeded: nobody was told to open in its epoch", () => {
+  test("does not leave the coordinator waiting to fence it", () => {
     const cluster = createdCluster();
     for (const host of ["db1", "db2", "db3", "db4"]) poll(cluster, host);
     expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
@@ -81,8 +81,8 @@ describe("a primary that vanishes before its promotion has left", () => {
 });
 
 // Spec: CHOOSE-3
-describe("a fresh incarnation that inherits a search", () => {
-  test("waits for the members it has not heard before it elects the first to speak", () => {
+describe("a coordinator that restarts during an election", () => {
+  test("waits for the other members before it elects the first one that polls", () => {
     const cluster = phases["collecting-natural"]();
     cluster.state = { ...cluster.state, live: newLiveState(2, 0) };
     cluster.atMs = 0;
@@ -111,7 +111,7 @@ describe("a fresh incarnation that inherits a search", () => {
 
 // Spec: OPEN-11
 describe("a member that was elected and has not opened", () => {
-  test("is passed over if a crash of its host has cost it received log that another has", () => {
+  test("is skipped if a host crash has cost it log that another replica has", () => {
     const cluster = phases["reigning-opening"]();
     const before = position("0/3000080", 2, [[1, "0/3000000"]]);
     const { answer } = poll(cluster, "db3", { ...begunPatch(2), server: { position: before, isWhole: true } });
@@ -121,7 +121,7 @@ describe("a member that was elected and has not opened", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 4, primary: "db4" });
   });
 
-  test("is not called diverged after a failed promotion before its log is read", () => {
+  test("is not marked as diverged after a failed promotion until its log has been read", () => {
     const cluster = phases["reigning-opening"]();
     poll(cluster, "db3", { ...releasedPatch(3), releaseCause: "promotion-failed" });
     poll(cluster, "db4");
@@ -132,7 +132,7 @@ describe("a member that was elected and has not opened", () => {
     expect(cluster.state.durable.members["db3"]?.reason.kind).toBe("dataserver-stopped");
   });
 
-  test("is not promoted while its server starts, because nobody knows what it has", () => {
+  test("is not promoted while its server starts, because its position is unknown", () => {
     const cluster = phases["reigning-opening"]();
     const { answer } = poll(cluster, "db3", { ...begunPatch(2), server: { report: { state: "starting" } } });
     expect(answer).toMatchObject({ reply: { commands: [] } });
@@ -143,7 +143,7 @@ describe("a member that was elected and has not opened", () => {
 
   // Spec: OPEN-8
   test.each<[string, Partial<MemberServerReport>]>([
-    ["says so", { report: IN_RECOVERY, applied: 50_000_000, latencyMs: 5_000 }],
+    ["reports a backlog", { report: IN_RECOVERY, applied: 50_000_000, latencyMs: 5_000 }],
     [
       "refuses its agent",
       {
@@ -151,7 +151,7 @@ describe("a member that was elected and has not opened", () => {
         health: { ...UNKNOWN_HEALTH, troubles: [{ code: "login-refused", detail: "" }] },
       },
     ],
-  ])("has time to apply what it has received if its server %s, and after that its usual time to open", (_, seen) => {
+  ])("gets extra time to apply its log if its server %s, and then the usual promotion timeout", (_, seen) => {
     const cluster = phases["reigning-opening"]();
     const opening = { attempted: 3, ownEpoch: 3, leaseRemainingMs: 1_000 };
     const applying = {
@@ -186,7 +186,7 @@ describe("a shunned replica", () => {
   }
 
   // Spec: CHOOSE-1, STATE-4
-  test("stays shunned when its agent falls silent: silence undoes no shun", () => {
+  test("stays shunned when its agent goes silent", () => {
     const cluster = withShunnedReplica();
     const shunned = { role: "replica", state: "shunned", reason: { kind: "failover-aborted" } };
     expect(cluster.state.durable.members["db3"]).toMatchObject(shunned);
@@ -200,18 +200,18 @@ describe("a shunned replica", () => {
   });
 });
 
-describe("a name that every object inherits", () => {
+describe("a name of an Object.prototype property", () => {
   test.each([
     { kind: "datasource-fail", member: "constructor" } as const,
     { kind: "failover", to: "constructor" } as const,
-  ])("names no member: $kind", (command) => {
+  ])("is refused as an unknown member by $kind", (command) => {
     const cluster = phases.vacant();
     const before = cluster.state;
     expect(ask(cluster, command).answer).toMatchObject({ refusal: { code: "unknown-member" } });
     expect(cluster.state).toBe(before);
   });
 
-  test("names no host either", () => {
+  test("is refused as an unknown host in a poll", () => {
     const cluster = createdCluster();
     const stranger = { ...healthyPoll("constructor"), startCount: 1, seq: 1 };
     const unbound = { ...stranger, server: stranger.server && { ...stranger.server, systemId: null } };
@@ -222,7 +222,7 @@ describe("a name that every object inherits", () => {
 });
 
 describe("a primary that comes back read-only before it was adopted", () => {
-  test("is promoted in the same epoch: it writes no more, and attempted nothing", () => {
+  test("is promoted in the same epoch instead of adopted", () => {
     const cluster = createdCluster();
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
     const adopting = poll(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
@@ -234,8 +234,8 @@ describe("a primary that comes back read-only before it was adopted", () => {
   });
 });
 
-describe("an operation that ends one reign and begins another", () => {
-  test("has succeeded when the operator's primary is fenced; the failover that follows is the operator's too", () => {
+describe("an operator's `datasource fail` of the primary", () => {
+  test("succeeds once the primary is fenced, and the following failover is attributed to the operator", () => {
     const cluster = runningCluster();
     const asked = ask(cluster, { kind: "datasource-fail", member: "db1" });
     pass(cluster, 50);
@@ -251,9 +251,9 @@ describe("an operation that ends one reign and begins another", () => {
   });
 });
 
-describe("a silence of everybody, longer than the lease", () => {
+describe("a silence of all hosts for longer than the lease", () => {
   // Spec: ALONE-3
-  test("is the coordinator's absence: the holder is waited for and nothing is spent", () => {
+  test("counts as a coordinator outage: the primary is waited for, and no failover budget is used", () => {
     const cluster = runningCluster();
     passWithout(cluster, 3_000, []);
     pass(cluster, WAIT_MS + 2_000);
@@ -265,7 +265,7 @@ describe("a silence of everybody, longer than the lease", () => {
     expect(cluster.state.durable.failoversWallMs).toEqual([]);
   });
 
-  test("is not assumed when others spoke meanwhile", () => {
+  test("is not assumed if other hosts polled meanwhile", () => {
     const cluster = silencedCluster();
     expect(cluster.state.durable.members["db1"]?.reason).toEqual({ kind: "manager-stopped" });
   });
@@ -276,8 +276,8 @@ function commandsOf(step: ReturnType<typeof poll>): string[] {
 }
 
 // Spec: FREEZE-2
-describe("where time has ended a reign", () => {
-  test("a replica whose stream has ended is frozen like any other: it would come back to its source", () => {
+describe("after the primary's lease has expired", () => {
+  test("a replica whose stream has ended is still frozen, because it could reconnect", () => {
     const cluster = expiredCluster();
     for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
     const told = REPLICAS.map((host) => cluster.state.durable.commands[host]?.kind);
@@ -289,7 +289,7 @@ describe("where time has ended a reign", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
   });
 
-  test("a freeze of an earlier operation does not count: it may have been undone since", () => {
+  test("a freeze from an earlier operation does not count, because it may have been undone", () => {
     const cluster = expiredCluster();
     const phase = phaseOf(cluster);
     if (phase.kind !== "collecting") throw new Error("nobody is looked for");
@@ -304,15 +304,15 @@ describe("where time has ended a reign", () => {
 const REIGN_2 = { epoch: 2, proof: "asserted" } as const;
 
 // Spec: CHOOSE-1
-describe("not eligible is", () => {
-  test("a former primary that was succeeded, however well it stands", () => {
+describe("a member is not eligible", () => {
+  test("if it is a former primary that was replaced, however healthy it is", () => {
     const cluster = secondReign();
     poll(cluster, "db1", { released: 1, attempted: 1, ownEpoch: 1, server: { phase: "closed", report: IN_RECOVERY } });
     expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "shunned" });
     expect(whyIneligible(cluster.state, REIGN_2, "db1")).toBe("shunned");
   });
 
-  test("whoever holds what is beyond the fork of the reign that is to be succeeded", () => {
+  test("if its log goes beyond the fork point of the current epoch", () => {
     const cluster = secondReign();
     expect(whyIneligible(cluster.state, REIGN_2, "db3")).toBe(null);
     restartCoordinator(cluster);
@@ -321,7 +321,7 @@ describe("not eligible is", () => {
   });
 
   // Spec: SYNC-3
-  test("a member whose server does not use the set that it would open with", () => {
+  test("if its server has not applied the sync set that it would use as primary", () => {
     const cluster = synchronous();
     round(cluster);
     expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
@@ -331,7 +331,7 @@ describe("not eligible is", () => {
 });
 
 // Spec: CHOOSE-2
-test("a reign continues from the log of its member, also from one that was opened unseen", () => {
+test("a new epoch continues from its member's log, including writes of a promotion that was never reported", () => {
   const cluster = expiredCluster();
   for (const host of REPLICAS) poll(cluster, host);
   for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
@@ -352,7 +352,7 @@ test("a reign continues from the log of its member, also from one that was opene
 });
 
 // Spec: ALONE-3
-describe("a holder that gave up its lease in good order", () => {
+describe("a primary that fenced itself cleanly when its lease ran out", () => {
   /** Its server is being started read-only; the streams of the others have ended with all that it wrote. */
   function givenUp(): Cluster {
     const cluster = runningCluster();
@@ -361,7 +361,7 @@ describe("a holder that gave up its lease in good order", () => {
     return cluster;
   }
 
-  test("is waited for, and reigns again", () => {
+  test("is waited for, and becomes the primary again", () => {
     const cluster = givenUp();
     pass(cluster, MEDIUM_SETTINGS.failsafeReturnMs - 1);
     for (const host of REPLICAS) poll(cluster, host);
@@ -370,7 +370,7 @@ describe("a holder that gave up its lease in good order", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1" });
   });
 
-  test("is not waited for beyond its time", () => {
+  test("is waited for no longer than failsafeReturnMs", () => {
     const cluster = givenUp();
     pass(cluster, MEDIUM_SETTINGS.failsafeReturnMs);
     send(cluster, { kind: "tick" });
@@ -380,7 +380,7 @@ describe("a holder that gave up its lease in good order", () => {
 });
 
 // Spec: POLICY-1, POLICY-6
-test("a search that AUTOMATIC has begun stands down when the operator takes the decision away", () => {
+test("an automatic election stops when the operator sets the policy to MANUAL", () => {
   const cluster = expiredCluster();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "not-automatic" });
@@ -393,7 +393,7 @@ test.each([
   ["automatic", true],
   ["manual", false],
   ["maintenance", false],
-] as const)("a stopped replica's server is started in %s: %s", (policy, isStarted) => {
+] as const)("under the policy %s, whether a stopped replica's server is restarted is %s", (policy, isStarted) => {
   const cluster = runningCluster();
   live(cluster, 1_000);
   ask(cluster, { kind: "set-policy", policy });
@@ -404,7 +404,7 @@ test.each([
 });
 
 // Spec: POLICY-2
-test("a lease that had no end is waited for from its holder's report that it has one, also where its end was decided", () => {
+test("after MAINTENANCE, the wait for a failed primary's lease starts when it reports that the lease is limited again", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   const { policyVersion } = cluster.state.durable;
@@ -425,7 +425,7 @@ test("a lease that had no end is waited for from its holder's report that it has
 });
 
 // Spec: SYNC-2
-test("a member that is elected by force before its server uses a set opens with both: the one it may yet take counts", () => {
+test("a member elected by force before it has applied a sync set opens with both the empty and the pending set", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -448,7 +448,7 @@ test("a member that is elected by force before its server uses a set opens with 
 
 // Spec: POLICY-6
 test.each(["while it is waited for", "when it was given up"])(
-  "what MANUAL had kept for a holder that is gone is anybody's in AUTOMATIC, set %s",
+  "an election that MANUAL reserved for a lost primary opens to all members if AUTOMATIC is set %s",
   (when) => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -467,7 +467,7 @@ test.each(["while it is waited for", "when it was given up"])(
 );
 
 // Spec: POLICY-6
-test("what MAINTENANCE had kept for the last holder, and AUTOMATIC opened to all, elects nobody in MAINTENANCE again", () => {
+test("an election that began in MAINTENANCE and was opened to all by AUTOMATIC stops if MAINTENANCE is set again", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   const phase = phaseOf(cluster);
@@ -478,7 +478,7 @@ test("what MAINTENANCE had kept for the last holder, and AUTOMATIC opened to all
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "vacant", code: "not-automatic" } });
 });
 
-test("a member that was welcomed by force and is then failed keeps nobody else out", () => {
+test("a member that is welcomed by force and then failed does not block the election of another", () => {
   const cluster = phases.vacant();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true });
@@ -492,7 +492,7 @@ describe.each([
   ["maintenance", "server-died"],
   ["manual", "lease-lost"],
 ] as const)("in %s, after %s", (policy, releaseCause) => {
-  test("a last primary that comes back without much of its log waits for a person", () => {
+  test("a last primary that returns with much of its log missing is not reopened without an operator", () => {
     const cluster = phases["reigning-opened"]();
     ask(cluster, { kind: "set-policy", policy });
     for (const host of ["db3", "db4"]) poll(cluster, host, { server: { report: STOPPED } });

@@ -60,7 +60,7 @@ function expectQuickReturn(cluster: Cluster): void {
   expect(activePrimary(cluster.state)).toBe("db1");
 }
 
-test("a replica that has stopped at an error looks unhealthy, and is not forecast", () => {
+test("a replica whose replay has stopped at an error is DIMINISHED, and is not forecast as the successor", () => {
   const { state } = pair(stopped());
   expect(buildStatus(state, "coordinator").datasources[1]).toMatchObject({ status: "diminished" });
   expect(evaluateReadiness(state)).toMatchObject({
@@ -70,7 +70,7 @@ test("a replica that has stopped at an error looks unhealthy, and is not forecas
   });
 });
 
-test("it is not tried, and the old primary continues as soon as it is back", () => {
+test("a replica that cannot be promoted is not tried, and the old primary is reopened as soon as it is back", () => {
   const cluster = pair(stopped());
   killServer(cluster, "db1");
   untilVacant(cluster);
@@ -84,14 +84,14 @@ test("it is not tried, and the old primary continues as soon as it is back", () 
 test.each([
   ["a lock", "1205 Lock wait timeout exceeded"],
   ["a stop within a transaction", "1756 The replica coordinator and worker threads are stopped"],
-])("an error that %s has caused is worth an attempt", (_, error) => {
+])("a promotion is still attempted after a replay error caused by %s", (_, error) => {
   const cluster = pair(stopped(error));
   expect(evaluateReadiness(cluster.state).successor).toBe("db2");
   killServer(cluster, "db1");
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2", DB1_STAYS_DOWN);
 });
 
-test("an operator's failover tries it once, although its restarted server reports no error", () => {
+test("a manual failover tries the stopped replica once, although its restarted server reports no error", () => {
   const [cluster, fault] = [pair(stopped()), failingPromotions("not-applied")];
   killServer(cluster, "db1");
   untilVacant(cluster);
@@ -113,7 +113,7 @@ test("promotions that keep failing get growing pauses, and count as one failover
   expectQuickReturn(cluster);
 });
 
-test("a member whose disk is full is tried once, and again as soon as it has room", () => {
+test("a member whose disk is full is tried once, and again as soon as it has space", () => {
   const full = { health: { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full" as const, detail: "/data" }] } };
   const cluster = pair(full);
   const { obey } = failingPromotions("fenced");
@@ -130,7 +130,7 @@ test("a member whose disk is full is tried once, and again as soon as it has roo
   expect(activePrimary(cluster.state)).toBe("db2");
 });
 
-test("a sound replica with as much log takes over, as it was forecast", () => {
+test("a healthy replica with as much log takes over, as forecast", () => {
   const cluster = runningCluster();
   say(cluster, "db2", { server: stopped() });
   live(cluster, 200);
@@ -140,7 +140,7 @@ test("a sound replica with as much log takes over, as it was forecast", () => {
   expect([activePrimary(cluster.state), epochOf(cluster)]).toEqual(["db3", 2]);
 });
 
-test("log that only it has is given up only by an operator, and reported", () => {
+test("log that only the unpromotable replica has is discarded only by an operator, and the loss is reported", () => {
   const cluster = runningCluster();
   const ended = { state: "ended", upstream: "db1" } as const;
   for (const host of ["db3", "db4"]) say(cluster, host, { server: { receiver: ended } });
@@ -156,7 +156,7 @@ test("log that only it has is given up only by an operator, and reported", () =>
   expect(listProblems(cluster.state).map(({ code }) => code)).toContain("writes-lost");
 });
 
-test("a commit that only it may have acknowledged stops the election", () => {
+test("the election stops if only the unpromotable replica may have acknowledged a commit", () => {
   const cluster = synchronous();
   for (let turn = 0; turn < 3; turn += 1) round(cluster);
   talk(cluster, "db2", { server: { ...stopped(), position: AHEAD } });
@@ -169,10 +169,13 @@ test("a commit that only it may have acknowledged stops the election", () => {
 test.each([
   ["clone", true],
   ["refuse", false],
-] as const)("with auto_rebuild and rebuild = %s it is taken out and recovered: %s", (method, isRecovered) => {
-  const cluster = pair(stopped());
-  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
-  say(cluster, "db2", { protocol: 6, rebuild: { method, hasData: true } });
-  passWithout(cluster, 1_000, []);
-  expect(cluster.state.durable.plan?.kind === "recover").toBe(isRecovered);
-});
+] as const)(
+  "with auto_rebuild and rebuild = %s, whether the unpromotable replica is recovered is %s",
+  (method, isRecovered) => {
+    const cluster = pair(stopped());
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
+    say(cluster, "db2", { protocol: 6, rebuild: { method, hasData: true } });
+    passWithout(cluster, 1_000, []);
+    expect(cluster.state.durable.plan?.kind === "recover").toBe(isRecovered);
+  },
+);

@@ -45,7 +45,7 @@ function alarmed(): { cluster: Cluster; told: Told; fault: Fault } {
 }
 
 // Spec: UPSTREAM-1
-describe("log that arrives after the lease's end, from a server that does not answer", () => {
+describe("log that still arrives from an unresponsive primary after its lease has expired", () => {
   function receiveFor(cluster: Cluster, ms: number): void {
     answerInquiry(cluster, REPLICAS, "no-answer", { server: { position: position("0/3000100") } });
     for (let step = 1; step * 500 <= ms && phaseOf(cluster).kind === "collecting"; step += 1) {
@@ -55,23 +55,23 @@ describe("log that arrives after the lease's end, from a server that does not an
     }
   }
 
-  test("holds the failover up until the stream has dried up", () => {
+  test("delays the failover until no more arrives", () => {
     const cluster = silencedCluster();
     receiveFor(cluster, 4_000);
     passWithout(cluster, 1_000, ["db1"]);
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", inquiry: { kind: "clear" } });
   });
 
-  test("stops it in the end", () => {
+  test("aborts the failover if it never stops", () => {
     const cluster = silencedCluster();
     receiveFor(cluster, cluster.state.durable.settings.failoverMs);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
   });
 });
 
-describe("the question to the upstream", () => {
+describe("the replicas' check whether the old primary is still writable", () => {
   // Spec: UPSTREAM-1
-  test("comes before every freeze, and once to everybody who may succeed", () => {
+  test("is requested once from every candidate, before any of them is frozen", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     live(cluster, 5_000, { silent: ["db1"] });
@@ -86,7 +86,7 @@ describe("the question to the upstream", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test("is about the endpoint of the one whose lease has expired", () => {
+  test("is aimed at the member whose lease has expired", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     live(cluster, 1_000, { silent: ["db1"] });
@@ -98,7 +98,7 @@ describe("the question to the upstream", () => {
     ]);
   });
 
-  test.each(["released", "asserted"] as const)("is not asked where the reign's end is %s", (proof) => {
+  test.each(["released", "asserted"] as const)("is skipped if the epoch ended with the proof %s", (proof) => {
     const cluster = runningCluster();
     live(cluster, 2_000);
     const told = listen(cluster);
@@ -112,7 +112,7 @@ describe("the question to the upstream", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test("is not waited for from an agent that never answers", () => {
+  test("does not wait forever for an agent that never answers", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     const isDeaf: Fault = {
@@ -130,7 +130,7 @@ describe("the question to the upstream", () => {
   });
 
   // Spec: UPSTREAM-1
-  test("is not answered by an agent that refuses it: whoever refuses has not looked", () => {
+  test("does not count an agent's refusal as an answer", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     const refuses: Fault = {
@@ -150,7 +150,7 @@ describe("the question to the upstream", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test.each(["no-answer", "read-only"])("lets the succession continue where everybody hears: %s", (value) => {
+  test.each(["no-answer", "read-only"])("lets the failover continue if every replica reports %s", (value) => {
     const cluster = silencedCluster();
     live(
       cluster,
@@ -161,9 +161,9 @@ describe("the question to the upstream", () => {
   });
 });
 
-describe("an upstream that says it is writable", () => {
+describe("an old primary that replicas find writable", () => {
   // Spec: UPSTREAM-1
-  test("stops the succession before anybody is frozen", () => {
+  test("stops the failover before any replica is frozen", () => {
     const { cluster, told } = alarmed();
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable", proof: "expired" });
     expect(reasonsOf(told, "failover-aborted")).toMatchObject([{ code: "upstream-writable", members: ["db3"] }]);
@@ -171,14 +171,14 @@ describe("an upstream that says it is writable", () => {
     expect(cluster.state.durable.epoch).toBe(1);
   });
 
-  test("is not asked again: what was seen once stays", () => {
+  test("is not checked again, and the failover stays blocked", () => {
     const { cluster, told } = alarmed();
     live(cluster, 60_000, { silent: ["db1"] });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
     expect(givenTo(told, "db2").filter((kind) => kind === "ask-upstream")).toHaveLength(1);
   });
 
-  test("is overridden by the operator's force and by nothing less", () => {
+  test("is overridden only by a forced failover", () => {
     const { cluster, fault } = alarmed();
     const before = cluster.state;
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("needs-force");
@@ -188,7 +188,7 @@ describe("an upstream that says it is writable", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true, proof: "asserted" });
   });
 
-  test("is over when the holder's own agent vouches for it", () => {
+  test("no longer blocks the failover once its own agent reports that it is fenced", () => {
     const { cluster } = alarmed();
     say(cluster, "db1", {
       ...releasedPatch(1),
@@ -201,7 +201,7 @@ describe("an upstream that says it is writable", () => {
 });
 
 // Spec: UPSTREAM-1
-describe("an old primary whose host has booted, and whose server has counted as writable", () => {
+describe("an old primary that counted as writable, and whose host has since rebooted", () => {
   const SLOW = "it is running, but could not be queried: no answer in time";
 
   /** The release of an agent from another boot is not believed, so this one reports none. */
@@ -221,25 +221,25 @@ describe("an old primary whose host has booted, and whose server has counted as 
   };
   const questions = (told: Told) => givenTo(told, "db2").filter((kind) => kind === "ask-upstream").length;
 
-  test("is replaced once it says that it is read-only, if it was only slow", () => {
+  test("is replaced once it reports read-only, if it had only been slow to respond", () => {
     const { cluster } = booted(SLOW);
     hear(cluster, "read-only");
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true, proof: "expired" });
   });
 
   test.each([
-    ["it had said so itself", "", "read-only", "", 1],
-    ["it says so now", SLOW, "writable", "", 2],
+    ["it had reported that it was writable", "", "read-only", "", 1],
+    ["it now reports that it is writable", SLOW, "writable", "", 2],
     ["it stays slow", SLOW, "writable", SLOW, 6],
     ["it falls silent", SLOW, "no-answer", "", 6],
-  ])("is not, if %s", (_, first, value, detail, times) => {
+  ])("is not replaced if %s", (_, first, value, detail, times) => {
     const { cluster, told } = booted(first);
     hear(cluster, value, detail);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });
     expect([questions(told), cluster.state.durable.epoch]).toEqual([times, 1]);
   });
 
-  test("nor if its agent reports another address", () => {
+  test("is not replaced if its agent reports another address", () => {
     const { cluster, told } = booted(SLOW, { endpoint: { host: "elsewhere", port: 5432 } });
     hear(cluster, "read-only");
     expect([questions(told), phaseOf(cluster).kind]).toEqual([1, "vacant"]);

@@ -41,15 +41,15 @@ function commandIn({ answer }: ClusterStep): Command | undefined {
 const phaseOf = ({ state }: Cluster) => state.durable.phase;
 
 // Spec: FREEZE-4
-describe("a replica with the end of the dead primary's log", () => {
-  test("is elected on the reports from before the end of the reign", () => {
+describe("a replica that has the dead primary's whole log", () => {
+  test("is elected from reports that were sent before the primary died", () => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
     poll(cluster, "db1", death(cluster));
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
   });
 
-  test("is not frozen while it still reports a stream, but must be heard after that end", () => {
+  test("is not frozen if it still reports a stream, but must poll once after the primary died", () => {
     const cluster = running();
     poll(cluster, "db1", death(cluster));
     pass(cluster, 10);
@@ -58,7 +58,7 @@ describe("a replica with the end of the dead primary's log", () => {
     expect(commandIn(poll(cluster, "db2"))).toMatchObject({ kind: "promote", epoch: 2 });
   });
 
-  test("answers for replicas that lack some of it", () => {
+  test("is elected without waiting for replicas that have less", () => {
     const cluster = running();
     const report = death(cluster, { beyond: 0x100 });
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
@@ -71,14 +71,14 @@ describe("a replica with the end of the dead primary's log", () => {
     ["no replica has it", { beyond: 0x100 }],
     ["the agent did not see its server end", { releaseCause: "lease-lost" }],
     ["the log is shorter than it was", { beyond: -0x100 }],
-  ])("is not assumed if %s: the replicas are looked at again", (_, how) => {
+  ])("is not assumed, and the replicas are checked again, if %s", (_, how) => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
     poll(cluster, "db1", death(cluster, how));
     expect(phaseOf(cluster).kind).toBe("collecting");
   });
 
-  test("is not assumed if the dead member never opened: its binary log lacks what it had only received", () => {
+  test("is not assumed if the dead member was never promoted, because its binary log lacks its relay log", () => {
     const cluster = elected();
     const { server } = death(cluster);
     poll(cluster, "db2", { ...releasedPatch(2), server: { ...server } });
@@ -98,7 +98,7 @@ function elected(): Cluster {
 
 // Spec: CHOOSE-12
 describe("the replicas of a synchronous successor", () => {
-  test("are nudged, and follow it before it is open", () => {
+  test("are told to poll at once, and follow it before it accepts writes", () => {
     const cluster = elected();
     const told = poll(cluster, "db2");
     expect(told.answer).toMatchObject({ reply: { commands: [{ kind: "promote" }], call: ["db3"] } });
@@ -114,13 +114,13 @@ describe("the replicas of a synchronous successor", () => {
     expect(commandIn(poll(cluster, "db3"))).toMatchObject({ kind: "follow" });
   });
 
-  test("wait for its opening in asynchronous mode", () => {
+  test("wait for its promotion if durability is asynchronous", () => {
     const cluster = elected();
     setDurable(cluster, { durability: "async" });
     expect(commandIn(poll(cluster, "db3"))).toBeUndefined();
   });
 
-  test("continue its epoch if it dies unseen after one of them has acknowledged a commit", () => {
+  test("continue its epoch if it dies before reporting its promotion, after one of them has acknowledged a commit", () => {
     const cluster = elected();
     const { lsn } = serverOf(cluster, "db2").position!;
     const acknowledged = position(further(lsn, 0x100), 2, [[1, lsn]]);
@@ -138,7 +138,7 @@ describe("the replicas of a synchronous successor", () => {
   });
 
   // Spec: SYNC-5
-  test("have acknowledged once before the dead primary leaves its sync set", () => {
+  test("must acknowledge once before the dead primary is removed from the sync set", () => {
     const cluster = elected();
     talk(cluster, "db2");
     const { lsn } = serverOf(cluster, "db2").position!;

@@ -40,7 +40,7 @@ function refusalAt(cluster: Cluster, sent: Poll): string | null {
 
 describe("a poll", () => {
   // Spec: ID-2
-  test("of an earlier start is refused once a later one has spoken", () => {
+  test("from an earlier start of the agent is refused once a later start has polled", () => {
     const cluster = runningCluster();
     const late = nextPoll(cluster, "db2", { seq: 900 });
     poll(cluster, "db2", { ...streamingPatch("db1"), startCount: 2, seq: 1 });
@@ -51,7 +51,7 @@ describe("a poll", () => {
     expect(cluster.state.durable).toBe(durable);
   });
 
-  test("of another server is refused, and one of which the identifier is not known is not", () => {
+  test("with another system identifier is refused, but one without an identifier is accepted", () => {
     const cluster = runningCluster();
     expect(refusalOf(cluster, nextPoll(cluster, "db2", { server: { systemId: "7399999999999999999" } }))).toBe(
       "wrong-system",
@@ -60,7 +60,7 @@ describe("a poll", () => {
   });
 
   // Spec: ID-4
-  test("of an agent for the other engine is refused by name, also before its server can be asked", () => {
+  test("from an agent configured for another engine is refused, naming both engines, even before its server responds", () => {
     const cluster = runningCluster();
     const server = { engine: "mariadb", systemId: null, position: null } as const;
     expect(refusalOf(cluster, nextPoll(cluster, "db2", { server }))).toBe("wrong-system");
@@ -73,7 +73,7 @@ describe("a poll", () => {
   });
 
   // Spec: ID-4
-  test("of an agent for another engine than the designated primary's is refused before the bootstrap, too", () => {
+  test("from an agent for another engine than the designated primary's is refused before the bootstrap, too", () => {
     const cluster = createdCluster();
     const server = { engine: "mariadb", systemId: "7" } as const;
     poll(cluster, "db2", { server });
@@ -94,7 +94,7 @@ describe("a poll", () => {
   });
 
   // Spec: POLL-2
-  test("whose answer was lost has the very same answer when it comes again, and nothing else happens", () => {
+  test("that is repeated after a lost reply gets the same reply, with no side effects", () => {
     const cluster = runningCluster();
     pass(cluster, 100);
     const sent = nextPoll(cluster, "db1");
@@ -113,7 +113,7 @@ describe("a poll", () => {
   });
 
   // Spec: POLL-2
-  test("that differs by a word from the one that was answered under its number is refused", () => {
+  test("that reuses a sequence number with different content is refused", () => {
     const cluster = runningCluster();
     const sent = nextPoll(cluster, "db1");
     send(cluster, { kind: "poll", poll: sent });
@@ -122,7 +122,7 @@ describe("a poll", () => {
   });
 
   // Spec: OPEN-9
-  test("of a timeline that nobody can have come to is refused: every promotion to come would have to pass it", () => {
+  test("with an implausibly high timeline is refused, because every later promotion would have to exceed it", () => {
     const cluster = runningCluster();
     const server = (timeline: number) => ({ position: position("0/3000500", timeline, [[1, "0/3000400"]]) });
     expect(poll(cluster, "db2", { server: server(1 + TIMELINE_LEEWAY) }).answer.kind).toBe("reply");
@@ -134,7 +134,7 @@ describe("a poll", () => {
   });
 
   // Spec: OPEN-9
-  test("of a stranger is refused, and the timeline that it tells of is given to nobody", () => {
+  test("from an unknown agent is refused, but the timeline that it reports is never assigned", () => {
     const cluster = runningCluster();
     const server = { position: position("0/3000500", 7, [[1, "0/3000400"]]) };
     expect(refusalAt(cluster, nextPoll(cluster, "db4", { incarnation: "another", startCount: 9, server }))).toBe(

@@ -35,7 +35,7 @@ function barredAt(cluster: Cluster, host: string, protocol = 4) {
   return answer.reply.barred;
 }
 
-test("a primary is named to its peers, loses its connectors at once, and is replaced when its lease has ended", () => {
+test("a primary with a revoked token is reported to its peers, loses its routes at once, and is replaced when its lease expires", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db2")).toEqual(["db1"]);
   expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
@@ -44,18 +44,18 @@ test("a primary is named to its peers, loses its connectors at once, and is repl
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2", proof: "expired", opened: true });
 });
 
-test("released agents are told nothing that they would refuse", () => {
+test("older agents are not sent the list of barred hosts", () => {
   expect(barredAt(changed({ kind: "bar-host", name: "db1" }), "db2", 3)).toBeUndefined();
 });
 
-test("a primary whose agent polls with a new token in time goes on", () => {
+test("a primary whose agent polls with a new token in time stays the primary", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db1")).toBeUndefined();
   expect(routeOf(cluster, "read-write").target?.member).toBe("db1");
   expect(listProblems(cluster.state)).toEqual([]);
 });
 
-test("a replica serves no readers, and is not elected on its last report", () => {
+test("a barred replica serves no readers, and is not elected on its last report", () => {
   const cluster = changed({ kind: "bar-host", name: "db2" });
   expect(routeOf(cluster, "read-only").targets.map(({ member }) => member)).toEqual(["db3", "db4"]);
   killServer(cluster, "db1");
@@ -73,18 +73,18 @@ test("a replica is not elected on a final position that it reported before it wa
   expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
 });
 
-test("a switch to a replica is refused", () => {
+test("a switch to a barred replica is refused", () => {
   const cluster = changed({ kind: "bar-host", name: "db2" });
   expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
 });
 
-test("a removed router is named to the primary, and is no problem", () => {
+test("a removed router is reported to the primary as barred, and is not listed as a problem", () => {
   const cluster = changed({ kind: "remove-router", name: ROUTER });
   expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
   expect(listProblems(cluster.state)).toEqual([]);
 });
 
-test("nobody is told to start the agent of a primary whose token was revoked", () => {
+test("a primary with a revoked token is listed as token-revoked, not as a stopped agent", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   live(cluster, 3_500, { silent: ["db1"] });
   expect(listProblems(cluster.state).map(({ code }) => code)).toEqual(["token-revoked"]);

@@ -7,7 +7,7 @@ import { commandOf, give, leaseOf, memberPhases, replyWith, TTL_MS } from "../me
 const installation = (number: number, decides = true) => ({ installation: { number, mac: `of ${number}`, decides } });
 
 // Spec: ONE-2
-test("a higher number is synced, and then confirmed at once", () => {
+test("an agent syncs a higher installation number to disk, and confirms it at once", () => {
   const member = memberPhases["closed-idle"]();
   give(member, replyWith(member, {}));
   const { fsync, effects } = give(member, replyWith(member, installation(7, false)));
@@ -17,7 +17,7 @@ test("a higher number is synced, and then confirmed at once", () => {
 });
 
 // Spec: ONE-2
-test.each([[{}], [installation(6)]])("a reply with a lower number is not obeyed (%j)", (lower) => {
+test.each([[{}], [installation(6)]])("an agent ignores a reply with a lower installation number (%j)", (lower) => {
   const member = memberPhases["closed-idle"]();
   give(member, replyWith(member, installation(7)));
   const before = member.state;
@@ -27,7 +27,7 @@ test.each([[{}], [installation(6)]])("a reply with a lower number is not obeyed 
 });
 
 // Spec: ONE-3
-test("a primary takes no policy from a coordinator that does not decide, and asks for promises in time", () => {
+test("a primary ignores the policy of an inactive coordinator, and requests promises in time", () => {
   const member = memberPhases.open();
   const { attempted, version } = member.state.durable;
   const lease = { ...leaseOf(attempted), electorateVersion: 9, electorate: ["db1", "db2"] } as ReturnType<

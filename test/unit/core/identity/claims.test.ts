@@ -33,7 +33,7 @@ function failOver(cluster: Cluster): void {
   }
 }
 
-test("a timeline that somebody drew by hand is given to nobody, also when the coordinator has started again since", () => {
+test("a timeline created by a manual promotion is never assigned, even after a coordinator restart", () => {
   const cluster = runningCluster();
   const drawn = position("0/3000100", 5, [[1, "0/3000000"]]);
   poll(cluster, "db4", { server: { report: WRITABLE, position: drawn } });
@@ -43,9 +43,9 @@ test("a timeline that somebody drew by hand is given to nobody, also when the co
   expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ epoch: 2, timeline: 6 });
 });
 
-describe("an agent that vouches for epochs to come", () => {
+describe("an agent that claims to have released future epochs", () => {
   // Spec: PROOF-3, CHOOSE-1
-  test("lays down no more than there are, and is passed over", () => {
+  test("is believed only up to the current epoch, and is not elected", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", { released: 99 });
     expect(cluster.state.durable.identities["db2"]?.released).toBe(1);
@@ -55,7 +55,7 @@ describe("an agent that vouches for epochs to come", () => {
   });
 
   // Spec: ID-3
-  test("is not readmitted: it is of another dataservice, or of this one's former life, and would obey nothing", () => {
+  test("is not readmitted until its state directory is empty", () => {
     const cluster = runningCluster();
     passWithout(cluster, 4_000, ["db2"]);
     ask(cluster, { kind: "datasource-recover", member: "db2" }, { force: true });
@@ -75,11 +75,11 @@ describe("an agent that vouches for epochs to come", () => {
   });
 });
 
-describe("numbers at the end of all numbers", () => {
+describe("counters near the largest integer", () => {
   const LAST = Number.MAX_SAFE_INTEGER;
 
   // Spec: ALONE-6
-  test.each([ROUTER, "db3"])("of a list of electors, told by %s, do not become ours", (host) => {
+  test.each([ROUTER, "db3"])("are not adopted as the electorate version when %s reports one", (host) => {
     const cluster = runningCluster();
     const { version } = cluster.state.durable.electorate;
     poll(cluster, host, { electorateVersion: LAST });
@@ -95,25 +95,28 @@ describe("numbers at the end of all numbers", () => {
     ["versions", { version: LAST }],
     ["lists", { electorateVersion: LAST }],
     ["policies", { policyVersion: LAST }],
-  ])("of %s are not believed of a lost time either, when an operator has the members' claims count", (_, claim) => {
-    const cluster = runningCluster();
-    restartCoordinator(cluster);
-    ask(cluster, { kind: "coordinator-restored" });
-    for (let second = 0; second < 9; second += 1) {
-      pass(cluster, 1_000);
-      poll(cluster, "db1", releasedPatch(1));
-      poll(cluster, "db3", endedPatch("db1"));
-      poll(cluster, "db2", claim);
-    }
-    expect(cluster.state.live.hosts["db2"]?.poll).toMatchObject(claim);
-    expect(ask(cluster, { kind: "coordinator-restored" }, { force: true }).answer.kind).toBe("accepted");
-    expect(cluster.state.durable).toMatchObject({ epoch: 1, restoration: { kind: "unconfirmed" } });
-    const { op, version, policyVersion, electorate } = cluster.state.durable;
-    expect(Math.max(op, version, policyVersion, electorate.version)).toBeLessThan(1_000);
-  });
+  ])(
+    "for %s are not adopted even when an operator forces a restored coordinator to accept the members' claims",
+    (_, claim) => {
+      const cluster = runningCluster();
+      restartCoordinator(cluster);
+      ask(cluster, { kind: "coordinator-restored" });
+      for (let second = 0; second < 9; second += 1) {
+        pass(cluster, 1_000);
+        poll(cluster, "db1", releasedPatch(1));
+        poll(cluster, "db3", endedPatch("db1"));
+        poll(cluster, "db2", claim);
+      }
+      expect(cluster.state.live.hosts["db2"]?.poll).toMatchObject(claim);
+      expect(ask(cluster, { kind: "coordinator-restored" }, { force: true }).answer.kind).toBe("accepted");
+      expect(cluster.state.durable).toMatchObject({ epoch: 1, restoration: { kind: "unconfirmed" } });
+      const { op, version, policyVersion, electorate } = cluster.state.durable;
+      expect(Math.max(op, version, policyVersion, electorate.version)).toBeLessThan(1_000);
+    },
+  );
 });
 
-test("an older start of a router host that speaks of a server is refused, and changes nothing", () => {
+test("a poll from an older start of a router that reports a server is refused, and changes nothing", () => {
   const cluster = runningCluster();
   pass(cluster, 1_000);
   poll(cluster, ROUTER, begunPatch(3));
@@ -126,7 +129,7 @@ test("an older start of a router host that speaks of a server is refused, and ch
 });
 
 // Spec: CHOOSE-4
-test("one whose server can never be opened keeps nobody from being tried who holds as much", () => {
+test("a member whose promotion always fails does not block an equally advanced replica", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const isHopeless = (host: string, kind: string) => host === "db2" && kind === "promote";

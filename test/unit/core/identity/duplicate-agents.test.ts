@@ -84,8 +84,8 @@ function fork(cluster: Cluster, host: string, patch: PollPatch = {}): { copy: Co
   return { copy, step: copy.poll(patch, 5) };
 }
 
-describe("no fork is", () => {
-  test("a lost answer, nor three in a row", () => {
+describe("a duplicate agent is not suspected from", () => {
+  test("a lost reply, even three in a row", () => {
     const cluster = runningCluster();
     for (let turn = 0; turn < 3; turn += 1) {
       pass(cluster, 500);
@@ -95,7 +95,7 @@ describe("no fork is", () => {
     expect(poll(cluster, "db2").answer.kind).toBe("reply");
   });
 
-  test("a poll that comes late, or twice, or by way of a peer as well", () => {
+  test("a poll that arrives late, twice, or also through a peer", () => {
     const cluster = runningCluster();
     const late = nextPoll(cluster, "db2");
     cluster.polls["db2"] = late;
@@ -109,7 +109,7 @@ describe("no fork is", () => {
     expect(cluster.state).toBe(before);
   });
 
-  test("an answer of another incarnation of the coordinator in between", () => {
+  test("a nonce from another instance of the coordinator", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2", { nonce: `${cluster.state.live.generation - 1}.3` });
@@ -118,7 +118,7 @@ describe("no fork is", () => {
     expect(poll(cluster, "db2").answer.kind).toBe("reply");
   });
 
-  test("an agent that was restarted, on a host that was restarted", () => {
+  test("a restart of the agent or its host", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     pass(cluster, 60_000);
@@ -133,13 +133,13 @@ describe("no fork is", () => {
     expect(poll(cluster, "db2", { clocks }).answer.kind).toBe("reply");
   });
 
-  test("a host with a connector only", () => {
+  test("a cloned host that has only a connector", () => {
     const cluster = runningCluster();
     expect(fork(cluster, ROUTER).step.answer.kind).toBe("reply");
   });
 });
 
-describe("a fork is given away by", () => {
+describe("a duplicate agent is detected by", () => {
   test("a nonce older than one that was returned before", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
@@ -150,7 +150,7 @@ describe("a fork is given away by", () => {
     expect(stateOf(cluster, "db2")).toBe("replica failed(identity-forked)");
   });
 
-  test("a nonce that was in hand when another was returned: two that take turns", () => {
+  test("two senders that take turns with their nonces", () => {
     const cluster = runningCluster();
     const copy = new Copy(cluster, "db1");
     const codes: string[] = [];
@@ -163,7 +163,7 @@ describe("a fork is given away by", () => {
     expect(codes).toEqual(["reply", "reply", "forked-identity", "forked-identity"]);
   });
 
-  test("a log that is shorter than it was, of a server that has been open all the while", () => {
+  test("a log that shrinks while the server stays writable", () => {
     const cluster = runningCluster();
     poll(cluster, "db1", { ...openPatch(1), server: { ...openPatch(1).server, position: position("0/3000800") } });
     const told = listen(cluster);
@@ -176,7 +176,7 @@ describe("a fork is given away by", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "deposing", cause: "identity-forked" });
   });
 
-  test.each([0, -3])("a number that another has used since, sent later", (behind) => {
+  test.each([0, -3])("a sequence number that is reused in a later poll", (behind) => {
     const cluster = runningCluster();
     pass(cluster, 1_000);
     poll(cluster, "db2");
@@ -185,14 +185,14 @@ describe("a fork is given away by", () => {
     expect(refusalOf(poll(cluster, "db2", { seq: seq + behind }))).toBe("forked-identity");
   });
 
-  test("no nonce at all where one was returned before", () => {
+  test("a missing nonce after one was returned before", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2");
     expect(refusalOf(poll(cluster, "db2", { nonce: null, nonceClocks: null }))).toBe("forked-identity");
   });
 
-  test.each(["monoMs", "bootMs"] as const)("a clock that goes back within a start: %s", (clock) => {
+  test.each(["monoMs", "bootMs"] as const)("a clock that goes back without an agent restart: %s", (clock) => {
     const cluster = runningCluster();
     pass(cluster, 5_000);
     poll(cluster, "db3");
@@ -201,7 +201,7 @@ describe("a fork is given away by", () => {
   });
 
   test.each(["epochSeen", "opSeen", "attempted", "released"] as const)(
-    "knowing less than was kept, in a later start too: %s",
+    "a counter that goes back, even after an agent restart: %s",
     (what) => {
       const cluster = secondReign();
       const before = { epochSeen: 2, opSeen: 9, attempted: 1, released: 1 };
@@ -212,8 +212,8 @@ describe("a fork is given away by", () => {
   );
 });
 
-describe("of a replica that there are two of", () => {
-  test("nobody is heard, whichever speaks, after a restart of either and of the coordinator", () => {
+describe("a replica with a duplicate agent", () => {
+  test("has the polls of both agents refused, even after restarts of an agent or the coordinator", () => {
     const cluster = runningCluster();
     const { copy } = fork(cluster, "db2");
     const { durable } = cluster.state;
@@ -226,7 +226,7 @@ describe("of a replica that there are two of", () => {
     expect(cluster.state.durable).toBe(durable);
   });
 
-  test("neither is elected, though nobody has more of the log", () => {
+  test("is not elected, even with the most log", () => {
     const cluster = runningCluster();
     const more = position("0/3000200");
     poll(cluster, "db2", { server: { position: more } });
@@ -239,7 +239,7 @@ describe("of a replica that there are two of", () => {
     expect(phaseOf(cluster)).not.toMatchObject({ primary: "db2" });
   });
 
-  test("it leaves the electorate, and nothing automatic brings it back", () => {
+  test("leaves the electorate, and is not recovered automatically", () => {
     const cluster = runningCluster();
     fork(cluster, "db2");
     passWithout(cluster, 30_000, []);
@@ -251,14 +251,14 @@ describe("of a replica that there are two of", () => {
     expect(stateOf(cluster, "db2")).toBe("replica failed(identity-forked)");
   });
 
-  test("what an operator has said of it stays said", () => {
+  test("stays SHUNNED if an operator had shunned it", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-shun", member: "db2" });
     fork(cluster, "db2");
     expect(stateOf(cluster, "db2")).toBe("replica shunned(manually-shunned)");
   });
 
-  test("what either has acknowledged counts no more, also when one of them is back", () => {
+  test("no longer counts for the read quorum, even after it is readmitted", () => {
     const cluster = runningCluster();
     const incarnation = "incarnation-db2";
     const set = { version: 1, epoch: 1, primary: "db1", k: 1, members: [{ name: "db2", incarnation }], from: null };
@@ -274,8 +274,8 @@ describe("of a replica that there are two of", () => {
   });
 });
 
-describe("of a primary that there are two of", () => {
-  test("neither has its lease extended, and its end is proved by time alone", () => {
+describe("a primary with a duplicate agent", () => {
+  test("gets no lease renewal, and is replaced only when its lease has expired", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     const { copy } = fork(cluster, "db1");
@@ -297,7 +297,7 @@ describe("of a primary that there are two of", () => {
     expect(givenTo(told, "db1")).toEqual([]);
   });
 
-  test("what one of them has vouched for proves nothing once the other is heard, while nobody is elected: time does", () => {
+  test("must wait out its lease if the second agent appears after the first released the epoch, before the election", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     const copy = new Copy(cluster, "db1");
@@ -320,9 +320,9 @@ describe("of a primary that there are two of", () => {
   });
 
   test.each([
-    ["those who promise it", {}],
-    ["those who promise it and cannot be elected", { wroteOutsideReign: true }],
-  ])("%s are frozen, and nobody is elected while a promise runs", (_, server) => {
+    ["replicas that promised", {}],
+    ["ineligible replicas that promised", { wroteOutsideReign: true }],
+  ])("is not replaced while a promise runs, and %s are frozen", (_, server) => {
     const cluster = runningCluster();
     const promises = [{ holder: "db1", epoch: 1, remainingMs: 7_000 }];
     const told = listen(cluster);
@@ -341,7 +341,7 @@ describe("of a primary that there are two of", () => {
     expect(epochOf(cluster)).toBe(2);
   });
 
-  test("in MAINTENANCE nothing is ended, and an operator asserts the end", () => {
+  test("stays the primary in MAINTENANCE until an operator forces a failover", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     poll(cluster, "db1");
@@ -353,7 +353,7 @@ describe("of a primary that there are two of", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", proof: "asserted" });
   });
 
-  test("in MANUAL its reign is ended too, and nobody succeeds by himself", () => {
+  test("loses its epoch in MANUAL too, but is not replaced automatically", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -366,7 +366,7 @@ describe("of a primary that there are two of", () => {
     expect(epochOf(cluster)).toBe(2);
   });
 
-  test("the log of the one that is left does not answer for what was acknowledged", () => {
+  test("cannot stand in for the read quorum with its own log", () => {
     const cluster = runningCluster();
     const members = [{ name: "db2", incarnation: "incarnation-db2" }];
     const set = { version: 1, epoch: 1, primary: "db1", k: 1, members, from: null };
@@ -377,8 +377,8 @@ describe("of a primary that there are two of", () => {
   });
 });
 
-describe("a fork is settled", () => {
-  test("by an operator's recovery with force, and by nothing less", () => {
+describe("a duplicate agent conflict", () => {
+  test("is resolved only by `datasource recover` with force", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     fork(cluster, "db2");
@@ -396,7 +396,7 @@ describe("a fork is settled", () => {
     expect(stateOf(cluster, "db2")).toBe("replica online(none)");
   });
 
-  test("and not for good while both are alive", () => {
+  test("is detected again if both agents are still running", () => {
     const cluster = runningCluster();
     const { copy } = fork(cluster, "db2");
     ask(cluster, { kind: "datasource-recover", member: "db2" }, { force: true });
@@ -406,7 +406,7 @@ describe("a fork is settled", () => {
     expect(refusalOf(copy.poll({}, 1_000))).toBe("forked-identity");
   });
 
-  test("of a former primary, whose log is then worth nothing: either may have written by itself", () => {
+  test("of a former primary is resolved with a rebuild, because either copy may have written", () => {
     const cluster = runningCluster();
     fork(cluster, "db1");
     passWithout(cluster, WAIT_MS + 1_000, []);
@@ -425,7 +425,7 @@ describe("a fork is settled", () => {
   });
 
   // Spec: RECOVER-3
-  test("of a former primary, which is a replica again once its agent has cloned the one that reigns", () => {
+  test("of a former primary ends with it as a replica, once it has cloned the current primary", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     fork(cluster, "db1");
@@ -440,7 +440,7 @@ describe("a fork is settled", () => {
     expect(cluster.state.durable.identities["db1"]).toMatchObject({ isStray: false, assumedEpoch: 0 });
   });
 
-  test("of the last primary that nobody has succeeded: it is opened again, at its operator's command", () => {
+  test("of a primary without a successor is resolved by reopening it at the operator's command", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -456,7 +456,7 @@ describe("a fork is settled", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1", epoch: 2 });
   });
 
-  test("before the bootstrap, for which both are waited for", () => {
+  test("blocks the bootstrap until it is resolved", () => {
     const cluster = createdCluster();
     poll(cluster, "db2");
     poll(cluster, "db2");

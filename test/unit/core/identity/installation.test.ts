@@ -52,18 +52,18 @@ const leaseIn = ({ answer }: ClusterStep) => (answer.kind === "reply" ? answer.r
 const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ events }) => events.map(({ kind }) => kind));
 
 // Spec: ONE-1
-describe("a start", () => {
+describe("starting the coordinator", () => {
   test("in the same place changes nothing", () => {
     const first = original();
     expect(startedIn("here", first).state.durable).toBe(first.state.durable);
   });
 
-  test("of storage that has recorded no place continues deciding", () => {
+  test("on storage that records no location keeps it active", () => {
     const cluster = startedIn("here", runningCluster());
     expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
   });
 
-  test("of two copies at one moment gives them different numbers, and a later copy a higher one", () => {
+  test("from two copies at the same moment gives them different installation numbers, and a later copy a higher one", () => {
     const first = original();
     const [a, b] = [0.9, 0.8].map((random) => startedIn("there", first, random).state.durable.installation.number);
     pass(first, 5_000);
@@ -74,7 +74,7 @@ describe("a start", () => {
 
 // Spec: ONE-3
 describe("a coordinator that was moved", () => {
-  test("gives the primary no lease and connectors no route, and ends no reign, while an elector is missing", () => {
+  test("grants no lease or route, and starts no failover, while an electable member has not confirmed the move", () => {
     const moved = startedIn("there", original());
     const steps = [...confirm(moved, ["db1", "db2", "db3"]), ...passWithout(moved, 3 * WAIT_MS, ["db4"])];
     const silent = passWithout(moved, 3 * WAIT_MS, ["db4", "db1"]);
@@ -95,13 +95,13 @@ describe("a coordinator that was moved", () => {
     });
   });
 
-  test("does not count a poll that names an earlier number", () => {
+  test("does not count a poll with an earlier installation number as a confirmation", () => {
     const moved = startedIn("there", original());
     for (const host of MEMBERS) poll(moved, host);
     expect(shown(moved).standing).toBe("taking-over");
   });
 
-  test("continues in AUTOMATIC once all have confirmed, and counts the whole wait from then", () => {
+  test("continues in AUTOMATIC once all members have confirmed, and restarts the lease timeout", () => {
     const moved = startedIn("there", original());
     confirm(moved, ["db1", "db2", "db3"]);
     passWithout(moved, 3 * WAIT_MS, ["db4"]);
@@ -114,7 +114,7 @@ describe("a coordinator that was moved", () => {
     expect(phaseOf(moved).kind).toBe("collecting");
   });
 
-  test("waits for no member outside the electorate while the primary holds its reign, and for all after a release", () => {
+  test("waits only for the electorate while the primary holds its lease, and for all members after it is released", () => {
     const first = original();
     passWithout(first, 12_000, ["db4"]);
     expect(first.state.durable.electorate.members).not.toContain("db4");
@@ -129,7 +129,7 @@ describe("a coordinator that was moved", () => {
     expect(listProblems(other.state)).toMatchObject([{ detail: expect.stringContaining("a report from db4.") }]);
   });
 
-  test("waits for an elector that was added after the copy", () => {
+  test("waits for an electable member that was added after the copy was made", () => {
     const first = original();
     const moved = startedIn("there", first);
     ask(first, { kind: "set-policy", policy: "manual" });
@@ -141,7 +141,7 @@ describe("a coordinator that was moved", () => {
     expect(listProblems(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
   });
 
-  test("refuses agents of an earlier version, so that they ask for promises, until all have been heard", () => {
+  test("refuses older agents until all have polled, so that they fall back to promises", () => {
     const moved = startedIn("there", original(2));
     for (const host of ["db1", "db2", "db3"]) {
       expect(poll(moved, host).answer).toMatchObject({ refusal: { code: "coordinator-taking-over" } });
@@ -154,8 +154,8 @@ describe("a coordinator that was moved", () => {
 });
 
 // Spec: ONE-2
-describe("the coordinator that was left", () => {
-  test("stops deciding at the first poll that names a higher number, also after a restart", () => {
+describe("the old coordinator after a move", () => {
+  test("becomes inactive at the first poll with a higher installation number, and stays so after a restart", () => {
     const first = original();
     poll(startedIn("there", first), "db3");
     expect(kindsIn([poll(first, "db3")])).toEqual(["coordinator-superseded"]);
@@ -167,7 +167,7 @@ describe("the coordinator that was left", () => {
     expect(listProblems(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
   });
 
-  test("refuses a host whose number has no signature, and continues for the others", () => {
+  test("refuses a host whose installation number is unsigned, and keeps serving the others", () => {
     const first = original();
     const claim = nextPoll(first, ROUTER, {
       installation: { number: Number.MAX_SAFE_INTEGER, mac: "", electorate: [] },
@@ -180,7 +180,7 @@ describe("the coordinator that was left", () => {
 
 // Spec: ONE-4
 describe("takeover", () => {
-  test("wins the members back, and the other coordinator stops", () => {
+  test("makes the old coordinator active again, and the other one stops", () => {
     const first = original();
     const moved = startedIn("there", first);
     poll(moved, "db3");
@@ -192,7 +192,7 @@ describe("takeover", () => {
     expect(shown(moved).standing).toBe("superseded");
   });
 
-  test("names who is missing, and with force continues without the primary", () => {
+  test("names the missing members, and with force continues without the primary", () => {
     const moved = startedIn("there", original());
     confirm(moved, REPLICAS);
     expect(ask(moved, TAKEOVER).answer).toMatchObject({
@@ -207,7 +207,7 @@ describe("takeover", () => {
 });
 
 // Spec: ONE-1, ONE-4
-test("a dataservice that was created again takes over, and `restored` with force gives up a member that is missing", () => {
+test("a re-created dataservice takes over, and `restored --force` continues without a missing member", () => {
   const first = original();
   const { durable } = createdCluster({ isRestored: true }).state;
   const created = startedIn("there", { ...first, state: { ...first.state, durable, lease: null } });
@@ -223,22 +223,25 @@ test("a dataservice that was created again takes over, and `restored` with force
 });
 
 // Spec: ONE-5
-describe("what another installation has decided", () => {
-  test.each([false, true])("is learnt, although this one has counted more versions since (forced: %s)", (force) => {
-    const first = original();
-    const moved = startedIn("there", first);
-    ask(first, { kind: "datasource-shun", member: "db4" });
-    for (const host of MEMBERS) poll(first, host);
-    const { durable } = moved.state;
-    moved.state = { ...moved.state, durable: { ...durable, version: durable.version + 100, op: durable.op + 100 } };
-    if (force) ask(moved, TAKEOVER, { force });
-    confirm(moved, [...MEMBERS, ...MEMBERS]);
-    expect(shown(moved).state).toBe("restored");
-    expect(moved.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
-    expect(phaseOf(moved)).toMatchObject({ kind: "reigning", primary: "db1", epoch: 1 });
-  });
+describe("the decisions of another coordinator installation", () => {
+  test.each([false, true])(
+    "are adopted even if this installation's version counter is higher (forced: %s)",
+    (force) => {
+      const first = original();
+      const moved = startedIn("there", first);
+      ask(first, { kind: "datasource-shun", member: "db4" });
+      for (const host of MEMBERS) poll(first, host);
+      const { durable } = moved.state;
+      moved.state = { ...moved.state, durable: { ...durable, version: durable.version + 100, op: durable.op + 100 } };
+      if (force) ask(moved, TAKEOVER, { force });
+      confirm(moved, [...MEMBERS, ...MEMBERS]);
+      expect(shown(moved).state).toBe("restored");
+      expect(moved.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
+      expect(phaseOf(moved)).toMatchObject({ kind: "reigning", primary: "db1", epoch: 1 });
+    },
+  );
 
-  test("is not learnt from a router that has stayed with it after the members had left", () => {
+  test("are not adopted from a router that kept polling it after the members had left", () => {
     const first = original();
     const moved = startedIn("there", first);
     confirm(moved, MEMBERS);
@@ -251,8 +254,11 @@ describe("what another installation has decided", () => {
     expect(shown(moved).state).toBe("online");
   });
 
-  test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)("a voucher keeps its installation (%j)", (sync) => {
-    const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
-    expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);
-  });
+  test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)(
+    "travel in a voucher, whose installation number survives serialization (%j)",
+    (sync) => {
+      const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
+      expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);
+    },
+  );
 });

@@ -46,8 +46,8 @@ function written(cluster: Cluster, lsn: Position = FAR): Cluster {
   return cluster;
 }
 
-describe("a replica whose data directory was put back to an older copy", () => {
-  test("is said to have lost log, is read by nobody and is not elected, until it reaches as far again", () => {
+describe("a replica whose data directory was reset to an older copy", () => {
+  test("is FAILED(log-lost), gets no readers and is not eligible until it has caught up again", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
     expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
@@ -74,14 +74,14 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(reasonsOf(told, "log-regained")).toHaveLength(1);
   });
 
-  test("is known by its agent's word to a coordinator that has never heard it before", () => {
+  test("is detected from its agent's report by a restarted coordinator", () => {
     const cluster = written(runningCluster());
     restartCoordinator(cluster);
     poll(cluster, "db3", { server: { position: BACK, furthest: FAR } });
     expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
   });
 
-  test("stays known to a coordinator that was restarted, whatever its agent says", () => {
+  test("stays ineligible after a coordinator restart, whatever its agent reports", () => {
     const cluster = written(runningCluster());
     poll(cluster, "db3", { server: { position: BACK } });
     restartCoordinator(cluster);
@@ -89,7 +89,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
   });
 
-  test("is recovered when it reaches as far again, and not before", () => {
+  test("is recovered only when it reaches its former position", () => {
     // The primary's last report is older than what db3 had received by then.
     const cluster = written(runningCluster(), NEAR);
     poll(cluster, "db3", { server: { position: FAR } });
@@ -108,7 +108,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(stateOf(cluster, "db3")).toBe("replica online(none)");
   });
 
-  test("is opened when an operator welcomes it by force, and all that it lacks is told", () => {
+  test("becomes primary if an operator welcomes it by force, and the loss is reported", () => {
     const cluster = written(runningCluster(), NEAR);
     poll(cluster, "db3", { server: { position: FAR } });
     poll(cluster, "db3", { server: { position: BACK } });
@@ -123,7 +123,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ member: "db3", bytes: 0x900 }]);
   });
 
-  test("is an ordinary replica when it has followed a later reign", () => {
+  test("is ONLINE again once it follows a later primary", () => {
     const cluster = secondReign();
     const past: [number, string][] = [[1, "0/3000000"]];
     poll(cluster, "db4", { server: { position: position("0/2FFF128", 1), furthest: position("0/3000008", 1) } });
@@ -132,7 +132,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     expect(stateOf(cluster, "db4")).toBe("replica online(none)");
   });
 
-  test("is another one when it has been rebuilt, also by an agent that was restarted right after that", () => {
+  test("is eligible again after a rebuild, even if its agent restarted right after it", () => {
     const cluster = written(runningCluster());
     poll(cluster, "db3", { server: { position: BACK } });
     const op = cluster.state.durable.op + 1;
@@ -151,8 +151,8 @@ describe("a replica whose data directory was put back to an older copy", () => {
   });
 });
 
-describe("nothing is said of", () => {
-  test("a replica that has not read all of its log yet, and it is not elected meanwhile", () => {
+describe("lost log is not reported for", () => {
+  test("a replica that is still reading its log, which is not eligible meanwhile", () => {
     const cluster = written(runningCluster());
     passWithout(cluster, 2_000, []);
     const told = listen(cluster);
@@ -164,7 +164,7 @@ describe("nothing is said of", () => {
     expect(reasonsOf(told, "log-lost")).toEqual([]);
   });
 
-  test("what a dead server had written and not flushed, and its host has lost", () => {
+  test("unflushed log of a dead server that is gone after a reboot", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
     const tail = position("0/3004A28");
@@ -174,7 +174,7 @@ describe("nothing is said of", () => {
     expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
   });
 
-  test("a replica that was restarted, and has all that it had", () => {
+  test("a replica that was restarted with its whole log", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
     poll(cluster, "db3", { server: { report: STOPPED, isWhole: false } });
@@ -184,7 +184,7 @@ describe("nothing is said of", () => {
     expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
   });
 
-  test("a record of which only the first pages had come, and which is gone after a restart", () => {
+  test("a partly received record that is gone after a restart", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
     poll(cluster, "db3", { server: { position: position("0/3004000") } });
@@ -194,8 +194,8 @@ describe("nothing is said of", () => {
   });
 });
 
-describe("what was acknowledged from a data directory that was put back", () => {
-  test("counts no more, also when it reaches as far again", () => {
+describe("after a data directory was reset to an older copy", () => {
+  test("a replica's earlier acknowledgements no longer count, even once it has caught up", () => {
     const cluster = synchronous();
     round(cluster);
     for (const host of ["db1", ...REPLICAS]) talk(cluster, host, { server: { position: FAR } });
@@ -210,7 +210,7 @@ describe("what was acknowledged from a data directory that was put back", () => 
     expect(missingQuorums(cluster.state, REPLICAS)).toEqual([]);
   });
 
-  test("is not answered for by the last primary's own log when it is that one's", () => {
+  test("the last primary's own log no longer replaces the read quorum", () => {
     const cluster = synchronous();
     round(cluster);
     for (const host of ["db1", ...REPLICAS]) talk(cluster, host, { server: { position: FAR } });
@@ -221,7 +221,7 @@ describe("what was acknowledged from a data directory that was put back", () => 
   });
 });
 
-describe("a last primary whose data directory was put back", () => {
+describe("a last primary whose data directory was reset to an older copy", () => {
   /** db1's server died, nobody else is there, and it comes back on an older copy. */
   function comesBack(policy: "automatic" | "manual" | "maintenance" = "automatic"): Cluster {
     const cluster = written(runningCluster());
@@ -233,18 +233,21 @@ describe("a last primary whose data directory was put back", () => {
     return cluster;
   }
 
-  test.each(["automatic", "manual", "maintenance"] as const)("is not opened in %s, and it is said why", (policy) => {
-    const cluster = comesBack(policy);
-    passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
-    expect(epochOf(cluster)).toBe(1);
-    expect(cluster.state.durable.phase.kind).toBe("vacant");
-    expect(whyIneligible(cluster.state, REIGN_1, "db1")).toBe("log-lost");
-    expect(stateOf(cluster, "db1")).toBe(
-      policy === "maintenance" ? "primary online(none)" : "primary shunned(log-lost)",
-    );
-  });
+  test.each(["automatic", "manual", "maintenance"] as const)(
+    "is not reopened under the policy %s, with the reason log-lost",
+    (policy) => {
+      const cluster = comesBack(policy);
+      passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
+      expect(epochOf(cluster)).toBe(1);
+      expect(cluster.state.durable.phase.kind).toBe("vacant");
+      expect(whyIneligible(cluster.state, REIGN_1, "db1")).toBe("log-lost");
+      expect(stateOf(cluster, "db1")).toBe(
+        policy === "maintenance" ? "primary online(none)" : "primary shunned(log-lost)",
+      );
+    },
+  );
 
-  test("is succeeded by a replica that has everything", () => {
+  test("is replaced by a replica that has the whole log", () => {
     const cluster = comesBack();
     pass(cluster, 1_000);
     poll(cluster, "db3", {
@@ -254,7 +257,7 @@ describe("a last primary whose data directory was put back", () => {
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ epoch: 2, member: "db3" });
   });
 
-  test("is opened when an operator welcomes it by force, and what it lacks is told", () => {
+  test("is reopened if an operator welcomes it by force, and the loss is reported", () => {
     const cluster = comesBack();
     passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     const told = listen(cluster);
@@ -265,7 +268,7 @@ describe("a last primary whose data directory was put back", () => {
   });
 });
 
-test("a reign on a log that is shorter than it was is ended", () => {
+test("a primary whose log has become shorter is fenced", () => {
   const cluster = written(runningCluster());
   const told = listen(cluster);
   // Its agent would have fenced it: the one that is there now has been started since, and does not remember the mark.
@@ -279,7 +282,7 @@ describe("a member", () => {
   const seen = (member: Member, at: Position, report = IN_RECOVERY) =>
     give(member, { kind: "observed", clocks: clocksAt(member.atMs), view: view(at, report), after: null });
 
-  test("keeps how far its log was seen to reach, without a sync of its own, and says it", () => {
+  test("records and reports its furthest log position, without an extra fsync", () => {
     const member = memberPhases["closed-idle"]();
     expect(seen(member, FAR).fsync).toBe(false);
     expect(member.state.durable.furthest).toEqual(FAR);
@@ -289,19 +292,19 @@ describe("a member", () => {
     expect(server).toMatchObject({ furthest: FAR, isWhole: true });
   });
 
-  test("does not count what a dead server has left: it may not all be flushed", () => {
+  test("does not record the log end of a dead server, which may not be flushed", () => {
     const member = memberPhases["closed-idle"]();
     seen(member, FAR);
     seen(member, position("0/3004A28"), STOPPED);
     expect(member.state.durable.furthest).toEqual(FAR);
   });
 
-  test("that was not bootstrapped keeps nothing", () => {
+  test("records no furthest position before the bootstrap", () => {
     const member = memberPhases.observing();
     expect(seen(member, FAR).state.durable.furthest).toBe(null);
   });
 
-  test("forgets it with the data directory that is rebuilt", () => {
+  test("forgets its furthest position after a rebuild", () => {
     const member = memberPhases["closed-idle"]();
     seen(member, FAR);
     const rebuilding = memberPhases["closed-rebuilding"]();
@@ -315,16 +318,19 @@ describe("a member", () => {
     expect(rebuilding.state.durable.furthest).toBe(null);
   });
 
-  test.each(["automatic", "maintenance"] as const)("whose open server is an older copy is fenced, in %s", (policy) => {
-    const member = memberPhases.open();
-    member.state = { ...member.state, durable: { ...member.state.durable, policy } };
-    seen(member, FAR, WRITABLE);
-    const { events } = seen(member, BACK, WRITABLE);
-    expect(events).toMatchObject([{ kind: "log-lost" }, { kind: "fencing", cause: "log-lost" }]);
-    expect(member.state.phase).toMatchObject({ kind: "fencing", isGentle: false, restart: policy === "automatic" });
-  });
+  test.each(["automatic", "maintenance"] as const)(
+    "fences its writable server if the log has become shorter, under the policy %s",
+    (policy) => {
+      const member = memberPhases.open();
+      member.state = { ...member.state, durable: { ...member.state.durable, policy } };
+      seen(member, FAR, WRITABLE);
+      const { events } = seen(member, BACK, WRITABLE);
+      expect(events).toMatchObject([{ kind: "log-lost" }, { kind: "fencing", cause: "log-lost" }]);
+      expect(member.state.phase).toMatchObject({ kind: "fencing", isGentle: false, restart: policy === "automatic" });
+    },
+  );
 
-  test("that is started beside a writable older copy fences it, though its lease still runs", () => {
+  test("whose agent starts beside a writable older copy fences it, even if the lease is still valid", () => {
     const open = memberPhases.open();
     const durable = { ...open.state.durable, furthest: FAR };
     const beside = (at: Position) =>
@@ -333,7 +339,7 @@ describe("a member", () => {
     expect(beside(BACK)).toMatchObject({ kind: "fencing", cause: "log-lost" });
   });
 
-  test("whose server was restarted in good order is not disturbed", () => {
+  test("does not report lost log after a clean restart of its server", () => {
     const durable = { ...closedDurable({ epoch: 3, op: 30 }), furthest: FAR };
     const first = begin(durable, { ...liveOf(IN_RECOVERY), view: view(null) }, clocksAt(0));
     const next = step(first.state, {

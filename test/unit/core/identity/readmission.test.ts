@@ -39,7 +39,7 @@ function forgetful(): Cluster {
   return cluster;
 }
 
-test("is refused, and a recovery without force does not change that", () => {
+test("an agent that has lost its state is refused, even after a recovery without force", () => {
   const cluster = forgetful();
   poll(cluster, "db2");
   expect(refusalOf(poll(cluster, "db1"))).toBe("wrong-incarnation");
@@ -55,7 +55,7 @@ function mustFence(cluster: Cluster, host: string, { server, ...patch }: PollPat
   return answer.kind === "refused" && answer.refusal.mustFence === true;
 }
 
-test("is told to stop a server that accepts writes beside the primary", () => {
+test("an agent that has lost its state is told to fence a server that accepts writes beside the primary", () => {
   expect(mustFence(forgetful(), "db1")).toBe(true);
   expect(mustFence(forgetful(), "db1", { startCount: 9 })).toBe(true);
 });
@@ -63,13 +63,13 @@ test("is told to stop a server that accepts writes beside the primary", () => {
 test.each<[string, PollPatch]>([
   ["is read-only", { server: { report: IN_RECOVERY } }],
   ["is at another address", { server: { endpoint: { host: "elsewhere", port: 5432 } } }],
-  ["is of another system", { server: { systemId: "1" } }],
-  ["has an agent that does not know the order", { protocol: 5 }],
-])("is not told to stop a server that %s", (_, patch) => {
+  ["has another system identifier", { server: { systemId: "1" } }],
+  ["has an agent that is too old for the order", { protocol: 5 }],
+])("an agent that has lost its state is not told to fence a server that %s", (_, patch) => {
   expect(mustFence(forgetful(), "db1", patch)).toBe(false);
 });
 
-test("is not told to stop the only server that is seen to accept writes, nor a copy beside the living member", () => {
+test("an unknown agent is not told to fence the only writable server, or a copy of a running member", () => {
   const unheard = forgetful();
   passWithout(unheard, MEDIUM_SETTINGS.silentMs, ["db1", "db2", "db3", "db4"]);
   expect(unheard.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db2" });
@@ -81,7 +81,7 @@ test("is not told to stop the only server that is seen to accept writes, nor a c
   }
 });
 
-test("is readmitted by a recovery with force, and its past is assumed from the reign table", () => {
+test("a forced recovery readmits an agent that has lost its state, and infers its last epoch from the history", () => {
   const cluster = forgetful();
   poll(cluster, "db2");
   ask(cluster, { kind: "datasource-recover", member: "db1" }, { force: true });
@@ -97,7 +97,7 @@ test("is readmitted by a recovery with force, and its past is assumed from the r
   });
 });
 
-test("readmits one agent, and the one that was known before is the stranger then", () => {
+test("after a new agent is readmitted, the previous agent is refused", () => {
   const cluster = forgetful();
   const before = { ...healthyPoll("db1"), startCount: 5, server: cluster.polls["db1"]?.server ?? null };
   poll(cluster, "db2");
@@ -107,7 +107,7 @@ test("readmits one agent, and the one that was known before is the stranger then
   expect(refusalOf(poll(cluster, "db1"))).toBe("wrong-incarnation");
 });
 
-test("comes back as a replica of the line that reigns", () => {
+test("a readmitted member returns as a replica of the current primary", () => {
   const cluster = forgetful();
   poll(cluster, "db2");
   ask(cluster, { kind: "datasource-recover", member: "db1" }, { force: true });
@@ -120,7 +120,7 @@ test("comes back as a replica of the line that reigns", () => {
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "online" });
 });
 
-test("is not the reigning primary's way back while its lease may run", () => {
+test("the primary's agent is not readmitted while its lease may still be valid", () => {
   const cluster = secondReign();
   forget(cluster, "db2");
   pass(cluster, 1_000);
@@ -151,21 +151,21 @@ function strangeLog(timeline: number, patch: PollPatch["server"] = {}): Cluster 
 }
 
 // Spec: ID-15
-test("on a timeline of another's reign, on which it was never heard, it may be of a reign that nobody remembers", () => {
+test("a readmitted member on a timeline that it never reported before is rebuilt", () => {
   const cluster = strangeLog(1);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: true, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "rebuild" });
 });
 
 // Spec: ID-15
-test("on a timeline on which it was heard before it forgot, it follows", () => {
+test("a readmitted member on a timeline that it had reported before follows without a rebuild", () => {
   const cluster = strangeLog(2);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "follow" });
 });
 
 // Spec: ID-15
-test("is looked at when its server says where its log ends", () => {
+test("a readmitted member's timeline is checked once its server reports a position", () => {
   const cluster = strangeLog(1, { position: null });
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: true, timeline: 1 });
   poll(cluster, "db4", { server: { position: cluster.polls["db3"]?.server?.position ?? null } });
@@ -173,7 +173,7 @@ test("is looked at when its server says where its log ends", () => {
 });
 
 // Spec: ID-15
-test("is taken for one that has forgotten, too, where a fork was settled and the one that is left comes with other state", () => {
+test("an agent with different state is also readmitted after a duplicate agent conflict was resolved", () => {
   const cluster = secondReign();
   const { identities } = cluster.state.durable;
   const known = identities["db1"];
@@ -195,7 +195,7 @@ function promisedAndForgotten(): Cluster {
   return cluster;
 }
 
-test("may have promised: it is elected by no time before the primary has confirmed a list with it again", () => {
+test("a readmitted member, which may have forgotten a promise, is not eligible until the primary confirms the electorate", () => {
   const cluster = promisedAndForgotten();
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   live(cluster, WAIT_MS + 10_000, { silent: ["db1", "db2", "db4"] });
@@ -205,7 +205,7 @@ test("may have promised: it is elected by no time before the primary has confirm
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
 });
 
-test("may be elected when the primary has confirmed the list that it is on again", () => {
+test("a readmitted member is eligible once the primary has confirmed an electorate that includes it", () => {
   const cluster = promisedAndForgotten();
   const { version } = cluster.state.durable.electorate;
   poll(cluster, "db1", { ...openPatch(1), electorateVersion: version - 1 });
@@ -214,7 +214,7 @@ test("may be elected when the primary has confirmed the list that it is on again
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
 });
 
-test("is opened again where it was the last primary, though it is on no list of electors any more", () => {
+test("a readmitted last primary is reopened, although it is no longer in the electorate", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   pass(cluster, 1_000);

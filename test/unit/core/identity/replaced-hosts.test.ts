@@ -50,7 +50,7 @@ function reportCopy(cluster: Cluster, incarnation: string): void {
   cluster.state = step(cluster.state, { kind: "poll", at: cluster.atMs, wallMs: cluster.atMs, poll }).state;
 }
 
-test("a fresh copy under a former primary's name holds nothing of its own", () => {
+test("a fresh clone under a former primary's name is assumed to have no writes of its own", () => {
   const cluster = failedOver();
   expect(replace(cluster, "db1")).toEqual({ kind: "none" });
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
@@ -60,7 +60,7 @@ test("a fresh copy under a former primary's name holds nothing of its own", () =
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
 });
 
-test("other data under that name may be the former primary's", () => {
+test("unknown data under a former primary's name is assumed to hold that primary's writes", () => {
   const cluster = failedOver();
   replace(cluster, "db1");
   reportCopy(cluster, "unknown");
@@ -71,7 +71,7 @@ test("the primary is not replaced, not even by force", () => {
   expect(replace(healthy(), "db1", true)).toMatchObject({ refusal: { code: "primary-is-live" } });
 });
 
-test("nobody is replaced while there is no primary", () => {
+test("no host can be replaced while there is no primary", () => {
   const cluster = healthy();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   live(cluster, 2_000);
@@ -81,7 +81,7 @@ test("nobody is replaced while there is no primary", () => {
     expect(replace(cluster, name, true)).toMatchObject({ refusal: { code: "no-active-primary" } });
 });
 
-test("a host that reports needs force, also where the coordinator has only just started", () => {
+test("replacing a host that still reports needs force, even just after a coordinator restart", () => {
   const cluster = healthy();
   expect(replace(cluster, "db3")).toMatchObject({ refusal: { code: "needs-force" } });
   restartCoordinator(cluster);
@@ -89,7 +89,7 @@ test("a host that reports needs force, also where the coordinator has only just 
   expect(replace(cluster, "db3", true)).toEqual({ kind: "none" });
 });
 
-test("the name keeps how its host was set up, and loses its shun, its vote and its acknowledgements", () => {
+test("a replaced host keeps its setup, but loses its shun, its place in the electorate and its acknowledgements", () => {
   const cluster = healthy();
   const agentKeys = { "monitoring.port": 9187 };
   say(cluster, "db3", { agentKeys });
@@ -111,7 +111,7 @@ test("the name keeps how its host was set up, and loses its shun, its vote and i
   expect(isFromReplacedHost(cluster.state, old)).toBe(false);
 });
 
-test("every server waits for the new host's stream, and no longer for the old one's", () => {
+test("sync sets name the new host's replication stream instead of the old one's", () => {
   const cluster = synchronous();
   round(cluster);
   const before = cluster.state.durable.syncTold["db1"];
@@ -125,7 +125,7 @@ test("every server waits for the new host's stream, and no longer for the old on
 });
 
 test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
-  "whoever can read %s can read its stream's name",
+  "the stream name of %s is valid for every protocol version that accepts the member's name",
   (member) => {
     const name = buildStreamName(member, "4f07c2");
     expect([isValidName(name), isProtocol1Name(name)]).toEqual([true, isProtocol1Name(member)]);

@@ -52,7 +52,7 @@ function recover(cluster: Cluster, name: string): string[] {
 }
 
 describe("a log that was reset", () => {
-  test("on the primary makes no replica diverged, is a possible loss, and is cloned before it follows", () => {
+  test("on the primary marks no replica as diverged, is reported as a possible loss, and forces a clone", () => {
     const cluster = afterSwitches();
     reset(cluster, "db3");
     say(cluster, "db3", { server: { phase: "fencing" } });
@@ -64,7 +64,7 @@ describe("a log that was reset", () => {
     expect(cluster.state.durable.members["db3"]?.state).toBe("online");
   });
 
-  test("on a replica is named, and loses no write", () => {
+  test("on a replica is reported without lost writes, and is recovered by a clone", () => {
     const cluster = afterSwitches();
     reset(cluster, "db2");
     live(cluster, 2_000);
@@ -79,18 +79,21 @@ describe("a log that was reset", () => {
   });
 });
 
-test.each(["automatic", "manual"] as const)("a primary that was found read-only is said to be, in %s", (policy) => {
-  const cluster = runningCluster();
-  ask(cluster, { kind: "set-policy", policy });
-  settle(cluster);
-  killServer(cluster, "db1");
-  say(cluster, "db1", { releaseCause: "found-in-recovery" });
-  live(cluster, 3_000);
-  const details = listProblems(cluster.state).map(({ detail }) => detail);
-  expect(details.join(" ")).toContain("The agent of db1 found its server read-only");
-});
+test.each(["automatic", "manual"] as const)(
+  "a primary that was found read-only is reported as such under the policy %s",
+  (policy) => {
+    const cluster = runningCluster();
+    ask(cluster, { kind: "set-policy", policy });
+    settle(cluster);
+    killServer(cluster, "db1");
+    say(cluster, "db1", { releaseCause: "found-in-recovery" });
+    live(cluster, 3_000);
+    const details = listProblems(cluster.state).map(({ detail }) => detail);
+    expect(details.join(" ")).toContain("The agent of db1 found its server read-only");
+  },
+);
 
-describe("a replica that was opened by hand", () => {
+describe("a replica that was made writable by hand", () => {
   const see = (member: Member, view: ServerView) =>
     give(member, { kind: "observed", clocks: clocksAt(member.atMs), view, after: null });
 
@@ -98,7 +101,7 @@ describe("a replica that was opened by hand", () => {
     ["no write of its own", { hasNoOwnWrite: true }, false],
     ["nothing for certain", {}, true],
     ["no write, but less than before", { hasNoOwnWrite: true, position: position("0/3000010") }, true],
-  ] as const)("and whose log shows %s", (_, shown, mustBeRebuilt) => {
+  ] as const)("is checked for the need of a rebuild when its log shows %s", (_, shown, mustBeRebuilt) => {
     const member = memberPhases["closed-idle"]();
     const restarted = { ...viewOf(IN_RECOVERY), position: position("0/3000A28") };
     see(member, restarted);

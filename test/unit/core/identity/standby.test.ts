@@ -57,7 +57,7 @@ const codes = ({ state }: Cluster) => listProblems(state).map(({ code }) => code
 
 // Spec: STANDBY-2
 describe("the standby", () => {
-  test("takes over in AUTOMATIC when the primary and all electors have had no answer", () => {
+  test("takes over in AUTOMATIC when the primary and all electable members get no answer from the first coordinator", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS, takeoverMs - 1);
     expect(poll(standby, "db1").answer).toMatchObject({ refusal: { code: "coordinator-standby" } });
@@ -66,7 +66,7 @@ describe("the standby", () => {
     expect(codes(standby)).toEqual(["standby-missing"]);
   });
 
-  test.each(["db1", "db4"])("waits for %s, until an operator vouches", (missing) => {
+  test.each(["db1", "db4"])("waits for %s until an operator forces the takeover", (missing) => {
     const standby = standbyOf(paired());
     turnTo(
       standby,
@@ -77,7 +77,7 @@ describe("the standby", () => {
     expect(shown(standby)).toBe("automatic:online");
   });
 
-  test("counts no poll of an earlier outage, and none that it would refuse", () => {
+  test("ignores polls from an earlier outage, and polls that it would refuse", () => {
     const standby = standbyOf(paired());
     turnTo(standby, ["db4"]);
     pass(standby, 60_000);
@@ -96,7 +96,7 @@ describe("the standby", () => {
       "maintenance:restored",
       (first: Cluster) => ask(first, { kind: "set-policy", policy: "maintenance" }),
     ],
-  ])("whose copy lacks %s continues as %s, however often it has written since", (_, expected, change) => {
+  ])("whose copy lacks %s takes over in the state %s", (_, expected, change) => {
     const first = paired();
     ask(first, { kind: "datasource-shun", member: "db4" });
     const standby = standbyOf(first);
@@ -110,7 +110,7 @@ describe("the standby", () => {
     expect(standby.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
   });
 
-  test("that lacks a request continues in MANUAL although it has had a later one itself", () => {
+  test("whose copy lacks a change continues in MANUAL, even after a later command of its own", () => {
     const first = paired();
     const standby = standbyOf(first);
     send(first, SETTING);
@@ -133,7 +133,7 @@ describe("the standby", () => {
     });
   });
 
-  test("blames the network only for promises that were given after its takeover", () => {
+  test("blames the network for promises only if they were given after its takeover", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS);
     const risk = () => {
@@ -145,7 +145,7 @@ describe("the standby", () => {
     expect(risk()?.remedy).toContain("check the network");
   });
 
-  test("that an operator calls restored continues in MANUAL", () => {
+  test("continues in MANUAL if an operator declares it restored", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS);
     ask(standby, { kind: "coordinator-restored" });
@@ -154,7 +154,7 @@ describe("the standby", () => {
   });
 
   // Spec: ONE-3
-  test("counts the lease that the primary holds, not the one in its copy", () => {
+  test("waits for the lease that the primary reports, not the one in its copy", () => {
     const standby = standbyOf(paired());
     const far = position("9/0");
     poll(standby, "db1", { leaseRemainingMs: 50_000, fenceMs: 9_000, server: { position: far } });
@@ -179,7 +179,7 @@ describe("the first coordinator", () => {
   });
 
   // Spec: ONE-1
-  test("that starts in another place supersedes nobody, and takes over only if it is needed", () => {
+  test("that starts on another machine supersedes no coordinator, and takes over only if needed", () => {
     const first = paired();
     for (const place of ["here", "another network card"]) send(first, { kind: "placed", place, random: 0 });
     expect(describeStanding(first.state)).toMatchObject({ role: "superseded", number: 0 });
@@ -188,7 +188,7 @@ describe("the first coordinator", () => {
     expect(shown(first)).toBe("automatic:online");
   });
 
-  test("that hears no member refuses a router, whose newer voucher leaves the standby in AUTOMATIC", () => {
+  test("refuses a router while no member polls, so that the router's newer voucher leaves the standby in AUTOMATIC", () => {
     const first = paired();
     const second = standbyOf(first);
     expect(poll(first, ROUTER, { startCount: 2 }).answer.kind).toBe("reply");
@@ -198,7 +198,7 @@ describe("the first coordinator", () => {
     expect(shown(second)).toBe("automatic:online");
   });
 
-  test("that returns when a takeover is due answers nobody for a moment", () => {
+  test("briefly refuses all polls if it returns just when a takeover is due", () => {
     const first = paired();
     pass(first, takeoverMs);
     const answer = () => poll(first, "db2", { unansweredMs: takeoverMs }).answer.kind;
@@ -208,7 +208,7 @@ describe("the first coordinator", () => {
   });
 
   // Spec: STANDBY-1
-  test("is not copied any more, and is overwritten only once it has given way", () => {
+  test("is no longer copied after a takeover, and is overwritten only once it has stepped down", () => {
     const first = paired();
     const [second, old] = [standbyOf(first), first.state.durable];
     expect(mayCopy(second.state.durable, old)).toBe(true);
@@ -225,7 +225,7 @@ describe("the first coordinator", () => {
   test.each([
     ["nothing", "automatic:online"],
     ["a shun", "manual:restored"],
-  ])("has told %s to a member that missed the takeover: %s", (what, expected) => {
+  ])("has sent %s to a member that missed the takeover, which leaves the standby in %s", (what, expected) => {
     const first = paired();
     passWithout(first, silentMs + 3_000, ["db4"]);
     const second = standbyOf(first);
@@ -237,7 +237,7 @@ describe("the first coordinator", () => {
     expect(second.polls["db4"]?.mac).toContain(String(describeStanding(second.state).number));
   });
 
-  test("calls the standby missing unless that was seen with the present state, and says so once", () => {
+  test("reports the standby as missing, once, unless the standby has the current state", () => {
     const first = paired();
     const standby = standbyOf(first);
     expect(codes(first)).toEqual(["standby-missing"]);
@@ -249,7 +249,7 @@ describe("the first coordinator", () => {
     expect([news, codes(first)]).toMatchObject([[{ to: "missing" }], ["standby-missing"]]);
   });
 
-  test("is not replaced by a standby that was removed, whatever an old link says", () => {
+  test("is not replaced by a standby that was removed, even if an outdated pairing arrives", () => {
     const first = paired();
     const standby = standbyOf(first);
     tell(standby, first, mirrorPair({ ...PAIR, id: 8, isEnded: true }));
@@ -260,7 +260,7 @@ describe("the first coordinator", () => {
 });
 
 // Spec: STANDBY-4
-test("an agent is told both addresses until it has them, and an older one is named instead", () => {
+test("an agent is sent both coordinator addresses until it confirms them, and an older agent is listed as a problem", () => {
   const first = paired();
   const told = (patch: Parameters<typeof poll>[2]) => {
     const { answer } = poll(first, "db2", patch);

@@ -25,19 +25,22 @@ function synced(): Cluster {
 test.each([
   ["asynchronous", runningCluster],
   ["synchronous", synced],
-])("an %s primary reigns through its agent's long silence, and no longer than its lease", (_, make) => {
-  const cluster = make();
-  announce(cluster, "db1");
-  expect(leaseMs(cluster)).toBe(RESTART_LEASE_MS);
-  passWithout(cluster, RESTART_LEASE_MS - 1_000, ["db1"]);
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1" });
-  expect(cluster.state.durable.operation).toBeNull();
-  expect(phaseOf(cluster)).not.toMatchObject({ isSuspected: true });
-  passWithout(cluster, 10_000, ["db1"]);
-  expect(phaseOf(cluster)).not.toMatchObject({ kind: "reigning", primary: "db1", isSuspected: false });
-});
+])(
+  "with %s durability, the primary stays through an announced agent restart, but no longer than its extended lease",
+  (_, make) => {
+    const cluster = make();
+    announce(cluster, "db1");
+    expect(leaseMs(cluster)).toBe(RESTART_LEASE_MS);
+    passWithout(cluster, RESTART_LEASE_MS - 1_000, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1" });
+    expect(cluster.state.durable.operation).toBeNull();
+    expect(phaseOf(cluster)).not.toMatchObject({ isSuspected: true });
+    passWithout(cluster, 10_000, ["db1"]);
+    expect(phaseOf(cluster)).not.toMatchObject({ kind: "reigning", primary: "db1", isSuspected: false });
+  },
+);
 
-test("the next agent gets an ordinary lease, and the coordinator still waits for the long one", () => {
+test("after the restart the agent gets a normal lease, and the coordinator still waits for the extended one", () => {
   const cluster = runningCluster();
   announce(cluster, "db1");
   leaseMs(cluster);

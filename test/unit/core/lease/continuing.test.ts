@@ -62,8 +62,8 @@ function stopped(): Member {
   return member;
 }
 
-describe("an open primary", () => {
-  test("writes on without the member that is named", () => {
+describe("`rex agent continue` on a writable primary", () => {
+  test("keeps it writing without a promise from the named member", () => {
     const member = memberPhases.open();
     expect(order(member, ["db2"])).toEqual({
       ok: true,
@@ -78,29 +78,29 @@ describe("an open primary", () => {
   test.each([
     [[], "promise-missing"],
     [["db9"], "unknown-member"],
-  ])("refuses %j, and names the member", (without, code) => {
+  ])("is refused for --without %j, and names the missing member", (without, code) => {
     const member = memberPhases.open();
     expect(order(member, without)).toEqual({ ok: false, code, members: ["db2"] });
     expect(openForMs(member)).toBeLessThan(TTL_MS);
   });
 
-  test("leaves it to a coordinator that answers", () => {
+  test("is refused while the coordinator responds", () => {
     const member = memberPhases.open();
     expect(order(member, ["db2"], replyWith(member, {}))).toMatchObject({ code: "coordinator-answers" });
     expect(member.state.durable.waived).toBeUndefined();
   });
 
-  test("says when commits will wait for the missing replica", () => {
+  test("warns if commits will still wait for the missing replica", () => {
     const member = memberPhases.open();
     give(member, replyWith(member, { sync: { version: 1, k: 1, members: ["db2--0a1b2c"] } }));
     expect(order(member, ["db2"])).toMatchObject({ ok: true, commitsWait: true });
   });
 
   test.each<[string, (member: Member) => MemberEvent]>([
-    ["it has promised", promised],
-    ["it knows of a successor", (member) => refusal(member, 4)],
+    ["that member has promised", promised],
+    ["that member knows of a successor", (member) => refusal(member, 4)],
     ["the coordinator has granted a lease", (member) => replyWith(member, { lease: leaseOf(4) })],
-  ])("needs the member again once %s", (_, eventOf) => {
+  ])("needs the excused member's promise again once %s", (_, eventOf) => {
     const member = memberPhases.open();
     order(member, ["db2"]);
     give(member, eventOf(member));
@@ -108,8 +108,8 @@ describe("an open primary", () => {
   });
 });
 
-describe("a primary that has stopped", () => {
-  test("opens in the next epoch, on a timeline that the coordinator has not given out", () => {
+describe("`rex agent continue` on a fenced primary", () => {
+  test("reopens it in the next epoch, on a timeline that the coordinator has not assigned", () => {
     const member = stopped();
     expect(order(member, ["db2"])).toBeUndefined();
     expect(member.state.durable).toMatchObject({ attempted: 5, released: 4, localReigns: [{ epoch: 5, timeline: 6 }] });
@@ -120,7 +120,7 @@ describe("a primary that has stopped", () => {
     expect(member.state.durable).toMatchObject({ localReigns: undefined, waived: undefined });
   });
 
-  test("stays closed if a member knows of a successor, whatever the operator says", () => {
+  test("is refused if a member knows of a successor", () => {
     const member = stopped();
     expect(order(member, ["db2"], refusal(member, 5))).toMatchObject({ code: "reign-superseded" });
     expect(member.state.phase.kind).toBe("closed");
@@ -134,7 +134,7 @@ describe("a primary that has stopped", () => {
     { releaseCause: "commanded" },
     { wroteOutsideReign: true },
     { furthest: position("0/9000000") },
-  ])("stays closed with %j", (patch) => {
+  ])("is refused if its stored state has %j", (patch) => {
     const member = stopped();
     member.state.durable = { ...member.state.durable, ...patch };
     expect(order(member, ["db2"])).toMatchObject({ code: "not-the-primary" });
@@ -145,14 +145,17 @@ test.each([
   ["start", 3, null],
   ["follow", 4, "epoch-superseded"],
   ["freeze", 3, "frozen-for-a-successor"],
-] as const)("after %s in epoch %i, a member answers %s for a local epoch 4", (kind, epoch, code) => {
-  const member = memberPhases["closed-idle"]();
-  give(member, ordered(member, commandOf(member, kind, { epoch })));
-  const request = { holder: "db3", epoch: 4, continues: 3, bindsMs: 14_000 };
-  expect(give(member, { kind: "asked-to-promise", clocks: clocksAt(0), request }).effects).toMatchObject([
-    { refusal: code },
-  ]);
-});
+] as const)(
+  "after the command %s in epoch %i, a member's refusal of a promise for local epoch 4 is %s",
+  (kind, epoch, code) => {
+    const member = memberPhases["closed-idle"]();
+    give(member, ordered(member, commandOf(member, kind, { epoch })));
+    const request = { holder: "db3", epoch: 4, continues: 3, bindsMs: 14_000 };
+    expect(give(member, { kind: "asked-to-promise", clocks: clocksAt(0), request }).effects).toMatchObject([
+      { refusal: code },
+    ]);
+  },
+);
 
 /** db1 reports that it has opened `count` epochs by itself, without db2. */
 function report(cluster: Cluster, count = 1) {
@@ -167,12 +170,12 @@ function report(cluster: Cluster, count = 1) {
   return poll(cluster, "db1", { ...open, protocol: 5, released: count, localReigns, waived: ["db2"], server }).answer;
 }
 
-describe("the coordinator", () => {
+describe("the coordinator, told of epochs that the primary opened on its own,", () => {
   test.each([
     ["has noticed nothing", runningCluster, 1],
     ["has missed three epochs", runningCluster, 3],
     ["has begun a failover", silencedCluster, 1],
-  ])("that %s extends the lease, and does not elect the waived member", (_, clusterOf, count) => {
+  ])("renews the lease if it %s, and does not elect the excused member", (_, clusterOf, count) => {
     const cluster = clusterOf();
     expect(report(cluster, count)).toMatchObject({ reply: { lease: { epoch: 1 + count }, leaseEndedEpoch: null } });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", opened: true });
@@ -180,7 +183,7 @@ describe("the coordinator", () => {
     expect(isElectable(cluster.state, "db2")).toBe(false);
   });
 
-  test.each([1, 2])("that has promoted another member ends %i local epochs, as diverged", (count) => {
+  test.each([1, 2])("ends %i such epochs as diverged if it has promoted another member", (count) => {
     const cluster = secondReign();
     cluster.state.durable.reigns = cluster.state.durable.reigns.map((reign) => ({
       ...reign,

@@ -16,7 +16,7 @@ const SLACK_MS = 1_000;
 test.each([
   ["longer than the setting says", settingMs + 4_000, settingMs + 4_000],
   ["shorter than the setting says", 100, settingMs],
-])("a host that declares to take %s is waited for by the longer of the two", (_, fenceMs, waitedForMs) => {
+])("if a host declares a fence time %s, the coordinator waits for the longer of the two", (_, fenceMs, waitedForMs) => {
   const cluster = runningCluster();
   poll(cluster, "db1", { ...openPatch(1), fenceMs });
   expect(cluster.state.lease).toMatchObject({ member: "db1", fenceMs: waitedForMs });
@@ -27,7 +27,7 @@ test.each([
   expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", epoch: 1, proof: "expired" });
 });
 
-test("a member fences within what it declares", () => {
+test("a member's fence has the deadline that it declares", () => {
   const declaredMs = 2_345;
   const live = { ...liveOf(IN_RECOVERY), fenceMs: declaredMs };
   const member: Member = { state: begin(closedDurable({ epoch: 3, op: 30 }), live, clocksAt(0)).state, atMs: 0 };

@@ -45,26 +45,26 @@ function whyNot(cluster: Cluster, name: string) {
 }
 
 describe("a member", () => {
-  test("is removed when its agent is silent, and the primary hears of it with its next lease", () => {
+  test("leaves the electorate when its agent is silent, and the primary is told with its next lease", () => {
     const cluster = withoutAgents(["db4"]);
     expect(electorateOf(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"], unconfirmed: [] });
     expect(sentTo(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"] });
   });
 
-  test("stays on the list while nobody hears the primary either", () => {
+  test("stays in the electorate while the primary is silent too", () => {
     const cluster = runningCluster();
     passWithout(cluster, SILENT_MS + 1_000, ["db1", "db4"]);
     expect(electorateOf(cluster).members).toContain("db4");
   });
 
-  test("that was shunned is removed at once", () => {
+  test("leaves the electorate at once when it is shunned", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     poll(cluster, "db1", openPatch(1));
     expect(electorateOf(cluster).members).toEqual(["db1", "db2", "db4"]);
   });
 
-  test("is back on the list when it is ONLINE, and may be elected only when the primary has confirmed it", () => {
+  test("rejoins the electorate when it is ONLINE, but is eligible only after the primary confirms that", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(electorateOf(cluster)).toEqual({
@@ -80,7 +80,7 @@ describe("a member", () => {
     expect(whyNot(cluster, "db4")).toBe(null);
   });
 
-  test("counts from its confirmation on: until then the primary may have lived on the promises of the others", () => {
+  test("that rejoins the electorate restarts the lease timeout at the primary's confirmation", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(sentTo(cluster).version).toBe(3);
@@ -96,7 +96,7 @@ describe("a member", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "expired" });
   });
 
-  test("that was not confirmed is not elected by time", () => {
+  test("that the primary has not confirmed is not eligible after a lease expiry", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     passWithout(cluster, WAIT_MS + 1_000, ["db1"]);
@@ -105,7 +105,7 @@ describe("a member", () => {
     expect(whyNot(cluster, "db3")).toBe(null);
   });
 
-  test("is on it at once when the reign was released", () => {
+  test("needs no confirmation once the primary has released its epoch", () => {
     const cluster = withoutAgents(["db4"]);
     pass(cluster, 20);
     poll(cluster, "db4", streamingPatch("db1"));
@@ -116,7 +116,7 @@ describe("a member", () => {
   });
 });
 
-test("a list newer than ours leaves nobody confirmed: it was sent before we were restored", () => {
+test("an electorate version newer than the coordinator's makes all members unconfirmed", () => {
   const cluster = runningCluster();
   poll(cluster, "db2", { electorateVersion: 7 });
   expect(electorateOf(cluster)).toMatchObject({ version: 8, unconfirmed: ["db1", "db2", "db3", "db4"] });
@@ -124,8 +124,8 @@ test("a list newer than ours leaves nobody confirmed: it was sent before we were
   expect(electorateOf(cluster)).toMatchObject({ version: 8, unconfirmed: [] });
 });
 
-describe("a reign", () => {
-  test("is over by no time when nobody else could be elected, and by an assertion", () => {
+describe("a silent primary with no other electable member", () => {
+  test("is not replaced when its lease expires, only by a forced failover", () => {
     const cluster = withoutAgents(["db2", "db3", "db4"]);
     expect(sentTo(cluster).members).toEqual(["db1"]);
     const steps = passWithout(cluster, 2 * WAIT_MS, ["db1"]);

@@ -24,8 +24,8 @@ function granted(): Cluster {
 }
 
 // Spec: LEASE-4
-describe("a lease has expired", () => {
-  test("when both clocks say so", () => {
+describe("a lease counts as expired", () => {
+  test("when the clocks of both the coordinator and a witness agent say so", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS - 1);
     poll(cluster, WITNESS);
@@ -53,7 +53,7 @@ describe("a lease has expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
   });
 
-  test("by no witness that was started again meanwhile", () => {
+  test("not by the clock of a witness that has restarted meanwhile", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS);
     poll(cluster, WITNESS, { startCount: 2, seq: 1, nonce: null, nonceClocks: null });
@@ -66,7 +66,7 @@ describe("a lease has expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ epoch: 1, proof: "expired" });
   });
 
-  test("by no witness that has heard nothing since the last grant", () => {
+  test("not by the clock of a witness that has had no reply since the last renewal", () => {
     const cluster = granted();
     pass(cluster, 4_000);
     poll(cluster, "db1", openPatch(1));
@@ -78,7 +78,7 @@ describe("a lease has expired", () => {
 });
 
 // Spec: LEASE-5
-test("two incarnations of a coordinator give out no nonce twice, whatever the wall clock said when they began", () => {
+test("two instances of a coordinator never issue the same nonce, even if they start at the same wall clock time", () => {
   const nonceOf = (generation: number) => {
     const cluster = createdCluster();
     cluster.state = { ...cluster.state, live: newLiveState(generation, 0) };

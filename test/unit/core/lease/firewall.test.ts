@@ -127,7 +127,7 @@ function extended(member: Member): MemberStep {
 
 // Spec: KERNEL-3
 describe("a member's lease firewall", () => {
-  test("is asked for before the server is opened, and the opening waits for it", () => {
+  test("is installed before the promotion, which waits for it", () => {
     const member = closedMember();
     const { effects } = promoted(member);
     expect(effects.map(({ kind }) => kind).slice(0, 2)).toEqual(["firewall", "run"]);
@@ -138,7 +138,7 @@ describe("a member's lease firewall", () => {
     expect(effects[0]).toMatchObject({ rule: { kind: "lease", lease: { epoch: SEEN.epoch + 1 } } });
   });
 
-  test("is refreshed with every extension, to the lease that came", () => {
+  test("is refreshed with every lease renewal", () => {
     const member = openMember();
     member.atMs += 2_000;
     const rule = ruleOf(extended(member));
@@ -146,7 +146,7 @@ describe("a member's lease firewall", () => {
     expect(rule?.kind === "lease" && rule.lease === member.state.durable.lease).toBe(true);
   });
 
-  test("is refreshed by promises as by a lease: it shuts when the right to write is over", () => {
+  test("is refreshed by promises as it is by a lease", () => {
     const member = openMember();
     member.atMs += 3_000;
     const tick = give(member, { kind: "tick", clocks: clocksAt(member.atMs) });
@@ -157,19 +157,19 @@ describe("a member's lease firewall", () => {
     expect(ruleOf(promised)).toMatchObject({ kind: "lease", lease: { base: sent, hasLeaseDoor: true } });
   });
 
-  test("is left alone while the server is fenced, and goes when it is dead", () => {
+  test("stays in place during the fence, and is removed when the server is dead", () => {
     const member = openMember();
     expect(ruleOf(give(member, observed(member, STOPPED)))).toBeNull();
     expect(member.state.phase.kind).toBe("fencing");
     expect(ruleOf(give(member, finished(member, true)))).toEqual({ kind: "none" });
   });
 
-  test("that an earlier agent left beside a read-only server is taken away", () => {
+  test("is removed if an earlier agent left it on a read-only server", () => {
     const live_ = { ...liveOf(IN_RECOVERY), leaseFirewall: ABLE };
     expect(ruleOf(begin(closedDurable(SEEN), live_, clocksAt(0)))).toEqual({ kind: "none" });
   });
 
-  test("beside a server that may be open is left alone by an agent that has lost its state", () => {
+  test("is left in place on a possibly writable server by an agent that has lost its state", () => {
     const lost = freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation-db1");
     const first = (report: ServerReport) => begin(lost, { ...liveOf(report), leaseFirewall: ABLE }, clocksAt(0));
     expect([WRITABLE, { state: "unresponsive" } as const].map((report) => ruleOf(first(report)))).toEqual([null, null]);
@@ -177,7 +177,7 @@ describe("a member's lease firewall", () => {
   });
 
   // Spec: KERNEL-4
-  test("of an open server is taken over by the next agent, which counts on it when the kernel has answered", () => {
+  test("is taken over by a restarted agent, which reports it once the kernel has confirmed it", () => {
     const { durable } = openMember().state;
     const live_ = { ...liveOf(WRITABLE), leaseFirewall: ABLE };
     const first = begin(durable, live_, clocksAt(500));
@@ -188,7 +188,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(true);
   });
 
-  test("of an open server that the next agent cannot take over is counted on by nobody: the reign ends", () => {
+  test("causes a fence if a restarted agent cannot take it over", () => {
     const { durable } = openMember().state;
     expect(durable.lease).toMatchObject({ hasLeaseDoor: true });
     const live_ = { ...liveOf(WRITABLE), leaseFirewall: ABLE };
@@ -199,7 +199,7 @@ describe("a member's lease firewall", () => {
   });
 
   test.each<TaskCode>(["nft-late", "nft-not-started", "nft-missing"])(
-    "of an open server is asked for again after %s, by an agent that was just started",
+    "is requested again by a restarted agent after the error %s",
     (code) => {
       const member = restartedBeside(openMember(), 500);
       answered(member, false, code);
@@ -211,7 +211,7 @@ describe("a member's lease firewall", () => {
     },
   );
 
-  test("of an open server is asked for again in MAINTENANCE too, where agents are upgraded", () => {
+  test("is requested again by a restarted agent in MAINTENANCE too", () => {
     const member = openMember();
     give(member, underPolicy(member, "maintenance"));
     answered(member);
@@ -223,7 +223,7 @@ describe("a member's lease firewall", () => {
     expect(says(next)).toBe(true);
   });
 
-  test("of an open server that nobody could take over ends the reign when it shuts, though the lease runs on", () => {
+  test("that a restarted agent cannot refresh causes a fence when it closes, although the lease is still valid", () => {
     const member = restartedBeside(openMember(), 500);
     answered(member, false, "nft-missing");
     member.atMs = 2_000;
@@ -238,7 +238,7 @@ describe("a member's lease firewall", () => {
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
   });
 
-  test("of a server whose opening nobody saw succeed is not presumed to stand", () => {
+  test("is not assumed to be in place if the promotion was never seen to succeed", () => {
     const member = openMember();
     const { durable } = member.state;
     member.state = { ...member.state, durable: { ...durable, opened: SEEN.epoch } };
@@ -247,7 +247,7 @@ describe("a member's lease firewall", () => {
     expect(next.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
   });
 
-  test("is what the kernel has said of the newest rule: a late word of an earlier one is none", () => {
+  test("ignores a late kernel response for an earlier rule", () => {
     const member = openMember();
     const earlier = member.state.live.leaseFirewall.requestId;
     member.atMs += 2_000;
@@ -263,7 +263,7 @@ describe("a member's lease firewall", () => {
   });
 
   // Spec: KERNEL-4
-  test("has no end in MAINTENANCE, and has one before it is counted on again", () => {
+  test("has no timeout in MAINTENANCE, and is reported again afterwards only once it has one", () => {
     const member = openMember();
     expect(ruleOf(give(member, underPolicy(member, "maintenance")))).toEqual({ kind: "endless" });
     answered(member);
@@ -274,7 +274,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(true);
   });
 
-  test("that the kernel does not refresh ends the reign when it shuts, though the lease runs on", () => {
+  test("that the kernel fails to refresh causes a fence when it closes, although the lease is still valid", () => {
     const member = openMember();
     member.atMs += 2_000;
     extended(member);
@@ -288,7 +288,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test("that shuts because the lease is over serves the next one, and does not end it", () => {
+  test("that closed with an expired lease does not abort the next promotion", () => {
     const member = openMember();
     member.atMs = TTL_MS;
     ticked(member);
@@ -300,7 +300,7 @@ describe("a member's lease firewall", () => {
     expect(member.state.phase).toMatchObject({ kind: "opening", epoch: command.epoch });
   });
 
-  test("that the kernel does not take away keeps the server closed until it does", () => {
+  test("that the kernel fails to remove blocks promotion until it is removed", () => {
     const member = openMember();
     member.atMs = TTL_MS;
     ticked(member);
@@ -316,7 +316,7 @@ describe("a member's lease firewall", () => {
     });
   });
 
-  test("that is still being taken away holds up the next opening", () => {
+  test("that is still being removed delays the next promotion", () => {
     const member = openMember();
     member.atMs = TTL_MS;
     ticked(member);
@@ -330,21 +330,24 @@ describe("a member's lease firewall", () => {
   test.each([
     ["nft-missing", false],
     ["nft-late", true],
-  ] as const)("that never stood holds up no opening, unless it may stand after all (%s: %s)", (code, mayStand) => {
-    const member = closedMember();
-    answered(member);
-    promoted(member);
-    answered(member, false, code);
-    give(member, finished(member, false, { code: "no-door" }));
-    give(member, observed(member, IN_RECOVERY));
-    give(member, finished(member, true));
-    give(member, finished(member, true));
-    answered(member, false, code);
-    const { events } = reopened(member);
-    expect(events.some(({ kind }) => kind === "command-refused")).toBe(mayStand);
-  });
+  ] as const)(
+    "that failed to install blocks a promotion only if it may be in place after all (%s: %s)",
+    (code, mayStand) => {
+      const member = closedMember();
+      answered(member);
+      promoted(member);
+      answered(member, false, code);
+      give(member, finished(member, false, { code: "no-door" }));
+      give(member, observed(member, IN_RECOVERY));
+      give(member, finished(member, true));
+      give(member, finished(member, true));
+      answered(member, false, code);
+      const { events } = reopened(member);
+      expect(events.some(({ kind }) => kind === "command-refused")).toBe(mayStand);
+    },
+  );
 
-  test("that the kernel refuses opens nothing, and the next poll says that there is none", () => {
+  test("that the kernel rejects fails the promotion, and the next poll reports no firewall", () => {
     const member = closedMember();
     promoted(member);
     answered(member, false);
@@ -353,7 +356,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test("is not taken away from an open server, whatever has become of the request for it", () => {
+  test("is not removed from a writable server, even if it has since been disabled", () => {
     const member = openMember();
     member.state = {
       ...member.state,
@@ -364,11 +367,15 @@ describe("a member's lease firewall", () => {
   });
 
   test.each([
-    ["a lease that counts on a firewall is refused where there is none", { isEnabled: false }, {}],
+    ["is required by the lease: the promotion is refused without it", { isEnabled: false }, {}],
     // Spec: KERNEL-5
-    ["a lease that counts on none is refused where one is required", { isRequired: true }, { hasLeaseDoor: false }],
+    [
+      "is required by the host: the promotion is refused if the lease assumes none",
+      { isRequired: true },
+      { hasLeaseDoor: false },
+    ],
     // Spec: KERNEL-1
-    ["a lease shorter than 1.8 s leaves no firewall", {}, { ttlMs: 1_799 }],
+    ["cannot be used with a lease shorter than 1.8 s", {}, { ttlMs: 1_799 }],
   ])("%s", (_, firewall, lease) => {
     const member = closedMember(firewall);
     const { events } = promoted(member, firewallLease(SEEN.epoch + 1, lease));
@@ -384,8 +391,8 @@ function clusterWithFirewall(): Cluster {
 }
 
 // Spec: KERNEL-4
-describe("a lease that was granted to a holder with a lease firewall", () => {
-  test("is granted as soon as its poll says so, and another when it says no more", () => {
+describe("the lease of a primary with a lease firewall", () => {
+  test("is granted anew as soon as a poll reports that the firewall is present or gone", () => {
     const cluster = runningCluster();
     pass(cluster, 100);
     const grants = [true, true, false].map((hasLeaseDoor) => {
@@ -399,18 +406,21 @@ describe("a lease that was granted to a holder with a lease firewall", () => {
     [true, "collecting", 6_700],
     [false, "reigning", 6_700],
     [false, "collecting", 8_500],
-  ])("is waited for without a fence, and only then (%s: %s)", (hasLeaseDoor, phase, afterMs) => {
-    const cluster = clusterWithFirewall();
-    poll(cluster, "db1", { hasLeaseDoor });
-    passWithout(cluster, afterMs, ["db1"]);
-    expect(cluster.state.durable.phase.kind).toBe(phase);
-  });
+  ])(
+    "expires without the extra fence time, which applies only without a firewall (%s: %s)",
+    (hasLeaseDoor, phase, afterMs) => {
+      const cluster = clusterWithFirewall();
+      poll(cluster, "db1", { hasLeaseDoor });
+      passWithout(cluster, afterMs, ["db1"]);
+      expect(cluster.state.durable.phase.kind).toBe(phase);
+    },
+  );
 
   test.each([
     ["no-answer", "clear"],
     ["writable", "asking"],
   ] as const)(
-    "has its server asked while the margin runs, and once more only after an alarm (%s)",
+    "triggers the writability check during the safety margin, and a second only if the first found it writable (%s)",
     (value, inquiry) => {
       const cluster = clusterWithFirewall();
       const told = listen(cluster);
@@ -426,7 +436,7 @@ describe("a lease that was granted to a holder with a lease firewall", () => {
     },
   );
 
-  test("whose firewall had no end in MAINTENANCE is waited for with its fence, until one stands that shuts with the lease", () => {
+  test("includes the fence time after MAINTENANCE, until a firewall with a timeout is in place", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     poll(cluster, "db1", { ...openPatch(1), policyVersion: 2, hasLeaseDoor: true });

@@ -18,24 +18,24 @@ function boundForMs({ state: { durable, live }, atMs }: Member): number {
   return durable.promise ? promiseLeftMs(durable.promise, live.bootId, clocksAt(atMs)) : 0;
 }
 
-describe("a giver", () => {
+describe("a member that gives a promise", () => {
   test.each([
     [1_000, undefined],
     [10_000, 70_000],
     [3_600_000, MAX_EXTRA_MS],
-  ])("that was not answered for %i ms adds %s ms", (ms, extraMs) => {
+  ])("after %i ms without a coordinator reply lengthens it by %s ms", (ms, extraMs) => {
     const member = memberPhases["closed-idle"]();
     expect(askAfter(member, ms)).toEqual({ kind: "answer-promise", refusal: null, extraMs });
     expect(boundForMs(member)).toBe(7_000 + (extraMs ?? 0));
   });
 
-  test("adds nothing for a released agent, which would not return it", () => {
+  test("does not lengthen it for an older agent, which would not give it back", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 60_000, { ...REQUEST, asker: undefined });
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("is bound for one more ordinary promise after the return", () => {
+  test("stays bound for one ordinary period after a long promise is given back", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     member.atMs += 20_000;
@@ -43,7 +43,7 @@ describe("a giver", () => {
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound if it has promised again since", () => {
+  test("stays bound if it has promised again after the promise that is given back", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     const promiseReturned = getPromiseId(member.state);
@@ -52,7 +52,7 @@ describe("a giver", () => {
     expect(boundForMs(member)).toBe(77_000);
   });
 
-  test("stays bound to the original when a copy returns its own promise", () => {
+  test("stays bound to the original primary when a clone of it gives back its own promise", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
@@ -65,7 +65,7 @@ describe("a giver", () => {
     ["machine-1", null],
     ["a copy", "maybe-a-copy"],
     [undefined, "maybe-a-copy"],
-  ])("that boots as %s is still bound, and answers %s", (machine, refusal) => {
+  ])("is still bound after booting as %s, and its refusal is %s", (machine, refusal) => {
     const member = memberPhases["closed-idle"]();
     member.state.live = { ...member.state.live, place: "boot-1/dir", machine: "machine-1" };
     give(member, replyWith(member, {}));
@@ -90,36 +90,36 @@ function promiseLong(member: Member, sentMs = member.atMs): Member {
   return member;
 }
 
-describe("a holder", () => {
+describe("a primary that holds a long promise", () => {
   const RETURN = { returnPromises: [{ by: "db2", id: "1.1" }] };
 
-  test("writes while its giver is silent, and stops well before that is free", () => {
+  test("keeps writing while the promising member is silent, and stops well before the promise expires", () => {
     expect(openForMs(promiseLong(memberPhases.open()))).toBe(54_000 + TTL_MS);
   });
 
-  test("proves no more than a lease to connectors", () => {
+  test("gives connectors a route for no longer than one lease", () => {
     const member = promiseLong(memberPhases.open());
     openForMs(member, 30_000);
     expect(buildPrimaryRoute(member.state, clocksAt(member.atMs))?.validMs).toBeLessThanOrEqual(TTL_MS);
   });
 
-  test("keeps it when a coordinator answers that has not heard the giver", () => {
+  test("keeps the promise when a coordinator replies that has not heard from the promising member", () => {
     const member = promiseLong(memberPhases.open());
     give(member, replyWith(member, { lease: leaseOf(4) }));
     expect(openForMs(member)).toBe(54_000 + TTL_MS);
   });
 
   test.each([
-    ["it is asked back", RETURN],
+    ["the coordinator asks for it back", RETURN],
     ["the electorate changes", { lease: { ...(leaseOf(4) as Lease), electorateVersion: 9 } }],
     ["promises must bind for longer", { lease: { ...(leaseOf(4) as Lease), promiseBindsMs: 9_000 } }],
-  ])("no longer counts on it when %s", (_, reply) => {
+  ])("no longer relies on the promise when %s", (_, reply) => {
     const member = promiseLong(memberPhases.open());
     give(member, replyWith(member, reply));
     expect(openForMs(member)).toBe(TTL_MS);
   });
 
-  test("nor when its giver knows of a successor", () => {
+  test("no longer relies on the promise when the promising member knows of a successor", () => {
     const member = promiseLong(memberPhases.open());
     give(member, {
       kind: "not-promised",
@@ -131,7 +131,7 @@ describe("a holder", () => {
     expect(openForMs(member)).toBe(TTL_MS);
   });
 
-  test("nor if it was on its way during the return", () => {
+  test("does not rely on a promise that was in flight while promises were given back", () => {
     const member = memberPhases.open();
     member.atMs += 100;
     give(member, replyWith(member, RETURN));
@@ -142,7 +142,7 @@ describe("a holder", () => {
 test.each([
   ["machine-1", "1.1"],
   ["a copy", undefined],
-])("the coordinator takes a promise back only from the machine that holds it: %s", (machine, id) => {
+])("the coordinator accepts a returned promise only from the machine that holds it: %s", (machine, id) => {
   const cluster = runningCluster();
   const replyTo = (host: string, patch: PollPatch) => {
     const { answer } = poll(cluster, host, { protocol: 5, ...patch });

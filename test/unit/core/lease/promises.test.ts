@@ -63,8 +63,8 @@ function leftMs({ state, atMs }: Member): number | null {
   return nextDeadlineMs({ ...state, live: { ...state.live, lastAnsweredAt: null } }, clocksAt(atMs));
 }
 
-describe("a holder that hears no coordinator", () => {
-  test("asks its whole electorate, in time for several tries", () => {
+describe("a primary that gets no reply from the coordinator", () => {
+  test("asks its whole electorate for promises, early enough for several tries", () => {
     const member = holder(["db1", "db2", "db3"]);
     expect(askedAfter(member, 1_400)).toEqual([]);
     expect(isCoordinatorOverdue(member.state, clocksAt(member.atMs))).toBe(false);
@@ -75,7 +75,7 @@ describe("a holder that hears no coordinator", () => {
   });
 
   // Spec: NET-3
-  test("that has just begun asks as soon as its first poll is missed", () => {
+  test("after an agent restart asks for promises as soon as its first poll is overdue", () => {
     const { state, atMs } = holder(["db1", "db2"]);
     const begunMs = atMs + 2_000;
     const begun = begin(state.durable, liveOf(WRITABLE), clocksAt(begunMs));
@@ -85,14 +85,14 @@ describe("a holder that hears no coordinator", () => {
     expect(askedAfter(member, 1)).toEqual(["db2"]);
   });
 
-  test("asks nobody once it is answered again", () => {
+  test("stops asking for promises once the coordinator replies", () => {
     const member = holder(["db1", "db2"]);
     expect(askedAfter(member, 2_000)).toEqual(["db2"]);
     give(member, replyWith(member, {}));
     expect(askedAfter(member, 600)).toEqual([]);
   });
 
-  test("writes on when all have promised, for a lease's time from the oldest request", () => {
+  test("keeps writing when all have promised, for one lease from the oldest request", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 3_000);
     expect(give(member, promised(member, { ago: 800 })).events).toEqual([]);
@@ -108,7 +108,7 @@ describe("a holder that hears no coordinator", () => {
   });
 
   // Spec: ALONE-1
-  test("ends with its lease when one has not promised", () => {
+  test("fences itself when its lease ends if one member has not promised", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 2_000);
     give(member, promised(member));
@@ -117,13 +117,13 @@ describe("a holder that hears no coordinator", () => {
     expect(passFor(member, 1).state.phase.kind).toBe("fencing");
   });
 
-  test("writes on by itself when nobody else could be elected", () => {
+  test("keeps writing without promises if no other member is electable", () => {
     const member = holder(["db1"]);
     for (let round = 0; round < 20; round += 1) passFor(member, 1_000);
     expect(member.state.phase.kind).toBe("open");
   });
 
-  test("takes no promise after its right to write has ended, and none for another epoch", () => {
+  test("ignores a promise that arrives after its lease has ended, or that is for another epoch", () => {
     const member = holder(["db1", "db2"]);
     passFor(member, 1_000);
     const event = promised(member);
@@ -133,7 +133,7 @@ describe("a holder that hears no coordinator", () => {
     expect(give(member, { ...event, clocks: clocksAt(member.atMs) }).state.phase.kind).toBe("fencing");
   });
 
-  test("an answer of long before does not shorten what has been promised since", () => {
+  test("does not let a delayed lease shorten the time gained from promises", () => {
     const member = holder(["db1", "db2"]);
     const late = replyWith(member, { lease: leaseOf(4) });
     passFor(member, 3_000);
@@ -142,7 +142,7 @@ describe("a holder that hears no coordinator", () => {
     expect(leftMs(member)).toBe(TTL_MS);
   });
 
-  test("asks for promises that bind as long as the right that it holds on to, whatever a late answer would have brought", () => {
+  test("keeps the promise duration of its current lease when a delayed reply has a shorter one", () => {
     const member = holder(["db1", "db2"]);
     const lease: Lease = { ...(leaseOf(4) as Lease), electorateVersion: 2, electorate: ["db1", "db2"] };
     const late = replyWith(member, { lease: { ...lease, promiseBindsMs: BINDS_MS - 1_500 } });
@@ -159,7 +159,7 @@ describe("a holder that hears no coordinator", () => {
   });
 
   // Spec: DOOR-6
-  test("proves its reign to connectors for as long as it may write, and no longer", () => {
+  test("gives connectors a route only for as long as it may write", () => {
     const member = holder(["db1", "db2"]);
     member.atMs += 3_000;
     const route = buildPrimaryRoute(member.state, clocksAt(member.atMs));
@@ -198,7 +198,7 @@ describe("a promise that is missing", () => {
   }
 
   // Spec: ALONE-7
-  test("is named once, when a round of requests has gone without it", () => {
+  test("is logged once, after one round of requests without it", () => {
     const member = holder(["db1", "db2", "db3"]);
     const first = passFor(member, 2_000);
     expect(first.effects).toMatchObject([{ kind: "ask-promises" }]);
@@ -210,7 +210,7 @@ describe("a promise that is missing", () => {
     expect(missingIn([passFor(member, 500), passFor(member, 500), passFor(member, 500)])).toEqual([]);
   });
 
-  test("is named with the others when another one stays away as well", () => {
+  test("is logged again, with both members, when a second promise is missing", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 1_700);
     give(member, promised(member, { by: "db3" }));
@@ -221,7 +221,7 @@ describe("a promise that is missing", () => {
     expect(missingIn([passFor(member, 500)])).toMatchObject([{ of: ["db2", "db3"] }]);
   });
 
-  test("is nobody's while all answer, however long that continues", () => {
+  test("is never logged while all members answer", () => {
     const member = holder(["db1", "db2", "db3"]);
     const steps: MemberStep[] = [];
     for (let round = 0; round < 100; round += 1) {
@@ -236,7 +236,7 @@ describe("a promise that is missing", () => {
   });
 
   // Spec: ALONE-7
-  test("is a trouble of the server for as long as it is closed for want of it", () => {
+  test("is reported as a problem for as long as the server stays fenced because of it", () => {
     const member = closed();
     expect(member.state.phase.kind).toBe("fencing");
     expect(troublesOf(member)).toEqual([trouble]);
@@ -250,7 +250,7 @@ describe("a promise that is missing", () => {
     expect(troublesOf(member)).toEqual([]);
   });
 
-  test("is none when the server is opened again, nor where the coordinator was back in time", () => {
+  test("is not reported once the server is reopened, or if the coordinator was back in time", () => {
     const member = closed();
     give(member, observed(member, IN_RECOVERY));
     give(member, finished(member, true));
@@ -274,7 +274,7 @@ function refusalOf(member: Member, epoch: number) {
 }
 
 describe("a promise", () => {
-  test("is written with fsync in the step that answers, and reported with each poll", () => {
+  test("is written with fsync before it is answered, and reported with each poll", () => {
     const member = memberPhases["closed-idle"]();
     const { fsync, effects } = give(member, askedToPromise(member, 3));
     expect(fsync).toBe(true);
@@ -284,7 +284,7 @@ describe("a promise", () => {
   });
 
   // Spec: TOKEN-5
-  test("is refused to a holder that the newest reply names as barred", () => {
+  test("is refused to a primary that the latest reply lists as barred", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { barred: ["db2"] }));
     expect(refusalOf(member, 3)).toBe("token-revoked");
@@ -292,7 +292,7 @@ describe("a promise", () => {
     expect(refusalOf(member, 3)).toBeNull();
   });
 
-  test("is refused by who has seen a later epoch, is opening, is open, or only observes", () => {
+  test("is refused by a member that has seen a later epoch, is being promoted, is writable, or only observes", () => {
     expect(refusalOf(memberPhases["closed-idle"](), 2)).toBe("epoch-superseded");
     expect(refusalOf(memberPhases.opening(), 5)).toBe("promotion-under-way");
     expect(refusalOf(memberPhases.open(), 5)).toBe("promotion-under-way");
@@ -314,7 +314,7 @@ describe("a promise", () => {
   });
 
   // Spec: ID-13
-  test("is given by nobody who was started elsewhere and not answered there", () => {
+  test("is refused by an agent that started on another boot and has had no reply since", () => {
     const member = memberPhases["closed-idle"]();
     const at = (place: string) => {
       member.state = { ...member.state, live: { ...member.state.live, place } };
@@ -328,7 +328,7 @@ describe("a promise", () => {
     expect(refusalOf(member, 3)).toBeNull();
   });
 
-  test("is refused by who was frozen for that reign's successor, and not by who was frozen for that reign", () => {
+  test("is refused by a member that was frozen to elect that epoch's successor, but not to elect that epoch", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [commandOf(member, "freeze")] }));
     expect(refusalOf(member, 3)).toBe("frozen-for-a-successor");
@@ -345,7 +345,7 @@ describe("a promise", () => {
     founded: false,
   };
   test.each(Object.entries(bound) as [ProofKind, boolean][])(
-    "given, an opening by `%s` is refused: %s, and what is refused is vouched for",
+    "decides whether a promotion with the proof `%s` is refused (%s), and a refused epoch is released",
     (proof, isRefused) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 3));
@@ -359,7 +359,7 @@ describe("a promise", () => {
   );
 
   test.each(["released", "asserted"] as const)(
-    "stands against %s, too, where it was given for an epoch that is not before the one to be opened",
+    "also blocks a promotion with the proof %s if it was given for that epoch or a later one",
     (proof) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 4));
@@ -371,7 +371,7 @@ describe("a promise", () => {
     },
   );
 
-  test("is over when the slowest clock says so", () => {
+  test("expires only when the slowest clock says so", () => {
     const member = memberPhases["closed-idle"]();
     give(member, askedToPromise(member, 3));
     const now = clocksAt(BINDS_MS + 1_000);
@@ -383,7 +383,7 @@ describe("a promise", () => {
     expect(fsync).toBe(false);
   });
 
-  test("binds for the whole of its time again after a restart, on another kernel boot too", () => {
+  test("binds for its full duration again after an agent restart or a reboot", () => {
     const member = memberPhases["closed-idle"]();
     give(member, askedToPromise(member, 3));
     const restarted = begin(member.state.durable, liveOf(IN_RECOVERY, "boot-2"), clocksAt(6_000));
@@ -395,7 +395,7 @@ describe("a promise", () => {
     });
   });
 
-  test("asked for a shorter time does not shorten the one before", () => {
+  test("for a shorter time does not shorten an earlier promise", () => {
     const member = memberPhases["closed-idle"]();
     give(member, askedToPromise(member, 3));
     const request: PromiseRequest = { holder: "db2", epoch: 3, bindsMs: 100 };
@@ -409,7 +409,7 @@ function promisedFor(remainingMs: number) {
 }
 
 describe("the coordinator", () => {
-  test("lets time end no reign while a member reports a promise, says so once, and continues when it is over", () => {
+  test("lets no lease expire while a member reports a promise, logs that once, and continues afterwards", () => {
     const cluster: Cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(4_000));
@@ -423,7 +423,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ID-13
-  test("binds a later start by what the one before has promised: it may be of a copy that was made before", () => {
+  test("keeps counting a promise after its agent restarts elsewhere, because that may be an older clone", () => {
     const cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(6_000));
@@ -438,7 +438,7 @@ describe("the coordinator", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "expired" });
   });
 
-  test("extends the lease of a holder that has lived on promises, in the same epoch", () => {
+  test("renews the lease of a primary that has run on promises, in the same epoch", () => {
     const cluster = runningCluster();
     passWithout(cluster, WAIT_MS + 1_000, ["db1", "db2", "db3", "db4", "app1"]);
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host, promisedFor(5_000));
@@ -447,7 +447,7 @@ describe("the coordinator", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "reigning", opened: true } });
   });
 
-  test("does not take a promotion that was refused for proof that the one before has released its epoch", () => {
+  test("does not take a refused promotion as proof that the previous primary has released its epoch", () => {
     const cluster = silencedCluster();
     const { durable } = cluster.state;
     const reigns = [
@@ -464,14 +464,14 @@ describe("the coordinator", () => {
     expect(effectiveProof({ durable: { ...durable, reigns, identities } }, 2, "released")).toBe("released");
   });
 
-  test("takes it for proof where the reign was seen open", () => {
+  test("accepts a release as proof if that epoch was seen writable", () => {
     const cluster = secondReign();
     poll(cluster, "db2", releasedPatch(2));
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "released" });
   });
 });
 
-test("a promise outlasts a wall clock that was set back by no more than its own length", () => {
+test("a wall clock that is set back prolongs a promise by at most its own duration", () => {
   const given = { holder: "db1", epoch: 3, bindsMs: BINDS_MS, base: clocksAt(0), bootId: "boot" };
   const setBack = (ms: number) => ({ ...clocksAt(ms), wallMs: clocksAt(ms).wallMs - 3_600_000 });
   expect(promiseLeftMs(given, "boot", clocksAt(BINDS_MS))).toBe(0);
@@ -482,7 +482,7 @@ test("a promise outlasts a wall clock that was set back by no more than its own 
   expect(promiseLeftMs(given, "boot", slept)).toBe(BINDS_MS - 1);
 });
 
-test("to somebody who never reigned here elects nobody while it runs: a reign has been forgotten", () => {
+test("a promise to a member that is not known as a primary blocks the election until it expires", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const promises = [{ holder: "db4", epoch: 2, remainingMs: 4_000 }];
@@ -497,7 +497,7 @@ test("to somebody who never reigned here elects nobody while it runs: a reign ha
   expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "reigning" } });
 });
 
-test("that was missing stands in the event log beside the end of the reign", () => {
+test("a missing promise is written to the event log when the epoch ends", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const health = {

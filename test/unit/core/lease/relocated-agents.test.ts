@@ -50,8 +50,8 @@ function othersFor(cluster: Cluster, ms: number): void {
   }
 }
 
-describe("a start from elsewhere", () => {
-  test("is kept out while the one before is heard, and let in when that is silent", () => {
+describe("an agent that starts on another boot or machine", () => {
+  test("is refused while the previous agent still polls, and admitted once that is silent", () => {
     const cluster = runningCluster();
     const original = poll(cluster, "db2") && structuredClone(cluster.polls["db2"]);
     for (let turn = 0; turn < 5; turn += 1) {
@@ -66,13 +66,13 @@ describe("a start from elsewhere", () => {
     expect(cluster.state.durable.identities["db2"]).toMatchObject({ startCount: 2, place: "boot-2" });
   });
 
-  test("of an agent that was only restarted is let in at once", () => {
+  test("is admitted at once if it was only restarted in the same place", () => {
     const cluster = runningCluster();
     expect(refusalOf(poll(cluster, "db2", { ...elsewhere(2), place: "boot-1 of db2" }))).toBe("reply");
   });
 
   // Of a number that was answered already too: it would be refused as late for as long as it is behind, and write on.
-  test.each([900, 1])("with the count of the one before is a fork, in its poll number %i", (seq) => {
+  test.each([900, 1])("with the previous start count is detected as a duplicate, at poll number %i", (seq) => {
     const cluster = runningCluster();
     const told = listen(cluster);
     pass(cluster, 1_000);
@@ -87,31 +87,36 @@ describe("a start from elsewhere", () => {
     ["", {}],
     [", though its wall clock was set back", { wallMs: clocksAt(anHour).wallMs }],
     [", though another copy with its count was heard before", { place: "boot-3", ...clocksAt(anHour) }],
-  ])("is a fork too when the one that it replaced lives on%s", (_, { place, ...clocks }: Before) => {
-    const cluster = runningCluster();
-    const original = structuredClone(cluster.polls["db2"]);
-    const told = listen(cluster);
-    pass(cluster, 4_000);
-    expect(refusalOf(poll(cluster, "db2", elsewhere(2)))).toBe("reply");
-    const copy = structuredClone(cluster.polls["db2"]);
-    if (!original || !copy) throw new Error("both have spoken");
-    cluster.polls["db2"] = { ...original, seq: 99, ...(place !== undefined && { place }) };
-    expect(refusalOf(poll(cluster, "db2", { clocks: { ...clocksAt(cluster.atMs), ...clocks } }))).toBe("second-agent");
-    pass(cluster, 100);
-    for (let turn = 0; turn < 10; turn += 1) {
-      cluster.polls["db2"] = { ...original, seq: 100 + turn };
-      expect(refusalOf(poll(cluster, "db2"))).toBe("second-agent");
-      pass(cluster, 1_000);
-    }
-    cluster.polls["db2"] = { ...original, seq: 200 };
-    expect(refusalOf(poll(cluster, "db2"))).toBe("forked-identity");
-    cluster.polls["db2"] = { ...copy, seq: 300 };
-    expect(refusalOf(poll(cluster, "db2"))).toBe("forked-identity");
-    expect(reasonsOf(told, "identity-forked")).toMatchObject([{ host: "db2", evidence: "start" }]);
-  });
+  ])(
+    "is detected as a duplicate if the agent that it replaced is still running%s",
+    (_, { place, ...clocks }: Before) => {
+      const cluster = runningCluster();
+      const original = structuredClone(cluster.polls["db2"]);
+      const told = listen(cluster);
+      pass(cluster, 4_000);
+      expect(refusalOf(poll(cluster, "db2", elsewhere(2)))).toBe("reply");
+      const copy = structuredClone(cluster.polls["db2"]);
+      if (!original || !copy) throw new Error("both have spoken");
+      cluster.polls["db2"] = { ...original, seq: 99, ...(place !== undefined && { place }) };
+      expect(refusalOf(poll(cluster, "db2", { clocks: { ...clocksAt(cluster.atMs), ...clocks } }))).toBe(
+        "second-agent",
+      );
+      pass(cluster, 100);
+      for (let turn = 0; turn < 10; turn += 1) {
+        cluster.polls["db2"] = { ...original, seq: 100 + turn };
+        expect(refusalOf(poll(cluster, "db2"))).toBe("second-agent");
+        pass(cluster, 1_000);
+      }
+      cluster.polls["db2"] = { ...original, seq: 200 };
+      expect(refusalOf(poll(cluster, "db2"))).toBe("forked-identity");
+      cluster.polls["db2"] = { ...copy, seq: 300 };
+      expect(refusalOf(poll(cluster, "db2"))).toBe("forked-identity");
+      expect(reasonsOf(told, "identity-forked")).toMatchObject([{ host: "db2", evidence: "start" }]);
+    },
+  );
 });
 
-test("a start that was replaced, and speaks after its successor by the clocks of the same boot, is a fork at once", () => {
+test("a replaced agent that polls later than its successor, by the clocks of the same boot, is a duplicate at once", () => {
   const cluster = runningCluster();
   const original = structuredClone(cluster.polls["db1"]);
   if (!original) throw new Error("it has spoken");
@@ -133,8 +138,8 @@ test("a start that was replaced, and speaks after its successor by the clocks of
   expect(phaseOf(cluster)).toMatchObject({ kind: "deposing", primary: "db1" });
 });
 
-describe("what a start from elsewhere lays down", () => {
-  test("ends no reign whose lease was granted before: that takes its time", () => {
+describe("a release of the epoch by an agent that started on another boot", () => {
+  test("does not cut short the wait for the lease granted before", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     othersFor(cluster, 3_500);
@@ -145,7 +150,7 @@ describe("what a start from elsewhere lays down", () => {
     expect(cluster.state.durable.identities["db1"]?.released).toBe(0);
   });
 
-  test("ends no promise given to the one before", () => {
+  test("does not cut short promises given to the previous agent", () => {
     const cluster = runningCluster();
     othersFor(cluster, 3_500);
     poll(cluster, "db1", laidDown(2));
@@ -158,7 +163,7 @@ describe("what a start from elsewhere lays down", () => {
     expect(epochOf(cluster)).toBe(1);
   });
 
-  test("counts under an endless lease when its wait is over: the operator has restarted the host", () => {
+  test("is accepted in MAINTENANCE after the lease timeout, because the operator has restarted the host", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
@@ -172,7 +177,7 @@ describe("what a start from elsewhere lays down", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", target: "db1" });
   });
 
-  test("counts where nobody else could be elected, when the wait is over", () => {
+  test("is accepted after the lease timeout if no other member is electable", () => {
     const cluster = runningCluster();
     setDurable(cluster, { electorate: { ...cluster.state.durable.electorate, members: ["db1"] } });
     pass(cluster, 3_500);
@@ -184,7 +189,7 @@ describe("what a start from elsewhere lays down", () => {
   });
 });
 
-test("an epoch that was granted in one place is opened in no other", () => {
+test("an epoch that was granted to an agent on one boot is not opened on another", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   poll(cluster, "db1", releasedPatch(1));

@@ -130,7 +130,7 @@ describe("a stopped server", () => {
 
 // Spec: ALONE-11, ALONE-12
 describe("the last primary", () => {
-  test("resumes when all members have promised, and then needs the promises of them all", () => {
+  test("resumes without the coordinator when all members have promised, and keeps needing all their promises", () => {
     const member = restarted();
     const purposes = new Set<unknown>();
     const effects = wait(member, 11_500, (_, { purpose }) => (purposes.add(purpose), SAME_LOG));
@@ -147,7 +147,7 @@ describe("the last primary", () => {
     ["has a stopped server", { ...SAME_LOG, isWhole: false }],
     ["has more log", { ...SAME_LOG, ends: [position("0/3000100")] }],
     ["had more log before", { ...SAME_LOG, ends: [position("0/3000000"), position("0/3000100")] }],
-  ])("binds nobody and stays closed while a member %s", (_, log) => {
+  ])("requests no binding promise, and stays read-only, while a member %s", (_, log) => {
     const purposes = new Set<unknown>();
     const effects = wait(
       restarted(),
@@ -157,7 +157,7 @@ describe("the last primary", () => {
     expect([listTasks(effects), [...purposes]]).toEqual([[], ["trial"]]);
   });
 
-  test("resumes although a replica has the beginning of a record that it never finished", () => {
+  test("resumes although a replica has an incomplete record beyond the end of its log", () => {
     const log = { ...SAME_LOG, ends: [position("0/3002000")] };
     expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
   });
@@ -168,7 +168,7 @@ describe("the last primary", () => {
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
   });
 
-  test("stays closed while the coordinator turns it away as one of two agents", () => {
+  test("stays read-only while the coordinator refuses it as a duplicate agent", () => {
     const member = restarted();
     for (let turn = 0; turn < 10; turn += 1) {
       give(member, { kind: "turned-away", clocks: clocksAt(member.atMs) });
@@ -176,7 +176,7 @@ describe("the last primary", () => {
     }
   });
 
-  test("has lost nothing if it was never promoted, and the primary before it has more", () => {
+  test("records no lost log if it was never promoted and the previous primary has more", () => {
     const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
     const { furthest } = member.state.durable;
     expect(listTasks(wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] })))).toEqual([]);
@@ -187,13 +187,13 @@ describe("the last primary", () => {
     { policy: "manual" },
     { members: ["db1"], electorate: { version: 1, members: ["db1"] } },
     { localReigns: Array.from({ length: 7 }, () => LOCAL) },
-  ])("leaves it to an operator with %j", (changes) => {
+  ])("does not resume automatically with %j", (changes) => {
     expect(listTasks(wait(patch(restarted(), changes), 60_000, () => SAME_LOG))).toEqual([]);
   });
 });
 
 // Spec: ALONE-11, ALONE-15
-describe("a member that is asked", () => {
+describe("a member that is asked for a promise to resume", () => {
   function askFor(member: Member, purpose: PromiseRequest["purpose"]) {
     const request = {
       holder: "db2",
@@ -212,7 +212,7 @@ describe("a member that is asked", () => {
     return member;
   }
 
-  test("refuses while it hears the coordinator", () => {
+  test("refuses while it can reach the coordinator", () => {
     expect(askFor(memberPhases["closed-idle"](), "resume")).toMatchObject({ refusal: "hears-coordinator" });
   });
 
@@ -220,11 +220,11 @@ describe("a member that is asked", () => {
     [{ policy: "maintenance" }, "operator-decides"],
     [{ mac: macOf({ aside: [{ member: "db2", as: "manually-failed" }] }) }, "operator-decides"],
     [{ mac: macOf({ epoch: 4 }) }, "epoch-superseded"],
-  ])("refuses after it has heard of %j", (changes, refusal) => {
+  ])("refuses if its stored state has %j", (changes, refusal) => {
     expect(askFor(patch(unanswered(), changes), "resume")).toMatchObject({ refusal });
   });
 
-  test("is not bound by a trial", () => {
+  test("is not bound by a trial request", () => {
     const member = unanswered();
     expect(askFor(member, "trial")).toMatchObject({ refusal: null, log: { isWhole: true } });
     expect(member.state.durable.promise).toBeNull();
@@ -233,7 +233,7 @@ describe("a member that is asked", () => {
   test.each([
     [undefined, "closed"],
     [4, "opening"],
-  ])("with the recorded local epoch %s is %s after a promotion that follows a release", (knownLocalEpoch, phase) => {
+  ])("with the recorded local epoch %s is %s after a later promotion command", (knownLocalEpoch, phase) => {
     const member = unanswered();
     askFor(member, "resume");
     member.atMs += 100;
@@ -242,7 +242,7 @@ describe("a member that is asked", () => {
     expect(member.state.phase.kind).toBe(phase);
   });
 
-  test("never opens in an epoch that it has reported as another member's", () => {
+  test("refuses its own promotion in an epoch that it has promised to another member", () => {
     const member = unanswered();
     const late = ordered(member, commandOf(member, "promote", { epoch: 4 }));
     askFor(member, "resume");
@@ -265,7 +265,7 @@ describe("after `rex agent continue --without`", () => {
   const listProblems = ({ state, atMs }: Member) =>
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(atMs), connector: null, peer: null }).server?.health.troubles;
 
-  test("commits go on after two minutes, wait again for the replica that is back, and the gap is reported", () => {
+  test("commits continue unprotected after two minutes, wait again once the replica is back, and the gap is reported", () => {
     const member = continued("degrade");
     expect(listSets(wait(member, 119_000))).toEqual([]);
     expect(listSets(wait(member, 2_000))).toEqual([0]);
@@ -276,7 +276,7 @@ describe("after `rex agent continue --without`", () => {
     expect(listProblems(member)).toEqual([]);
   });
 
-  test("the status counts down to the release, and asks for no promise of the excused member", () => {
+  test("the status counts down until commits stop waiting, and lists no missing promise of the excused member", () => {
     const member = continued("degrade");
     const { epoch } = member.state.durable.lease!;
     wait(member, 30_000);
@@ -286,7 +286,7 @@ describe("after `rex agent continue --without`", () => {
     expect(status.commits?.releaseInMs).toBeCloseTo(90_000, -4);
   });
 
-  test("the advice to force a failover names the commits that a long silent primary may have", () => {
+  test("the advice to force a failover warns of commits that only a long-silent primary may have", () => {
     const cluster = runningCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     cluster.state.durable.identities["db1"]!.protocol = 7;
@@ -341,7 +341,7 @@ describe("the coordinator", () => {
   );
 
   // Spec: ALONE-15
-  test("learns a local epoch from a replica that has followed it, and still renews the primary's lease", () => {
+  test("learns of a local epoch from a replica that has followed it, and still renews the primary's lease", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", {
       protocol: 7,
@@ -355,7 +355,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ALONE-14
-  test("logs each entry of a journal once, at its time", () => {
+  test("logs each entry of an agent's journal once, with its original time", () => {
     const cluster = runningCluster();
     const wallMs = clocksAt(cluster.atMs).wallMs - 30_000;
     const journal = [{ id: 7, wallMs, event: { kind: "server-started" } } as const];
@@ -369,7 +369,7 @@ describe("the coordinator", () => {
     [0, true],
     [1, false],
   ])(
-    "with a member that joined %i versions after the last primary's, that member is electable: %s",
+    "if a member joined %i state versions after the last one that the primary saw, its electability is %s",
     (ahead, expected) => {
       const cluster = runningCluster();
       const { electorate, identities, version } = cluster.state.durable;

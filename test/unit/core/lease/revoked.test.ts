@@ -47,7 +47,7 @@ const REQUESTS: OperatorRequest[] = [
 ];
 
 // Spec: POLICY-7
-test.each(REQUESTS)("a suspicion is an operation: $kind waits for its end, also by force", (request) => {
+test.each(REQUESTS)("$kind is refused while the primary is suspected, even with force", (request) => {
   const cluster = suspected();
   pass(cluster, 3_500);
   for (const host of ["db3", "db4"]) talk(cluster, host);
@@ -56,7 +56,7 @@ test.each(REQUESTS)("a suspicion is an operation: $kind waits for its end, also 
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
 });
 
-test("what a suspicion has frozen is thawed by no recovery", () => {
+test("a recovery does not unfreeze a replica that was frozen because the primary is suspected", () => {
   const cluster = suspected();
   recovering(cluster);
   pass(cluster, 2_100);
@@ -64,7 +64,7 @@ test("what a suspicion has frozen is thawed by no recovery", () => {
   expect(cluster.state.durable.commands["db2"]).toMatchObject({ kind: "freeze" });
 });
 
-test("what follows `revoked` has no lower number than anything that its members were told meanwhile", () => {
+test("a failover after the proof `revoked` uses no lower operation number than the members have seen", () => {
   const cluster = suspected();
   const { op } = recovering(cluster);
   for (const host of ["db3", "db4"]) talk(cluster, host, frozenPatch(cluster));

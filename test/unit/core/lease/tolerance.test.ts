@@ -36,7 +36,7 @@ function tolerant(cluster = runningCluster()): Cluster {
 }
 
 // Spec: LEASE-7
-test("the lease is extended every second, also after a poll out of turn, and witnesses poll just after that", () => {
+test("the lease is renewed every second, even after an extra poll, and witnesses poll just after the renewal", () => {
   const cluster = tolerant();
   pass(cluster, 800);
   expect(poll(cluster, "db1", { leaseRemainingMs: 11_200 }).answer).toMatchObject({
@@ -53,7 +53,7 @@ test("the lease is extended every second, also after a poll out of turn, and wit
 test.each([
   [12_000, 500],
   [60_000, 5_300],
-])("under a lease of %i ms the primary turns to its peers when a reply is %i ms late", (ttlMs, lateMs) => {
+])("under a lease of %i ms, the primary asks its peers for promises when a reply is %i ms late", (ttlMs, lateMs) => {
   const member = memberPhases.open();
   give(member, replyWith(member, { lease: { ...(leaseOf(4) as Lease), ttlMs } }));
   const dueMs = member.atMs + 1_000 + lateMs;
@@ -61,7 +61,7 @@ test.each([
 });
 
 // Spec: PROOF-7
-test("a coordinator that returns ends no reign on a router's poll, nor on one that has waited for it", () => {
+test("a coordinator back from an outage expires no lease on a router's poll, or on a poll that was queued", () => {
   const cluster = runningCluster();
   const waited = nextPoll(cluster, "db2");
   pass(cluster, 9_000);
@@ -73,7 +73,7 @@ test("a coordinator that returns ends no reign on a router's poll, nor on one th
 });
 
 // Spec: PROOF-7
-test("`shun` of a primary that may live on unreported promises succeeds only when it has stopped", () => {
+test("`shun` of a primary that may be running on unreported promises succeeds only when it has stopped", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "datasource-shun", member: "db1" }, { force: true });
   poll(cluster, ROUTER);
@@ -110,7 +110,7 @@ describe("a silent synchronous primary", () => {
   });
 
   // Spec: READ-4
-  test("is replaced only when two clocks have counted its lease and the margin", () => {
+  test("is replaced only when two clocks have measured its lease plus the margin", () => {
     const cluster = settled();
     passWithout(cluster, 12_000, ["db1"]);
     for (const host of REPLICAS) poll(cluster, host, frozenPatch(cluster));
@@ -143,7 +143,7 @@ test.each([
     [{ holder: "db1", epoch: 1, remainingMs: 9_000 }],
     "reigning",
   ],
-])("a release after a boot of %s", (_, machine, promises, kind) => {
+])("decides whether a release after a reboot ends the epoch at once, for %s", (_, machine, promises, kind) => {
   const cluster = tolerant();
   passWithout(cluster, 4_000, ["db1"]);
   poll(cluster, "db2", { promises });

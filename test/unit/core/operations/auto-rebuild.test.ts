@@ -78,7 +78,7 @@ test("a primary that was replaced for its silence is not recovered until its age
 });
 
 // Spec: REBUILD-1
-describe("a member", () => {
+describe("with auto_rebuild, a member", () => {
   test.each<[string, PollPatch]>([
     ["rebuilds are disabled", { rebuild: { method: "refuse", hasData: true } }],
     ["an earlier version", { rebuild: undefined }],
@@ -95,8 +95,8 @@ describe("a member", () => {
 
   test.each([
     ["with writes of its own", diverged],
-    ["without", runningCluster],
-  ])("whose host is lost %s needs no command, and `ls` names none", (_, failed) => {
+    ["without writes of its own", runningCluster],
+  ])("whose host is lost %s is recovered without a command, and `ls` suggests none", (_, failed) => {
     const cluster = failed();
     live(cluster, 20_000, { silent: ["db1"] });
     expect(problemOf(cluster, "db1")?.remedy).toMatch(/run `datasource db1 recover`/i);
@@ -119,7 +119,7 @@ describe("a member", () => {
   });
 
   // Spec: STANDBY-5
-  test("that an operator has failed stays out at a standby whose copy is from before the failover", () => {
+  test("that an operator has failed stays out after a takeover by a standby whose copy predates the failover", () => {
     const address = { url: "https://mon1", ca: null };
     let copy = runningCluster().state;
     const cluster = diverged((each) => {
@@ -139,7 +139,7 @@ describe("a member", () => {
   test.each([
     ["rebuild", "log-not-kept", ["start", "rebuild", "provision", "start", "follow"]],
     ["start", "exited", ["start", "start", "start", "provision", "start", "follow"]],
-  ])("whose %s fails with %s is copied", (kind, code, commands) => {
+  ])("whose %s fails with %s is cloned", (kind, code, commands) => {
     const cluster = allow(diverged());
     const told = listen(cluster);
     liveUntil(cluster, isOnline(cluster, "db1"), {
@@ -152,7 +152,7 @@ describe("a member", () => {
   test.each([
     ["replay-failed", true],
     ["login-refused", false],
-  ] as const)("that stands still with %s is copied: %s", (code, isCopied) => {
+  ] as const)("that is stuck with %s is cloned: %s", (code, isCopied) => {
     const cluster = allow(runningCluster());
     const told = listen(cluster);
     const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };
@@ -163,7 +163,7 @@ describe("a member", () => {
 });
 
 // Spec: REBUILD-2
-test("pg_rewind waits for another intact copy", () => {
+test("an automatic pg_rewind waits until another intact replica exists", () => {
   const cluster = diverged();
   const away = { silent: ["db3", "db4"] };
   live(cluster, 5_000, away);
@@ -173,7 +173,7 @@ test("pg_rewind waits for another intact copy", () => {
 });
 
 // Spec: REBUILD-2
-test("one member is copied at a time, however long it takes", () => {
+test("only one member is cloned at a time, however long it takes", () => {
   const cluster = allow(runningCluster());
   const told = listen(cluster);
   for (const host of ["db3", "db4"]) say(cluster, host, DAMAGED);
@@ -186,12 +186,12 @@ test("one member is copied at a time, however long it takes", () => {
 });
 
 // Spec: REBUILD-3
-describe("a copy under way", () => {
+describe("an automatic clone under way", () => {
   test.each<[OperatorRequest, string[]]>([
     [{ kind: "datasource-fail", member: "db2" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db1" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db4" }, []],
-  ])("after %o gets %o", (request, commands) => {
+  ])("after the request %o gets the commands %o", (request, commands) => {
     const cluster = allow(diverged());
     live(cluster, 1_000, ENDLESS);
     const told = listen(cluster);
@@ -216,7 +216,7 @@ describe("a copy under way", () => {
 describe("lost writes", () => {
   const ACKNOWLEDGE = { kind: "datasource-acknowledge", member: "db1" } as const;
 
-  test("are announced first, held, and a problem until they are acknowledged", () => {
+  test("are logged before the rebuild, preserved, and listed as a problem until acknowledged", () => {
     const cluster = allow(diverged());
     const told = listen(cluster);
     const { incarnation } = cluster.polls["db1"] ?? {};
@@ -233,7 +233,7 @@ describe("lost writes", () => {
     expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("wrong-state");
   });
 
-  test("are learnt from their host by a coordinator that has forgotten them, until they are acknowledged", () => {
+  test("are relearnt from their host by a coordinator that has forgotten them, until they are acknowledged", () => {
     const cluster = allow(diverged());
     liveUntil(cluster, isOnline(cluster, "db1"));
     ask(cluster, ACKNOWLEDGE);
@@ -253,24 +253,27 @@ describe("lost writes", () => {
   });
 
   // Spec: WATCH-4
-  test.each([0, 1])("follow a synchronous failover if the old primary reports %i gaps after it", (gaps) => {
-    const cluster = synchronous();
-    round(cluster);
-    const told = listen(cluster);
-    poll(cluster, "db1", releasedPatch(1));
-    poll(cluster, "db1", { server: { position: position("0/3001000") } });
-    endStreams(cluster);
-    liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
-    expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: 0x1000, isUnacknowledged: true }]);
-    const repair: Repair = { seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2"], gapMs: 800 };
-    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, repairs: [repair].slice(0, gaps) } } });
-    liveUntil(allow(cluster), isOnline(cluster, "db1"));
-    expect(givenTo(told, "db1")).toContain("rebuild");
-    expect(reasonsOf(told, "commits-unprotected")).toHaveLength(gaps);
-    expect(listProblems(cluster.state).filter(({ code }) => code === "writes-lost")).toHaveLength(gaps);
-  });
+  test.each([0, 1])(
+    "are reported after a synchronous failover only if the old primary reports unprotected periods (%i)",
+    (gaps) => {
+      const cluster = synchronous();
+      round(cluster);
+      const told = listen(cluster);
+      poll(cluster, "db1", releasedPatch(1));
+      poll(cluster, "db1", { server: { position: position("0/3001000") } });
+      endStreams(cluster);
+      liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
+      expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: 0x1000, isUnacknowledged: true }]);
+      const repair: Repair = { seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2"], gapMs: 800 };
+      say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, repairs: [repair].slice(0, gaps) } } });
+      liveUntil(allow(cluster), isOnline(cluster, "db1"));
+      expect(givenTo(told, "db1")).toContain("rebuild");
+      expect(reasonsOf(told, "commits-unprotected")).toHaveLength(gaps);
+      expect(listProblems(cluster.state).filter(({ code }) => code === "writes-lost")).toHaveLength(gaps);
+    },
+  );
 
-  test("stop further rebuilds when too many are held", () => {
+  test("stop further rebuilds when too many are unacknowledged", () => {
     const cluster = allow(diverged());
     const { members } = cluster.state.durable;
     const lostWrites = Array.from({ length: MAX_HELD_LOSSES }, (_, n) => ({
@@ -287,7 +290,7 @@ describe("lost writes", () => {
 });
 
 // Spec: REBUILD-6
-test("the pause doubles, `ls` shows it, and a minute ONLINE ends it", () => {
+test("the pause between failed rebuilds doubles, is shown by `ls`, and is reset after a minute ONLINE", () => {
   const cluster = allow(diverged());
   const told = listen(cluster);
   live(cluster, 35_000, { obey: (_, command) => (isCopy(command) ? failing(command, "clone-failed") : undefined) });
@@ -300,7 +303,7 @@ test("the pause doubles, `ls` shows it, and a minute ONLINE ends it", () => {
 });
 
 // Spec: REBUILD-6
-test("a recovery that hangs lets another member have its turn", () => {
+test("a recovery that hangs does not block the recovery of another member", () => {
   const cluster = allow(diverged());
   const hanging: Fault = {
     obey: (host) => (host === "db1" ? { server: { report: { state: "starting" } } } : undefined),

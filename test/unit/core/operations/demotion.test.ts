@@ -18,7 +18,7 @@ function isPermitted(change: (cluster: Cluster) => void = () => {}, command: Com
   return "mayDemote" in withDemotion(cluster.state, cluster.polls["db2"]!, command);
 }
 
-test("only a plain switch permits it, to an agent that knows it, while every connector is heard", () => {
+test("demotion without a restart is allowed only in a plain switch, with a capable agent and all connectors reporting", () => {
   expect(isPermitted()).toBe(true);
   expect(isPermitted(undefined, { ...FENCE, patienceMs: 0 })).toBe(false);
   expect(isPermitted((cluster) => say(cluster, "db2", { protocol: 4 }))).toBe(false);
@@ -37,7 +37,7 @@ test("only a plain switch permits it, to an agent that knows it, while every con
 });
 
 // Spec: SWITCH-11
-test("a host that stops its server has no time to flush", () => {
+test("the command is marked urgent if the primary's host is shutting down", () => {
   const cluster = switchRows["switch-preparing"]();
   poll(cluster, "db2", { protocol: 5, hostOrder: "stop" });
   say(cluster, "db2", { server: { engine: "mariadb" } });
@@ -60,7 +60,7 @@ function demoted(server: (cluster: Cluster) => PollPatch["server"], value = DEMO
   return { cluster, told };
 }
 
-test("a target that lacks the last commit receives it by its stream, and nothing is started", () => {
+test("a target that lacks the last commit receives it by replication, and no server is restarted", () => {
   const { cluster, told } = demoted((each) => {
     const position = serverOf(each, "db2").position!;
     return { position: { ...position, lsn: further(position.lsn, 1) } };
@@ -74,11 +74,11 @@ test("a target that lacks the last commit receives it by its stream, and nothing
   ]);
 });
 
-test("the last position of a server that does not answer proves nothing", () => {
+test("the target is not promoted on the last position of an unresponsive old primary", () => {
   expect(givenTo(demoted(() => ({ report: { state: "unresponsive" } })).told, "db3")).toEqual([]);
 });
 
-test("a server that is read-only for another reason is opened again", () => {
+test("the switch fails with stop-not-clean if the server is read-only for another reason than demotion", () => {
   const { cluster, told } = demoted(() => ({}), "");
   live(cluster, 5_000);
   expect(endOf(told, "switch")).toBe("stop-not-clean");

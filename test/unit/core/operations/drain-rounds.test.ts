@@ -48,7 +48,7 @@ function report(cluster: Cluster, round: ConnectorReport["round"]): void {
   });
 }
 
-test("the rounds grow longer, and the last one waits for the whole drain time", () => {
+test("the drain rounds grow longer, and the last one waits for the whole drain time", () => {
   expect(stallLimits(400)).toEqual([...[400, 800, 1_600, 3_200].flatMap((ms) => [ms, ms, ms]), undefined]);
 });
 
@@ -56,11 +56,11 @@ test("a transaction that has been idle for the whole drain time gets only one mo
   expect(stallLimits(5_000)).toEqual([400, undefined]);
 });
 
-test("a released agent is not asked for stalls", () => {
+test("an older agent is not asked to report stalled transactions", () => {
   expect(stallLimits(400, 5)).toEqual([undefined]);
 });
 
-test("a connector's stall begins a round, which waits until that connector has let its clients in", () => {
+test("a stall reported by a connector starts a new drain round, which waits for that connector's confirmation", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { number: 0, stalledMs: 399 });
   live(cluster, 1_000);
@@ -74,7 +74,7 @@ test("a connector's stall begins a round, which waits until that connector has l
   expect(stepOf(cluster)).toBe("settling");
 });
 
-test("nobody is let in while the primary blocks sessions, and a released connector is told of no round", () => {
+test("no drain round is announced while the primary blocks sessions, or to an older connector", () => {
   const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
   say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
   say(holding, ROUTER, { protocol: 5 });

@@ -49,7 +49,7 @@ test.each([DUPLICATE, REFUSED])("a member that tries to follow and reports $deta
   expect(tookMs).toBeLessThan(10_000);
 });
 
-test("a host that forbids clones is not cloned", () => {
+test("a host whose configuration forbids clones is not cloned", () => {
   const { commands, tookMs, state } = recover(clusterWith("refuse", DUPLICATE));
   expect([commands, state]).toEqual([["follow"], "failed"]);
   expect(tookMs).toBeLessThan(10_000);
@@ -62,14 +62,17 @@ test.each([
   expect(recover(clusterWith("clone", ...troubles))).toMatchObject({ commands: ["follow"], state: "failed" });
 });
 
-test.each(["log-not-kept", "rewind-not-possible", "rewind-failed"])("a clone follows a rebuild with %s", (code) => {
-  const cluster = clusterWith("clone");
-  say(cluster, "db2", { server: { position: { ...position("0/3000100"), own: "0-2-11" } } });
-  const { commands, state } = recover(cluster, (command) =>
-    command.kind === "rebuild" ? failing(command, code) : undefined,
-  );
-  expect([commands.slice(0, 2), state]).toEqual([["rebuild", "provision"], "online"]);
-});
+test.each(["log-not-kept", "rewind-not-possible", "rewind-failed"])(
+  "a rebuild that fails with %s falls back to a clone",
+  (code) => {
+    const cluster = clusterWith("clone");
+    say(cluster, "db2", { server: { position: { ...position("0/3000100"), own: "0-2-11" } } });
+    const { commands, state } = recover(cluster, (command) =>
+      command.kind === "rebuild" ? failing(command, code) : undefined,
+    );
+    expect([commands.slice(0, 2), state]).toEqual([["rebuild", "provision"], "online"]);
+  },
+);
 
 test("after a refused recovery, ls prints the command that works, and the setting", () => {
   const cluster = clusterWith("refuse", DUPLICATE);

@@ -42,7 +42,7 @@ function switching({ noKill = false, transactionWaitMs = 30_000 } = {}) {
   return { cluster, given, wait, report, answer, end, isHeld: () => routeOf(cluster, "read-write").hold };
 }
 
-test("they are waited for beyond the other timeouts, then terminated, and only then is anybody held", () => {
+test("long transactions are waited for beyond the other timeouts, then terminated, and only then are clients held", () => {
   const { wait, answer, end, isHeld } = switching({ transactionWaitMs: 100_000 });
   expect(answer([JOB])).toMatchObject({ transactions: { kind: "wait", forMs: 100_000 }, deadlineMs: 130_000 });
   wait(100_000);
@@ -55,7 +55,7 @@ test("they are waited for beyond the other timeouts, then terminated, and only t
   expect(end()).toEqual({ end: "succeeded", fates: ["awaited", "terminated"] });
 });
 
-test("nobody is held until the target has applied what they have committed, however near it is", () => {
+test("clients are not held until the target has applied what the long transactions committed", () => {
   const { cluster, answer, report, wait, isHeld } = switching();
   answer([JOB]);
   report([]);
@@ -77,7 +77,7 @@ test("with noKill the switch is refused after the wait, also by a restarted coor
   expect(given).toMatchObject([{ kind: "prepare" }, { transactions: { kind: "wait" } }]);
 });
 
-test("with noKill the drain outlasts the session block", () => {
+test("with noKill the drain timeout is longer than the session block, so that no session is killed", () => {
   const { answer, end } = switching({ noKill: true });
   expect(answer([])).toMatchObject({ kind: "shut", drainMs: 30_000, deadlineMs: 15_000 });
   expect(end().end).toBe("open-transactions");
@@ -92,14 +92,14 @@ test("with noKill a kept session that stays busy ends the switch before any sess
   expect([end().end, given.length]).toEqual(["open-transactions", 1]);
 });
 
-test("without a wait they are left to the drain, which names what it terminates", () => {
+test("with a wait of 0, long transactions are left to the drain, which names those it terminates", () => {
   const { answer, end } = switching({ transactionWaitMs: 0 });
   expect(answer([JOB])).toMatchObject({ kind: "shut" });
   answer([JOB]);
   expect(end()).toEqual({ end: "succeeded", fates: ["terminated"] });
 });
 
-test("what was terminated before a failure is named", () => {
+test("transactions that were terminated before the switch failed are named", () => {
   const { answer, end } = switching();
   answer([JOB]);
   answer([JOB]);
@@ -107,13 +107,13 @@ test("what was terminated before a failure is named", () => {
   expect(end()).toEqual({ end: "prepare-failed", fates: ["awaited", "terminated"] });
 });
 
-test("a host that stops its server does not wait for longer than it can", () => {
+test("the wait for long transactions is capped at 30 s if the host is shutting down", () => {
   const { cluster, answer } = switching({ transactionWaitMs: 600_000 });
   say(cluster, "db1", { hostOrder: "stop" });
   expect(answer([JOB])).toMatchObject({ transactions: { forMs: 30_000 } });
 });
 
-test("any number of them, with any names, fit into a poll and into one line each", () => {
+test("the report of long transactions is truncated and sanitised to fit into a poll, one line each", () => {
   const client = `a\n\u001B[2J${"x".repeat(500)}`;
   const all = Array.from({ length: 500 }, (_, session) => ({ ...JOB, session, client, ageMs: session + 0.5 }));
   const { transactions } = zCommandResult.parse({

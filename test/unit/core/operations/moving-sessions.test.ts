@@ -32,7 +32,7 @@ function drainOf(cluster: Cluster): number {
 }
 
 // Spec: KEEP-2
-test("the route names the target only while the old primary can be asked", () => {
+test("the route names the switch target only while the old primary can still be queried", () => {
   const steps = [
     "switch-preparing",
     "switch-holding",
@@ -44,7 +44,7 @@ test("the route names the target only while the old primary can be asked", () =>
   expect(named).toEqual([undefined, "db3", "db3", undefined, undefined]);
 });
 
-test("the session block waits for sessions that leave, and open transactions get their time once", () => {
+test("the session block waits for sessions that are moving, and that wait counts against the drain time", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { epoch: epochOf(cluster), leaving: 2 });
   live(cluster, 2_000);
@@ -54,7 +54,7 @@ test("the session block waits for sessions that leave, and open transactions get
 });
 
 test.each([
-  ["a crowd that is being saved is waited for, up to half of the switch's time", 100, 34],
+  ["many sessions that are being saved extend the wait, up to half of the switch timeout", 100, 34],
   ["transactions that end one by one get no more time", 1, 6],
 ])("%s", (_, perSecond, expectedSeconds) => {
   const cluster = switchRows["switch-holding"]();
@@ -68,7 +68,7 @@ test.each([
   expect(Math.abs(seconds - expectedSeconds)).toBeLessThanOrEqual(1);
 });
 
-test("a connector whose sessions never leave or arrive fails no switch", () => {
+test("a connector whose sessions never finish moving does not fail the switch", () => {
   const cluster = switchRows["switch-holding"]();
   const told = listen(cluster);
   report(cluster, { epoch: epochOf(cluster), leaving: 1, parked: 1 });
@@ -89,7 +89,7 @@ test("the report on an earlier switch is neither waited for nor counted", () => 
 });
 
 // Spec: KEEP-4
-test("the epoch to which a switch has handed over inherits sessions, and the next one does not get that from it", () => {
+test("the epoch after a switch inherits sessions, but that does not carry over to a later failover", () => {
   const cluster = switchRows["switch-holding"]();
   const left = epochOf(cluster);
   liveUntil(cluster, () => stepOf(cluster) === undefined);
@@ -100,7 +100,7 @@ test("the epoch to which a switch has handed over inherits sessions, and the nex
   expect(writersRoute(cluster).inherits).toBeUndefined();
 });
 
-test("a coordinator that has restarted does not claim it", () => {
+test("a restarted coordinator does not claim that the new epoch inherits sessions", () => {
   const cluster = switchRows["switch-returning"]();
   restartCoordinator(cluster);
   live(cluster, 1_000);
@@ -108,18 +108,21 @@ test("a coordinator that has restarted does not claim it", () => {
   expect(writersRoute(cluster).inherits).toBeUndefined();
 });
 
-test.each(["switch-holding", "switch-returning"] as const)("an older agent is told neither in %s", (row) => {
-  const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
-  expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
-  expect(JSON.stringify(answer)).not.toMatch(/switchTo|inherits/);
-});
+test.each(["switch-holding", "switch-returning"] as const)(
+  "an older agent is sent neither switchTo nor inherits in %s",
+  (row) => {
+    const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
+    expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
+    expect(JSON.stringify(answer)).not.toMatch(/switchTo|inherits/);
+  },
+);
 
 // Spec: POLL-7
 test.each([
   [5, 100],
   [400, 400],
   [50_000, drainMs / 5],
-])("while %i sessions leave or arrive, the old primary polls every %i ms", (count, expectedMs) => {
+])("while %i sessions are moving, the old primary polls every %i ms", (count, expectedMs) => {
   const cluster = switchRows["switch-holding"]();
   const epoch = epochOf(cluster);
   const paceMs = () => computeNextPollMs(cluster.state, cluster.polls["db2"]!);
@@ -140,7 +143,7 @@ test.each([
   { protocol: 5, takesMs: null, preparations: 2 },
   { protocol: 4, takesMs: null, preparations: 1 },
 ])(
-  "nobody is held while a connector of protocol $protocol prepares for $takesMs ms",
+  "clients are not held while a connector of protocol $protocol prepares for $takesMs ms",
   ({ protocol, takesMs, preparations }) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
@@ -177,7 +180,7 @@ test("a host that shuts down does not wait for the target's readers beforehand",
 });
 
 // Spec: KEEP-7
-test("a switch waits for the sessions of a connector whose agent restarts, until that counts as silent", () => {
+test("a switch waits for the sessions of a connector whose agent restarts, until that agent counts as silent", () => {
   const cluster = switchRows["switch-preparing"]();
   const told = listen(cluster);
   const forecast = { keepsSessions: true, wouldCut: [] };

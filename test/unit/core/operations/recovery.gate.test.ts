@@ -73,7 +73,7 @@ function when(kind: Command["kind"], happens: (command: Command) => PollPatch): 
 }
 
 describe("datasource M recover", () => {
-  test("starts a former primary's server, repoints it, and it is a replica", () => {
+  test("starts a former primary's server and repoints it as a replica", () => {
     const cluster = afterFailover();
     const { told, ended } = recover(cluster, "db1");
     expect(ended).toBe("succeeded");
@@ -106,36 +106,39 @@ describe("datasource M recover", () => {
   );
 
   // Spec: RECOVER-4, CANCEL-1
-  test.each(["succeeded", "cancelled"])("waits as long for the last primary, until that has %s", (end) => {
-    const cluster = phases["reigning-opened"]();
-    ask(cluster, { kind: "set-policy", policy: "manual" });
-    live(cluster, 2_000);
-    killServer(cluster, "db2");
-    live(cluster, 2_000);
-    const told = listen(cluster);
-    ask(cluster, { kind: "datasource-recover", member: "db2" });
-    const { health } = serverOf(cluster, "db2");
-    for (let forMs = 0; forMs < 35_000; forMs += 1_000) {
-      const start = { forMs, bytes: forMs };
-      say(cluster, "db2", { server: { report: { state: "starting" }, health: { ...health, start } } });
-      live(
-        cluster,
-        1_000,
-        when("start", () => ({})),
-      );
-    }
-    expect(reasonsOf(told, "server-still-starting").map(({ forMs }) => forMs)).toEqual([10_000, 20_000, 30_000]);
-    if (end === "cancelled") ask(cluster, { kind: "cancel" });
-    else say(cluster, "db2", { server: { report: IN_RECOVERY, health } });
-    liveUntil(cluster, () => !isBusy(cluster));
-    expect(endOf(told, "datasource-recover")).toContain(end);
-    if (end === "cancelled") ask(cluster, { kind: "failover", to: null });
-    liveUntil(cluster, () => !isBusy(cluster));
-    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true });
-    expect(stateOf(cluster, "db2") === "primary online").toBe(end === "succeeded");
-  });
+  test.each(["succeeded", "cancelled"])(
+    "also waits for the last primary's crash recovery, until the operation has %s",
+    (end) => {
+      const cluster = phases["reigning-opened"]();
+      ask(cluster, { kind: "set-policy", policy: "manual" });
+      live(cluster, 2_000);
+      killServer(cluster, "db2");
+      live(cluster, 2_000);
+      const told = listen(cluster);
+      ask(cluster, { kind: "datasource-recover", member: "db2" });
+      const { health } = serverOf(cluster, "db2");
+      for (let forMs = 0; forMs < 35_000; forMs += 1_000) {
+        const start = { forMs, bytes: forMs };
+        say(cluster, "db2", { server: { report: { state: "starting" }, health: { ...health, start } } });
+        live(
+          cluster,
+          1_000,
+          when("start", () => ({})),
+        );
+      }
+      expect(reasonsOf(told, "server-still-starting").map(({ forMs }) => forMs)).toEqual([10_000, 20_000, 30_000]);
+      if (end === "cancelled") ask(cluster, { kind: "cancel" });
+      else say(cluster, "db2", { server: { report: IN_RECOVERY, health } });
+      liveUntil(cluster, () => !isBusy(cluster));
+      expect(endOf(told, "datasource-recover")).toContain(end);
+      if (end === "cancelled") ask(cluster, { kind: "failover", to: null });
+      liveUntil(cluster, () => !isBusy(cluster));
+      expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true });
+      expect(stateOf(cluster, "db2") === "primary online").toBe(end === "succeeded");
+    },
+  );
 
-  test("rebuilds what has diverged, from the last place that the two logs have in common", () => {
+  test("rebuilds a diverged member from the last position that both logs share", () => {
     const cluster = withDivergence();
     const { told, ended } = recover(cluster, "db1");
     expect(ended).toBe("succeeded");
@@ -157,7 +160,7 @@ describe("datasource M recover", () => {
     expect(stateOf(cluster, "db4")).toBe("replica online");
   });
 
-  test("of one that is ONLINE is refused, and nothing changes", () => {
+  test("is refused for an ONLINE member, and nothing changes", () => {
     const cluster = afterFailover();
     const before = cluster.state;
     expect(refusalOf(ask(cluster, { kind: "datasource-recover", member: "db4" }))).toBe("wrong-state");
@@ -204,14 +207,14 @@ describe("a recovery that fails", () => {
     },
     {
       code: "rebuild-failed",
-      title: "its rebuild leaves a data directory that is worth nothing",
+      title: "its rebuild leaves a damaged data directory",
       from: withDivergence,
       fault: when("rebuild", (command) => ({ ...failing(command), server: { report: STOPPED, isDamaged: true } })),
       state: "primary failed(needs-provision)",
     },
     {
       code: "rebuild-failed",
-      title: "what its rebuild left is still not of the line",
+      title: "it is still diverged after its rebuild",
       from: withDivergence,
       fault: when("rebuild", ({ id, op }) => ({
         results: [{ id, op, outcome: "done", code: "", value: "", detail: "" }],
@@ -238,7 +241,7 @@ describe("a recovery that fails", () => {
     expect(stateOf(cluster, "db1")).toBe(state);
   });
 
-  test("names nothing in common when the server is another system's", () => {
+  test("refuses a rebuild if the server has another system identifier", () => {
     const cluster = withDivergence();
     const foreign = { ...position("0/3000800"), systemId: "7300000000000000002" };
     say(cluster, "db1", { server: { position: foreign } });
@@ -247,7 +250,7 @@ describe("a recovery that fails", () => {
     expect(givenTo(told, "db1")).not.toContain("rebuild");
   });
 
-  test("takes no longer than a recovery may", () => {
+  test("ends after recoverMs", () => {
     const cluster = withDivergence();
     const told = listen(cluster);
     const recoverMs = 40_000;
@@ -287,7 +290,7 @@ describe("a member that is damaged", () => {
     expect(stateOf(cluster, "db1")).toBe("primary failed(needs-provision)");
   });
 
-  test("is not promoted, though it be the only one that is left and an operator welcomes it by force", () => {
+  test("is not promoted, even if it is the only one left and an operator welcomes it by force", () => {
     const cluster = damaged();
     for (const name of ["db3", "db4"]) killServer(cluster, name);
     killServer(cluster, "db2");
@@ -303,7 +306,7 @@ describe("a member that is damaged", () => {
     expect(cluster.state.durable.phase.kind).toBe("vacant");
   });
 
-  test("comes back by itself when its rebuild has ended well after all", () => {
+  test("comes back automatically if its rebuild turns out to have succeeded", () => {
     const cluster = withDivergence();
     const { ended } = recover(
       cluster,
@@ -317,7 +320,7 @@ describe("a member that is damaged", () => {
     expect(stateOf(cluster, "db1")).toBe("replica online");
   });
 
-  test("is recovered by another rebuild that ends well", () => {
+  test("is recovered by a second, successful rebuild", () => {
     const cluster = damaged();
     const { told, ended } = recover(cluster, "db1");
     expect(ended).toBe("succeeded");
@@ -337,7 +340,7 @@ describe("recover", () => {
     return cluster;
   }
 
-  test("brings everybody back, one after the other, and says how many", () => {
+  test("recovers all members one at a time, and reports the count", () => {
     const cluster = severalOut();
     const { told, ended } = recover(cluster, null);
     expect(ended).toBe("succeeded");
@@ -351,7 +354,7 @@ describe("recover", () => {
     ]);
   });
 
-  test("continues with the others where one cannot be brought back", () => {
+  test("continues with the others if one member cannot be recovered", () => {
     const cluster = severalOut();
     const { told, ended } = recover(cluster, null, {
       obey: (host, command) => (host === "db1" && command.kind === "start" ? failing(command) : undefined),
@@ -362,7 +365,7 @@ describe("recover", () => {
     expect(stateOf(cluster, "db3")).toBe("replica online");
   });
 
-  test("is done at once where nobody is out", () => {
+  test("succeeds at once if no member needs recovery", () => {
     const cluster = afterFailover();
     recover(cluster, "db1");
     const { told, ended } = recover(cluster, null);
@@ -371,7 +374,7 @@ describe("recover", () => {
     expect(told.commands).toEqual([]);
   });
 
-  test("says that there is no primary where there is none", () => {
+  test("fails with no-active-primary if there is no primary", () => {
     const cluster = phases.vacant();
     const told = listen(cluster);
     ask(cluster, { kind: "recover" });
@@ -386,7 +389,7 @@ function operationAt({ state }: Cluster): OperationRecord["kind"] {
 }
 
 describe("a primary that is lost during a recovery", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("comes first, in %s: its successor is sought", (from) => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("ends the recovery and starts a failover, in %s", (from) => {
     const cluster = recoverRows[from]();
     const operation = operationAt(cluster);
     const told = listen(cluster);
@@ -398,8 +401,8 @@ describe("a primary that is lost during a recovery", () => {
   });
 });
 
-describe("a coordinator that is another one from a step on", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("brings the recovery to its end from %s", (from) => {
+describe("a coordinator that restarts during a recovery", () => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("finishes the recovery from the step %s", (from) => {
     const cluster = recoverRows[from]();
     const operation = operationAt(cluster);
     const told = listen(cluster);
@@ -412,7 +415,7 @@ describe("a coordinator that is another one from a step on", () => {
 });
 
 describe("while a member is being recovered", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("clients continue, in %s", (from) => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("clients still reach the primary, in %s", (from) => {
     const cluster = recoverRows[from]();
     poll(cluster, "db2", openPatch(2));
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
@@ -420,7 +423,7 @@ describe("while a member is being recovered", () => {
   });
 });
 
-test("a server that was started for its recovery and stops again is started again, or the recovery says so", () => {
+test("a server that stops again during its recovery is restarted, or the recovery ends", () => {
   const cluster = recoverRows["recover-verifying"]();
   poll(cluster, "db1");
   poll(cluster, "db1", { ...answeredPatch(cluster, "db1"), server: { report: STOPPED } });
@@ -451,9 +454,9 @@ function obeying({ cluster }: Writing, { server }: PollPatch): PollPatch {
   return { ...answeredPatch(cluster, "db3"), server: { report: IN_RECOVERY, ...server } };
 }
 
-describe("a member is back", () => {
+describe("the recovery of a replica", () => {
   // Spec: RECOVER-1
-  test("when it has applied what the primary had, however long that takes while it moves", () => {
+  test("completes when it has applied what the primary had, however long that takes while it makes progress", () => {
     const { writing, told, place } = recovering();
     writing.second({ db3: obeying(writing, stuckAt(place, endedPatch("db1"))) });
     expect(stepOf(writing)).toBe("recover-following");
@@ -468,7 +471,7 @@ describe("a member is back", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test("not in the instant in which its receiver streams and has not been refused yet", () => {
+  test("does not complete just because its receiver streams for a moment between errors", () => {
     const { writing, told, place } = recovering();
     for (let turn = 0; turn < 40; turn += 1) {
       const patch = turn % 5 === 2 ? streamingPatch("db1") : endedPatch("db1");
@@ -480,7 +483,7 @@ describe("a member is back", () => {
   });
 
   // Spec: RECOVER-4
-  test("and slow, where it streams and its replay is paused: it is said why, and nobody reads there before it is fresh", () => {
+  test("times out with the reason if replay is paused, but leaves the replica ONLINE", () => {
     const { writing, told, place } = recovering();
     const troubles = [{ code: "replay-paused" as const, detail: "pg_wal_replay_pause() was called" }];
     const health = { troubles, commitWaitMs: null, logStart: null, paddingBytes: 0 };
@@ -494,7 +497,7 @@ describe("a member is back", () => {
 });
 
 // Spec: RECOVER-1
-describe("a member whose next log is gone from the primary", () => {
+describe("a member that needs log which the primary has removed", () => {
   function withoutLog() {
     const { writing, told, place } = recovering();
     const gone = () => ({ db1: begins(writing.ago(2)), db3: obeying(writing, stuckAt(place, endedPatch("db1"))) });
@@ -514,16 +517,19 @@ describe("a member whose next log is gone from the primary", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test.each(["rebuild-not-allowed", "rewind-not-possible"])("says what to do where its host answers %s", (code) => {
-    const { writing, told, place } = withoutLog();
-    writing.second({ db3: stuckAt(place, answeredPatch(writing.cluster, "db3", { outcome: "failed", code })) });
-    expect(endOf(told, "datasource-recover")).toBe("rebuild-refused");
-    const [failed] = reasonsOf(told, "recovery-failed");
-    expect(failed?.detail).toMatch(/the primary has removed the log that it needs next: .*set rebuild = "clone"/);
-    expect(writing.stateOf("db3")).toBe("failed(log-removed)");
-  });
+  test.each(["rebuild-not-allowed", "rewind-not-possible"])(
+    "gets a remedy if its agent refuses the rebuild with %s",
+    (code) => {
+      const { writing, told, place } = withoutLog();
+      writing.second({ db3: stuckAt(place, answeredPatch(writing.cluster, "db3", { outcome: "failed", code })) });
+      expect(endOf(told, "datasource-recover")).toBe("rebuild-refused");
+      const [failed] = reasonsOf(told, "recovery-failed");
+      expect(failed?.detail).toMatch(/the primary has removed the log that it needs next: .*set rebuild = "clone"/);
+      expect(writing.stateOf("db3")).toBe("failed(log-removed)");
+    },
+  );
 
-  test("is rebuilt once in a recovery", () => {
+  test("is rebuilt at most once per recovery", () => {
     const { writing, told, place } = withoutLog();
     const rebuilt = { ...answeredPatch(writing.cluster, "db3"), incarnation: "rebuilt", ownEpoch: 0 };
     writing.second({ db3: stuckAt(place + 0x100, { ...rebuilt, server: { report: STOPPED } }) });
@@ -537,7 +543,7 @@ describe("a member whose next log is gone from the primary", () => {
   });
 });
 
-test("a log that ends with a segment is given up from its last byte on: agents keep the segment that holds the fork", () => {
+test("a log that ends on a segment boundary gets a fork point one byte earlier, so that the agent keeps that segment", () => {
   const writing = new Writing();
   ask(writing.cluster, { kind: "set-policy", policy: "manual" });
   const stuck = stuckAt(0x4000000, endedPatch("db1"));
@@ -551,7 +557,7 @@ test("a log that ends with a segment is given up from its last byte on: agents k
   });
 });
 
-test("a member that was opened by hand under the number of the primary's timeline gives up all of that timeline", () => {
+test("a member promoted by hand to the same timeline number as the primary is rebuilt from before that timeline", () => {
   const cluster = secondReign();
   const past: [number, string][] = [[1, "0/3000000"]];
   const health = { troubles: [], commitWaitMs: null, logStart: "0/2000000", paddingBytes: 0 };
@@ -568,7 +574,7 @@ test("a member that was opened by hand under the number of the primary's timelin
   });
 });
 
-test("a member that was opened by hand, and wrote, is rebuilt from the place where it left the primary's log", () => {
+test("a member that was promoted by hand and wrote is rebuilt from where it left the primary's log", () => {
   const { writing, told } = recovering();
   const own = position("0/3002800", 2, [[1, "0/3002000"]]);
   writing.second({ db3: obeying(writing, { server: { ...streamingPatch("db1").server, position: own } }) });

@@ -9,7 +9,7 @@ import { live, say } from "../living.ts";
 test.each([
   ["rewind-not-possible", "datasource db2 recover"],
   ["rebuild-not-allowed", "datasource db2 provision"],
-])("after %s the first remedy is %s, and the setting is named", (agentCode, command) => {
+])("after a rebuild is refused with %s, the first remedy is `%s`, and the setting is named", (agentCode, command) => {
   const cluster = runningCluster();
   say(cluster, "db2", { protocol: 6, rebuild: { method: "rewind", hasData: true } });
   live(cluster, 500);

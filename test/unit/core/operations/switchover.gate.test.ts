@@ -160,14 +160,14 @@ const failures: Failure[] = [
     afterMs: catchUpMs,
   },
   {
-    title: "the target does not come near",
+    title: "the target does not catch up",
     from: "switch-preparing",
     code: "catch-up-timed-out",
     first: stall,
     afterMs: catchUpMs,
   },
   {
-    title: "a connector does not hold",
+    title: "a connector does not hold its clients",
     from: "switch-holding",
     code: "hold-timed-out",
     fault: { neverHolds: true },
@@ -182,7 +182,7 @@ const failures: Failure[] = [
     afterMs: drainMs + flushMs,
   },
   {
-    title: "the target does not get the rest",
+    title: "the target does not receive the rest of the log",
     from: "switch-flushing",
     code: "flush-timed-out",
     first: stall,
@@ -190,7 +190,7 @@ const failures: Failure[] = [
   },
 ];
 
-describe("a switch is undone when", () => {
+describe("a switch is rolled back when", () => {
   // Spec: SWITCH-1
   test.each(failures)("$title ($code)", ({ from, code, first, fault = {}, afterMs }) => {
     const cluster = switchRows[from]();
@@ -206,7 +206,7 @@ describe("a switch is undone when", () => {
   // Spec: SWITCH-1
   describe.each(BEFORE_THE_STOP)("in %s", (from) => {
     test.each([
-      ["the target follows another", (cluster) => say(cluster, "db3", streamingPatch("db4"))],
+      ["the target follows another server", (cluster) => say(cluster, "db3", streamingPatch("db4"))],
       ["the target's server dies", (cluster) => killServer(cluster, "db3")],
     ] as [string, (cluster: Cluster) => void][])("%s", (_, happens) => {
       const cluster = switchRows[from]();
@@ -234,7 +234,7 @@ describe("a switch is undone when", () => {
       expect(endOf(told, "switch")).toBe(end);
     });
 
-    test("nothing is heard of the target", () => {
+    test("the target's agent is silent", () => {
       const cluster = switchRows[from]();
       const before = cluster.state.durable;
       const told = listen(cluster);
@@ -245,7 +245,7 @@ describe("a switch is undone when", () => {
       expect(leftOf(cluster, told, before)).toEqual(nothingBut("target-lost"));
     });
 
-    test("all of it takes too long", () => {
+    test("the whole switch times out", () => {
       const cluster = switchRows[from]();
       const { durable } = cluster.state;
       const settings = { ...durable.settings, switchMs: 1_000 };
@@ -261,11 +261,11 @@ describe("a switch is undone when", () => {
 });
 
 // Spec: SWITCH-9
-describe("the end of a switch that has failed", () => {
+describe("the rollback of a failed switch", () => {
   const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
   const loseTarget = (cluster: Cluster) => poll(cluster, "db3", streamingPatch("db4"));
 
-  test("waits for a `shut` that is on its way to the primary, and lifts it", () => {
+  test("waits for a session block that is on its way to the primary, and lifts it", () => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
     poll(cluster, "db2");
@@ -284,7 +284,7 @@ describe("the end of a switch that has failed", () => {
     expect(servingOf(told)).toEqual(["db2"]);
   });
 
-  test("lifts a `shut` that no poll has listed", () => {
+  test("lifts a session block that no poll has reported", () => {
     const cluster = switchRows["switch-draining"]();
     poll(cluster, "db2");
     const told = listen(cluster);
@@ -294,14 +294,14 @@ describe("the end of a switch that has failed", () => {
     expect(servingOf(told)).toEqual(["db2"]);
   });
 
-  test("lets no client wait if no session was blocked", () => {
+  test("holds no clients if no session was blocked", () => {
     const cluster = switchRows["switch-preparing"]();
     loseTarget(cluster);
     expect(standing(cluster).isBusy).toBe(true);
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
   });
 
-  test("does not say that the primary serves if the target has lost its stream because that host died", () => {
+  test("does not report the primary as serving if the target lost its stream because the primary's host died", () => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
     loseTarget(cluster);
@@ -313,7 +313,7 @@ describe("the end of a switch that has failed", () => {
     ["does not answer", { report: { state: "unresponsive" } }],
     ["waits for the lost target alone", { sync: { version: 1, k: 1, members: ["db3"] } }],
     ["is being stopped", { health: { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping", detail: "" }] } }],
-  ] as [string, NonNullable<PollPatch["server"]>][])("does not say that a primary serves that %s", (_, server) => {
+  ] as [string, NonNullable<PollPatch["server"]>][])("does not report the primary as serving if it %s", (_, server) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
     loseTarget(cluster);
@@ -322,7 +322,7 @@ describe("the end of a switch that has failed", () => {
     expect(servingOf(told)).toEqual([null]);
   });
 
-  test("does not say that a primary serves when every promotion fails", () => {
+  test("does not report a serving primary if every promotion fails", () => {
     const cluster = switchRows["switch-flushing"]();
     const told = listen(cluster);
     const obey: Fault["obey"] = (_, command) => {
@@ -335,7 +335,7 @@ describe("the end of a switch that has failed", () => {
   });
 
   // Spec: SWITCH-2
-  test("leaves the next switch no connector that only was on hold", () => {
+  test("does not let the next switch rely on a connector's report of the earlier hold", () => {
     const cluster = switchRows["switch-draining"]();
     ask(cluster, { kind: "cancel" });
     liveUntil(cluster, () => !standing(cluster).isBusy, { silent: [ROUTER] });
@@ -350,7 +350,7 @@ describe("the end of a switch that has failed", () => {
 
 // Spec: POLICY-6
 describe("a policy that is set during a switch", () => {
-  test.each(STEPS)("stands after it, in %s", (from) => {
+  test.each(STEPS)("stays in effect after the switch, if set in %s", (from) => {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     expect(refusalOf(ask(cluster, { kind: "set-policy", policy: "manual" }))).toBe("accepted");
@@ -359,7 +359,7 @@ describe("a policy that is set during a switch", () => {
     expect(cluster.state.durable.policy).toBe("manual");
   });
 
-  test("stands after one that is undone", () => {
+  test("stays in effect after a rollback", () => {
     const cluster = switchRows["switch-draining"]();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     const before = cluster.state.durable;
@@ -370,8 +370,8 @@ describe("a policy that is set during a switch", () => {
 });
 
 // Spec: SWITCH-8
-describe("a coordinator that is another one from a step on", () => {
-  test.each(STEPS)("brings the switch to its end from %s", (from) => {
+describe("a coordinator that restarts during a switch", () => {
+  test.each(STEPS)("completes the switch from the step %s", (from) => {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     restartCoordinator(cluster);
@@ -382,21 +382,24 @@ describe("a coordinator that is another one from a step on", () => {
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db3" } });
   });
 
-  test.each(["switch-undoing", "switch-undoing, by a new epoch"] as const)("undoes it from %s", (from) => {
-    const cluster = switchRows[from]();
-    const { plan } = cluster.state.durable;
-    const told = listen(cluster);
-    restartCoordinator(cluster);
-    liveUntil(cluster, () => !standing(cluster).isBusy);
-    expect(plan).toMatchObject({ step: { kind: "undoing", code: endOf(told, "switch") } });
-    expect(standing(cluster).reigns).toBe("db2");
-    expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
-  });
+  test.each(["switch-undoing", "switch-undoing, by a new epoch"] as const)(
+    "completes the rollback from the step %s",
+    (from) => {
+      const cluster = switchRows[from]();
+      const { plan } = cluster.state.durable;
+      const told = listen(cluster);
+      restartCoordinator(cluster);
+      liveUntil(cluster, () => !standing(cluster).isBusy);
+      expect(plan).toMatchObject({ step: { kind: "undoing", code: endOf(told, "switch") } });
+      expect(standing(cluster).reigns).toBe("db2");
+      expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
+    },
+  );
 });
 
 describe("a primary whose server dies during its own switch", () => {
   // Spec: SWITCH-6
-  test.each(BEFORE_THE_STOP)("is succeeded as in any failover, in %s", (from) => {
+  test.each(BEFORE_THE_STOP)("is replaced by a normal failover, in %s", (from) => {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     killServer(cluster, "db2");
@@ -455,7 +458,7 @@ describe("a switch whose primary has been stopped", () => {
     };
   }
 
-  test("and whose stop was not clean opens it again", () => {
+  test("reopens the old primary if its shutdown was not clean", () => {
     const unclean: Fault = {
       obey: (host, command) =>
         command.kind === "fence" && host === "db2"
@@ -486,7 +489,7 @@ describe("a switch whose primary has been stopped", () => {
   test.each([
     ["its agent", {}],
     ["an agent that has just started", { position: null }],
-  ])("is waited for while %s still reads how it has ended", (_, known) => {
+  ])("waits while %s is still reading the end of the log", (_, known) => {
     const cluster = switchRows["switch-stopping"]();
     const told = listen(cluster);
     const { position: end } = serverOf(cluster, "db2");
@@ -500,7 +503,7 @@ describe("a switch whose primary has been stopped", () => {
     expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
   });
 
-  test("and whose target's stream has ended too early gives it the rest", () => {
+  test("has the target fetch the rest of the log if its stream ended too early", () => {
     const cluster = switchRows["switch-stopping"]();
     const told = listen(cluster);
     const { position: had } = serverOf(cluster, "db3");
@@ -515,7 +518,7 @@ describe("a switch whose primary has been stopped", () => {
     expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
   });
 
-  test("and whose log cannot be read opens it again", () => {
+  test("reopens the old primary if its log cannot be read", () => {
     const unsure = undone("switch-stopping", unread);
     expect(restored(unsure)).toEqual(withPriorPrimary("stop-not-clean"));
     expect(inherited(unsure)).toBeUndefined();
@@ -527,7 +530,7 @@ describe("a switch whose primary has been stopped", () => {
     return routeOf(cluster, "read-write").inherits;
   }
 
-  test("is waited for while a slow target has not reported the end of the log", () => {
+  test("waits for a slow target to report the end of the log", () => {
     const cluster = switchRows["switch-stopping"]();
     const told = listen(cluster);
     const endStall = stall(cluster);
@@ -540,7 +543,7 @@ describe("a switch whose primary has been stopped", () => {
     expect([endOf(told, "switch"), standing(cluster).reigns]).toEqual(["succeeded", "db3"]);
   });
 
-  test("and whose target lacks its shutdown checkpoint opens it again", () => {
+  test("reopens the old primary if the target lacks the shutdown checkpoint", () => {
     let endStall = () => {};
     const lacking = undone("switch-stopping", {}, (cluster) => {
       endStall = stall(cluster);
@@ -550,7 +553,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(inherited(lacking)).toBe(2);
   });
 
-  test("and whose target cannot be promoted opens it again", () => {
+  test("reopens the old primary if the target cannot be promoted", () => {
     const refusing: Fault = {
       obey: (host, command): PollPatch | undefined =>
         command.kind === "promote" && host === "db3"
@@ -563,7 +566,7 @@ describe("a switch whose primary has been stopped", () => {
   });
 
   // Spec: OPEN-11
-  test("and whose target's host has crashed, with log that it had only received, opens it again", () => {
+  test("reopens the old primary if a host crash has cost the target received log", () => {
     const short = {
       ...begunPatch(2),
       server: { position: position("0/3000008", 2, [[1, "0/3000000"]]), isWhole: true },
@@ -572,7 +575,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(restored(crashed)).toMatchObject({ reigns: "db2", isBusy: false, ended: "target-lost" });
   });
 
-  test("and whose target is never heard of again opens it again, when the target's lease is certainly over", () => {
+  test("reopens the old primary if the target goes silent, once the target's lease has expired", () => {
     const cluster = switchRows["switch-stopping, promoting"]();
     const told = listen(cluster);
     live(cluster, WAIT_MS - 1_000, { silent: ["db3"] });
@@ -583,7 +586,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(reasonsOf(told, "reign-ended")).toMatchObject([{ member: "db3", proof: "expired" }]);
   });
 
-  test("and that is lost with its host is succeeded by whoever is left", () => {
+  test("fails over to a remaining replica if the old primary's host is lost", () => {
     const cluster = switchRows["switch-stopping, handing over"]();
     const told = listen(cluster);
     say(cluster, "db3", { server: { receiver: { state: "ended", upstream: "db2" }, position: position("0/3000000") } });
@@ -592,7 +595,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(standing(cluster).reigns).toMatch(/db[34]/);
   });
 
-  test("hands over within a fraction of a second where nothing goes wrong, and counts in no budget", () => {
+  test("promotes the target within a second if nothing goes wrong, and uses no failover budget", () => {
     const cluster = switchRows["switch-preparing"]();
     const spent = cluster.state.durable.failoversWallMs;
     const told = listen(cluster);
@@ -606,7 +609,7 @@ describe("a switch whose primary has been stopped", () => {
   });
 });
 
-describe("a primary whose successor has confirmed everything", () => {
+describe("a primary whose target has confirmed all of its log", () => {
   const obey =
     (value: string) =>
     (_: string, { kind, id, op }: Command): PollPatch | undefined =>
@@ -615,9 +618,9 @@ describe("a primary whose successor has confirmed everything", () => {
         : undefined;
 
   test.each([
-    ["is stopped at once", "2 heir-has-all", "stopping"],
-    ["that says nothing of it waits for the target's own word", "2", "flushing"],
-    ["that says something else waits too", "2 heir-has-most", "flushing"],
+    ["is stopped at once if it reports that confirmation", "2 heir-has-all", "stopping"],
+    ["waits for the target's own report if it does not report that confirmation", "2", "flushing"],
+    ["waits for the target's own report if it reports an unknown value", "2 heir-has-most", "flushing"],
   ])("%s", (_, value, expected) => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
@@ -637,7 +640,7 @@ describe("a primary whose successor has confirmed everything", () => {
     expect(endOf(told, "switch")).toBe("succeeded");
   });
 
-  test("and which is far behind in applying it is waited for", () => {
+  test("is not stopped while the target is far behind in applying it", () => {
     const cluster = switchRows["switch-draining"]();
     listen(cluster);
     stall(cluster);
@@ -646,8 +649,8 @@ describe("a primary whose successor has confirmed everything", () => {
   });
 });
 
-describe("a prior primary that does not come back", () => {
-  test("does not make the switch fail; it is told, and brought back later", () => {
+describe("an old primary that does not return after a switch", () => {
+  test("does not fail the switch, is reported, and is recovered later", () => {
     const cluster = switchRows["switch-returning"]();
     const told = listen(cluster);
     live(cluster, 29_000, { silent: ["db2"] });
@@ -660,8 +663,8 @@ describe("a prior primary that does not come back", () => {
   });
 });
 
-describe("an operator's assertion that the primary is dead", () => {
-  test("ends the switch that stopped it, and another takes over", () => {
+describe("a forced failover", () => {
+  test("aborts a switch that is stopping a silent primary, and a replica takes over", () => {
     const cluster = switchRows["switch-stopping"]();
     const told = listen(cluster);
     const silent = { silent: ["db2"] };
@@ -685,7 +688,7 @@ describe("a switch in MAINTENANCE", () => {
     return cluster;
   }
 
-  test("whose primary's agent is lost while sessions are blocked ends when the block has run out", () => {
+  test("whose primary's agent is lost while sessions are blocked ends when the block expires", () => {
     const cluster = inMaintenance("switch-flushing");
     const told = listen(cluster);
     const lost = { silent: ["db2"] };
@@ -698,7 +701,7 @@ describe("a switch in MAINTENANCE", () => {
     expect(routeOf(cluster, "read-write").hold).toBe(false);
   });
 
-  test("hands over as in any other policy", () => {
+  test("succeeds as under any other policy", () => {
     const cluster = inMaintenance("switch-preparing");
     const told = listen(cluster);
     liveUntil(cluster, () => !standing(cluster).isBusy);
@@ -708,13 +711,13 @@ describe("a switch in MAINTENANCE", () => {
 });
 
 describe("while a switch is under way", () => {
-  test.each(STEPS)("new connections wait as long as they must, in %s", (from) => {
+  test.each(STEPS)("new connections are held only in the steps that need it: %s", (from) => {
     const cluster = switchRows[from]();
     const mustWait = !["switch-preparing", "switch-returning"].includes(from);
     expect(routeOf(cluster, "read-write").hold).toBe(mustWait);
   });
 
-  test("nothing else is begun", () => {
+  test("other operations are refused", () => {
     const cluster = switchRows["switch-draining"]();
     const before = cluster.state;
     for (const command of [
@@ -729,14 +732,14 @@ describe("while a switch is under way", () => {
     }
   });
 
-  test("a router host that is silent keeps nobody waiting", () => {
+  test("a silent router does not delay the switch", () => {
     const cluster = switchRows["switch-holding"]();
     liveUntil(cluster, () => standing(cluster).reigns === "db3", { silent: [ROUTER] });
     expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "returning" } });
   });
 });
 
-describe("a switch to nobody in particular", () => {
+describe("a switch without a named target", () => {
   test("goes to the replica that has applied the most", () => {
     const cluster = phases["reigning-opened"]();
     poll(cluster, "db3", { server: { applied: 0x2000000 } });
@@ -746,7 +749,7 @@ describe("a switch to nobody in particular", () => {
   });
 });
 
-test("a coordinator that is another one since the primary stopped hears the primary before it judges the stop", () => {
+test("a coordinator that restarts after the primary has stopped waits for its report, and completes the switch", () => {
   const cluster = switchRows["switch-stopping, handing over"]();
   const told = listen(cluster);
   restartCoordinator(cluster);
@@ -779,13 +782,16 @@ describe.each([
   ["the target's promotion fails", refusing, "target-lost"],
   ["the stop was not clean", unclean, "stop-not-clean"],
 ] as const)("a switch that is undone because %s", (_, fault, code) => {
-  test.each(["automatic", "manual", "maintenance"] as const)("opens the prior primary again in %s", (policy) => {
-    const cluster = switchRows["switch-stopping"]();
-    ask(cluster, { kind: "set-policy", policy });
-    const told = listen(cluster);
-    liveUntil(cluster, () => cluster.state.durable.plan === null, fault);
-    live(cluster, 1_000);
-    expect(endOf(told, "switch")).toBe(code);
-    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true, primary: "db2" });
-  });
+  test.each(["automatic", "manual", "maintenance"] as const)(
+    "reopens the old primary under the policy %s",
+    (policy) => {
+      const cluster = switchRows["switch-stopping"]();
+      ask(cluster, { kind: "set-policy", policy });
+      const told = listen(cluster);
+      liveUntil(cluster, () => cluster.state.durable.plan === null, fault);
+      live(cluster, 1_000);
+      expect(endOf(told, "switch")).toBe(code);
+      expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", opened: true, primary: "db2" });
+    },
+  );
 });

@@ -10,7 +10,7 @@ function needsOf(cluster: Cluster, host: string, protocol = 2): LogNeed[] | null
 }
 
 // Spec: SLOT-1
-test("each member hears how far the others are, and an agent of the first version hears nothing new", () => {
+test("each member is told the log positions that the others need, unless its agent has protocol version 1", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const needs = needsOf(cluster, "db1") ?? [];
@@ -21,7 +21,7 @@ test("each member hears how far the others are, and an agent of the first versio
   expect(needsOf(cluster, ROUTER)).toBeUndefined();
 });
 
-test("for a replica without a stream, and for everybody without a primary, nothing may be given up", () => {
+test("no log may be removed for a replica without a stream, or for any member while there is no primary", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   poll(cluster, "db3", endedPatch("db1"));

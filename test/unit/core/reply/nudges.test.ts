@@ -32,26 +32,26 @@ function callsIn(cluster: Cluster, host: string, patch: PollPatch = {}): string[
 }
 
 // Spec: PEER-1
-test("nobody is called at rest", () => {
+test("no agent is nudged while the dataservice is idle", () => {
   const cluster = runningCluster();
   pass(cluster, 5_000);
   expect(["db1", "db2", ROUTER].map((host) => callsIn(cluster, host))).toEqual([[], [], []]);
 });
 
 // Spec: PEER-1
-test("a dead primary's agent calls those whose positions are waited for, and no connector", () => {
+test("a dead primary's agent nudges the replicas whose positions are needed, and no router", () => {
   const cluster = runningCluster();
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2", "db3", "db4"]);
 });
 
 // Spec: PEER-1
-test("nobody calls himself", () => {
+test("an agent is never told to nudge itself", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   expect(callsIn(cluster, "db2", endedPatch("db1"))).toEqual(["db3", "db4"]);
 });
 
-test("whoever has not been heard for long is not called: nobody is there to come", () => {
+test("a host that has long been silent is not nudged", () => {
   const cluster = runningCluster();
   passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, [ROUTER]);
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
@@ -60,13 +60,13 @@ test("whoever has not been heard for long is not called: nobody is there to come
   expect(callsIn(cluster, "db2", openPatch(2))).not.toContain(ROUTER);
 });
 
-test("when all positions are known it calls the one that is elected", () => {
+test("when all positions are known, the elected member is nudged", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2"]);
 });
 
-test("a new primary calls the connectors, whose clients wait, and leaves the replicas to their pace", () => {
+test("a new primary nudges the routers, whose clients are waiting, but not the replicas", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   poll(cluster, "db1", releasedPatch(1));
@@ -77,7 +77,7 @@ test("a new primary calls the connectors, whose clients wait, and leaves the rep
   expect(callsIn(cluster, "db2", openPatch(2))).toEqual([]);
 });
 
-test("with synchronous durability it calls the replicas too: without them nothing is acknowledged", () => {
+test("with synchronous durability a new primary nudges the replicas too, because commits wait for them", () => {
   const cluster = synchronous();
   round(cluster);
   killServer(cluster, "db1");
@@ -88,7 +88,7 @@ test("with synchronous durability it calls the replicas too: without them nothin
   expect(callsIn(cluster, "db2").filter((name) => name !== ROUTER)).toEqual([]);
 });
 
-test("a switch calls the connectors when they are to hold, and when they are to let in again", () => {
+test("a switch nudges the connectors when they must hold clients, and when they may release them", () => {
   const cluster = switchRows["switch-preparing"]();
   poll(cluster, ROUTER);
   const called = new Set<string>();
@@ -110,7 +110,7 @@ test("a switch calls the connectors when they are to hold, and when they are to 
 });
 
 // Spec: PEER-1
-test("a switch that is undone calls the connectors that hold: their clients are let in where they were before", () => {
+test("a switch that is rolled back nudges the holding connectors, which route to the old primary again", () => {
   const cluster = switchRows["switch-flushing"]();
   poll(cluster, ROUTER);
   pass(cluster, MEDIUM_SETTINGS.flushMs);

@@ -11,7 +11,7 @@ function sent(cluster: Cluster, host: string, protocol = 2): OwnDatasource | nul
 }
 
 // Spec: CHECK-2
-test("a reply has the state of its member, and how far the primary's log reaches", () => {
+test("a reply contains the member's own state and the primary's log position", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const end = sent(cluster, "db1")?.primaryEnd;
@@ -28,7 +28,7 @@ test("a reply says whether commits wait for its member", () => {
   expect(MEMBERS.map((name) => sent(cluster, name)?.isSync)).toEqual([false, true, true, true]);
 });
 
-test("an agent of protocol version 1 and a host without a server get none of it", () => {
+test("an agent of protocol version 1 and a host without a server are sent no datasource state", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   expect(sent(cluster, "db2", 1)).toBeUndefined();

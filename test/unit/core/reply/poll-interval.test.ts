@@ -28,15 +28,15 @@ function paceOf(cluster: Cluster, host: string, patch: PollPatch = {}): number {
 }
 
 // Spec: POLL-7
-describe("the pace", () => {
-  test("is that of rest while nothing continues", () => {
+describe("the poll interval", () => {
+  test("is pollMs while no operation is running", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     for (const host of ["db1", "db2", "db3", "db4", ROUTER])
       expect([host, paceOf(cluster, host)]).toEqual([host, pollMs]);
   });
 
-  test("is the operation's for those whose positions are waited for, and for nobody else", () => {
+  test("is short only for members whose positions an election needs", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     expect(paceOf(cluster, "db1", releasedPatch(1))).toBeGreaterThan(pollInOperationMs);
@@ -44,7 +44,7 @@ describe("the pace", () => {
     expect(paceOf(cluster, ROUTER)).toBeGreaterThan(pollInOperationMs);
   });
 
-  test("is not the operation's for a host that is carrying out its command: it comes by itself when that is done", () => {
+  test("is not short for a host that is executing a command, because it polls when it is done", () => {
     const cluster = switchRows["switch-preparing"]();
     poll(cluster, "db2");
     const taken = answeredPatch(cluster, "db2", { outcome: "accepted" });
@@ -52,7 +52,7 @@ describe("the pace", () => {
     expect(paceOf(cluster, "db2", answeredPatch(cluster, "db2"))).toBe(pollInOperationMs);
   });
 
-  test("passes no deadline: nobody is called silent, and no lease over, late for a poll that was not due", () => {
+  test("never reaches past the next deadline, so that a silent member is failed on time", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const silentAt = cluster.atMs + silentMs;
@@ -68,7 +68,7 @@ describe("the pace", () => {
     expect(cluster.state.durable.members["db3"]?.state).toBe("failed");
   });
 
-  test("leaves the largest dataservice below the thousand requests a second that Cloudflare allows one object", () => {
+  test("keeps the largest dataservice below Cloudflare's limit of 1000 requests a second per object", () => {
     const cluster = runningCluster();
     poll(cluster, "db1", releasedPatch(1));
     const { state } = cluster;
@@ -100,7 +100,7 @@ describe("the pace", () => {
     expect(Math.max(...paces)).toBeLessThan(pollMs / 2);
   });
 
-  test("brings whoever may witness that a lease is over when it is, and then at the operation's pace", () => {
+  test("makes witnesses poll when the lease expires, and quickly after that", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const { leaseAt } = cluster.state.live;
@@ -121,7 +121,7 @@ describe("a host that has used up its quick polls", () => {
     return cluster;
   }
 
-  test("slows down while the same thing is awaited, but the others do not", () => {
+  test("slows down while the same step is waited for, but other hosts do not", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     poll(cluster, "db1", releasedPatch(1));
@@ -130,14 +130,14 @@ describe("a host that has used up its quick polls", () => {
     expect(paceOf(cluster, "db3", endedPatch("db1"))).toBe(pollInOperationMs);
   });
 
-  test("is as quick as ever in the next failover", () => {
+  test("polls quickly again in the next failover", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     poll(exhaust(cluster), "db1", releasedPatch(1));
     expect(paceOf(cluster, "db2", endedPatch("db1"))).toBe(pollInOperationMs);
   });
 
-  test("is as quick as ever when the lease expires", () => {
+  test("polls quickly again when the lease expires", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const { leaseAt } = cluster.state.live;

@@ -31,12 +31,12 @@ function readersOf(cluster: Cluster): string[] {
 }
 
 // Spec: READ-1
-describe("readers are sent", () => {
+describe("readers are routed", () => {
   test("to every replica that is ONLINE, and not to the primary", () => {
     expect(readersOf(settled())).toEqual(["db2", "db3", "db4"]);
   });
 
-  test("to a replica whose server has missed a probe, and not to one that stays without an answer", () => {
+  test("to a replica whose server has missed a probe, but not if it stays unresponsive", () => {
     const cluster = settled();
     poll(cluster, "db3", {
       server: { report: { state: "unresponsive" }, receiver: { state: "ended", upstream: "db1" } },
@@ -56,10 +56,10 @@ describe("readers are sent", () => {
   });
 
   test.each([
-    ["to one whose newest change is just young enough", maxLatencyMs, true],
-    ["to none whose newest change is too old", maxLatencyMs + 1, false],
-    ["to none that does not know how old its newest change is", null, false],
-  ])("%s, by its agent's word while no primary is heard", (_, latencyMs, isRead) => {
+    ["to a replica whose lag is just within the limit", maxLatencyMs, true],
+    ["to no replica whose lag exceeds the limit", maxLatencyMs + 1, false],
+    ["to no replica whose lag is unknown", null, false],
+  ])("%s, as reported by its agent while there is no primary", (_, latencyMs, isRead) => {
     const cluster = settled();
     poll(cluster, "db1", releasedPatch(1));
     poll(cluster, "db3", { server: { ...endedPatch("db1").server, latencyMs } });
@@ -67,7 +67,7 @@ describe("readers are sent", () => {
     expect(readersOf(cluster).includes("db3")).toBe(isRead);
   });
 
-  test("to none that is silent, in every policy", () => {
+  test("to no silent replica, under any policy", () => {
     for (const policy of ["automatic", "manual", "maintenance"] as const) {
       const cluster = settled();
       ask(cluster, { kind: "set-policy", policy });
@@ -77,7 +77,7 @@ describe("readers are sent", () => {
   });
 
   test.each(["datasource-shun", "datasource-fail", "datasource-offline"] as const)(
-    "to none that an operator has put aside: %s",
+    "to no replica that an operator has taken out with %s",
     (kind) => {
       const cluster = settled();
       ask(cluster, { kind, member: "db3" });
@@ -85,7 +85,7 @@ describe("readers are sent", () => {
     },
   );
 
-  test("on, where nobody reigns: old data is data", () => {
+  test("to the replicas even while there is no primary", () => {
     const cluster = settled();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     killServer(cluster, "db1");
@@ -94,14 +94,14 @@ describe("readers are sent", () => {
     expect(readersOf(cluster)).toEqual(["db2", "db3", "db4"]);
   });
 
-  test("not to the one that is being promoted", () => {
+  test("to no replica that is being promoted", () => {
     const cluster = switchRows["switch-stopping, promoting"]();
     expect(readersOf(cluster)).toEqual(["db4"]);
   });
 });
 
 // Spec: DOOR-1
-describe("writers are sent", () => {
+describe("writers are routed", () => {
   test("to the primary, for no longer than what is left of its lease", () => {
     const cluster = settled();
     const { validMs, target } = routeOf(cluster, "read-write");
@@ -115,29 +115,29 @@ describe("writers are sent", () => {
     expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
   });
 
-  test("for one lease at a time where the lease has no end", () => {
+  test("for one lease period at a time in MAINTENANCE, where the lease is unlimited", () => {
     const cluster = settled();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     live(cluster, 60_000, { silent: ["db1"] });
     expect(routeOf(cluster, "read-write")).toMatchObject({ target: { member: "db1" }, validMs: ttlMs });
   });
 
-  test("nowhere while nobody reigns, or the one who reigns has not opened yet", () => {
+  test("nowhere until the new primary has been promoted", () => {
     const cluster = switchRows["switch-stopping, promoting"]();
     expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
   });
 });
 
 // Spec: DOOR-1
-describe("a coordinator that has heard nobody yet", () => {
-  test("says nothing of what it does not know: what was proved before stands for its time", () => {
+describe("a coordinator that has just restarted", () => {
+  test("sends no routes before members have polled, so that the earlier routes stay valid until they expire", () => {
     const cluster = settled();
     restartCoordinator(cluster);
     const { answer } = poll(cluster, ROUTER);
     expect(answer).toMatchObject({ kind: "reply", reply: { routes: [] } });
   });
 
-  test("relies on the holder's own report, which is never longer than its lease", () => {
+  test("grants a write route for no longer than the lease that the primary reports", () => {
     const cluster = settled();
     restartCoordinator(cluster);
     // Only the second poll returns a nonce, which shows that it is not from before the restart.

@@ -23,7 +23,7 @@ function without(cluster: Cluster, name: string): void {
   setDurable(cluster, { electorate: { version: 2, members, unconfirmed: [] } });
 }
 
-test("a command that is given again is confirmed again: the reply that carries it rests on a write of its own", () => {
+test("a command that is sent again needs a new storage confirmation for its reply", () => {
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   const first = poll(cluster, "db2");
@@ -37,7 +37,7 @@ test("a command that is given again is confirmed again: the reply that carries i
   expect(again.confirm).toBe(true);
 });
 
-test("whoever is not in the electorate is passed over, whatever it holds", () => {
+test("a member outside the electorate is not elected, whatever log it has", () => {
   const cluster = runningCluster();
   without(cluster, "db2");
   // Time ends the reign: its holder may use this list for longer than anybody knows.
@@ -57,7 +57,7 @@ test("whoever is not in the electorate is passed over, whatever it holds", () =>
 });
 
 // Spec: TOKEN-3
-test("a promise without an end holds up succession no longer than any promise could, once its giver is silent", () => {
+test("an absurdly long promise of a silent member delays a failover no longer than the longest valid promise", () => {
   const cluster = runningCluster();
   pass(cluster, 500);
   poll(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 1e12 }] });

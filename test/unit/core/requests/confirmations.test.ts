@@ -21,7 +21,7 @@ function watched(): { cluster: Cluster; named: () => unknown[] } {
   return { cluster, named: () => told.events.flatMap((each) => (each.kind === "hosts-unconfirmed" ? each.hosts : [])) };
 }
 
-test("MAINTENANCE is set when the primary has stored it, and its firewall no longer closes by itself", () => {
+test("setting MAINTENANCE completes when the primary has stored it and its firewall has no timeout", () => {
   const { cluster, named } = watched();
   const hasEnded = begin(cluster, MAINTENANCE);
   live(cluster, 1_000, { silent: ["db1"] });
@@ -33,24 +33,27 @@ test("MAINTENANCE is set when the primary has stored it, and its firewall no lon
   expect([hasEnded(), named()]).toEqual([true, []]);
 });
 
-test.each([false, true])("it is set with a dead primary, which is named (coordinator restarted: %s)", (isRestarted) => {
-  const { cluster, named } = watched();
-  const hasEnded = begin(cluster, MAINTENANCE);
-  if (isRestarted) restartCoordinator(cluster);
-  const since = cluster.atMs;
-  liveUntil(cluster, hasEnded, { silent: ["db1"] });
-  expect(cluster.atMs - since).toBeLessThanOrEqual(4_100);
-  expect(named()).toEqual(["db1"]);
-});
+test.each([false, true])(
+  "setting MAINTENANCE completes with a dead primary, which is named as unconfirmed (coordinator restarted: %s)",
+  (isRestarted) => {
+    const { cluster, named } = watched();
+    const hasEnded = begin(cluster, MAINTENANCE);
+    if (isRestarted) restartCoordinator(cluster);
+    const since = cluster.atMs;
+    liveUntil(cluster, hasEnded, { silent: ["db1"] });
+    expect(cluster.atMs - since).toBeLessThanOrEqual(4_100);
+    expect(named()).toEqual(["db1"]);
+  },
+);
 
-test("the wait holds up no other command", () => {
+test("waiting for the confirmation of a policy blocks no other command", () => {
   const { cluster } = watched();
   const hasEnded = begin(cluster, MAINTENANCE);
   expect(ask(cluster, { kind: "switch", to: "db2" }).answer.kind).toBe("accepted");
   expect(hasEnded()).toBe(false);
 });
 
-test("a replica is shunned when the connectors know it, whether or not its own agent does", () => {
+test("`shun` of a replica completes when the connectors know of it, even if its own agent does not", () => {
   const { cluster, named } = watched();
   const hasEnded = begin(cluster, { kind: "datasource-shun", member: "db3" });
   live(cluster, 1_000, { silent: [ROUTER, "db3"] });
@@ -72,14 +75,14 @@ test("a replica is not recovered automatically before `offline` has ended", () =
   liveUntil(cluster, () => stateOf() === "online");
 });
 
-test("a change of settings names the agents that have not heard it", () => {
+test("a change of settings names the agents that have not confirmed it", () => {
   const { cluster, named } = watched();
   send(cluster, { kind: "settings", change: { maxLatencyMs: 5_000 }, by: "operator" });
   live(cluster, 5_100, { silent: [ROUTER] });
   expect(named()).toEqual([ROUTER]);
 });
 
-test("a revocation is not confirmed by an agent whose protocol does not know it", () => {
+test("a token revocation counts as unconfirmed by an agent that is too old to support it", () => {
   const { cluster, named } = watched();
   for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: host === "db2" ? 3 : 4 });
   send(cluster, { kind: "hosts", change: { kind: "bar-host", name: "db3" }, by: "operator" });
@@ -103,7 +106,7 @@ test("`failover to M --force` against a silent primary promotes M or is refused"
 });
 
 // Spec: CANCEL-1, COMMAND-3
-test("`cancel` ends the operation that was meant, when its primary has stopped preparing it", () => {
+test("`cancel` ends only the named operation, once the primary has stopped preparing for it", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const told = listen(cluster);
@@ -122,7 +125,7 @@ test("`cancel` ends the operation that was meant, when its primary has stopped p
 });
 
 // Spec: CANCEL-1
-test("a cancelled switch names a primary that is lost before it has confirmed that", () => {
+test("a cancelled switch names a primary that is lost before it confirms the cancellation", () => {
   const { cluster, named } = watched();
   const hasEnded = begin(cluster, { kind: "switch", to: "db2" });
   liveUntil(cluster, () => cluster.state.durable.commands["db1"]?.kind === "shut");

@@ -21,7 +21,7 @@ const isAtRest = ({ state }: Cluster) => state.durable.operation === null;
 
 // Spec: SERVICE-1, SERVICE-2
 test.each(["automatic", "manual"] as const)(
-  "in %s the primary is handed over first, to a host that stays",
+  "under the policy %s, stopping the primary's host first switches to a host that stays up",
   (policy) => {
     const cluster = stopping("db2", "db3");
     ask(cluster, { kind: "set-policy", policy });
@@ -45,7 +45,7 @@ test.each(["automatic", "manual"] as const)(
   },
 );
 
-test("after two switches that are undone the host stops its server, and that spends no budget", () => {
+test("after two rolled-back switches the host stops its server, and the failover uses no budget", () => {
   const cluster = stopping("db1");
   const told = listen(cluster);
   live(cluster, 5_000, { obey: (_host, command) => (command.kind === "prepare" ? failing(command) : undefined) });
@@ -57,7 +57,7 @@ test("after two switches that are undone the host stops its server, and that spe
   expect(cluster.state.durable.failoversWallMs).toEqual([]);
 });
 
-test("without a successor nothing is waited for, and nothing is started again", () => {
+test("without a successor the primary's host may stop at once, and no stopped server is restarted", () => {
   const cluster = stopping(...REPLICAS);
   live(cluster, 100);
   say(cluster, "db1", { hostOrder: "stop" });
@@ -70,7 +70,7 @@ test("without a successor nothing is waited for, and nothing is started again", 
 });
 
 // Spec: CHOOSE-7
-test("stopping and starting all members spends no budget, and a crash afterwards does", () => {
+test("stopping and starting all members uses no failover budget, but a later crash does", () => {
   const cluster = stopping(...REPLICAS);
   live(cluster, 100);
   say(cluster, "db1", { hostOrder: "stop" });
@@ -86,7 +86,7 @@ test("stopping and starting all members spends no budget, and a crash afterwards
 });
 
 // Spec: SERVICE-3
-test("in MAINTENANCE nothing is switched, and a replica's server starts with its service", () => {
+test("in MAINTENANCE a host stops without a switch, and a replica's server starts with its service", () => {
   const cluster = stopping();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   say(cluster, "db1", { hostOrder: "stop" });

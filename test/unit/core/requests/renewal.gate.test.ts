@@ -76,7 +76,7 @@ describe("a provision", () => {
     expect(cluster.polls["db4"]?.incarnation).toContain("rebuilt");
   });
 
-  test("of MariaDB copies the primary alone", () => {
+  test("of MariaDB copies only from the primary", () => {
     const cluster = healthy();
     poll(cluster, "db1", { server: { engine: "mariadb" } });
     expect(codeOf(provision(cluster, "db4", "db2"))).toBe("target-not-eligible");
@@ -84,7 +84,7 @@ describe("a provision", () => {
     expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "provisioning", source: "db1" } });
   });
 
-  test("fills a member that has no data, and that no start could bring back", () => {
+  test("fills a member that has no usable data", () => {
     const cluster = healthy();
     say(cluster, "db4", { server: { report: STOPPED, isDamaged: true, position: null, receiver: { state: "none" } } });
     live(cluster, 3_000);
@@ -98,7 +98,7 @@ describe("a provision", () => {
   test.each<[string, (cluster: Cluster) => ClusterStep["answer"], string]>([
     ["of the primary", (cluster) => provision(cluster, "db1"), "primary-is-live"],
     ["from the member itself", (cluster) => provision(cluster, "db4", "db4"), "target-not-eligible"],
-    ["from a stranger", (cluster) => provision(cluster, "db4", "db9"), "target-not-eligible"],
+    ["from an unknown member", (cluster) => provision(cluster, "db4", "db9"), "target-not-eligible"],
     [
       "by an agent of the first release",
       (cluster) => {
@@ -123,7 +123,7 @@ describe("a provision", () => {
   });
 
   // Spec: PROVISION-2
-  test("may take longer than recoverMs as long as it grows, and shows how far it is; then it is given up", () => {
+  test("may outlast recoverMs while it makes progress, shows that progress, and is given up when it stalls", () => {
     const cluster = healthy();
     const { settings } = cluster.state.durable;
     setDurable(cluster, { settings: { ...settings, recoverMs: 10_000 } });
@@ -147,7 +147,7 @@ describe("a provision", () => {
   });
 
   // Spec: PROVISION-2
-  test("is waited for while a whole copy is being prepared", () => {
+  test("is waited for while a finished copy is being prepared", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs: 10_000 } });
     provision(cluster, "db4", "db2");
@@ -173,7 +173,7 @@ describe("a provision", () => {
   });
 
   // Spec: CANCEL-1
-  test("is cancelled: the member ends its copy, and is ONLINE with its old data", () => {
+  test("that is cancelled stops the copy, and leaves the member ONLINE with its old data", () => {
     const cluster = healthy();
     provision(cluster, "db4");
     live(cluster, 1_000, { obey: (_, command) => atWork(command) });
@@ -184,7 +184,7 @@ describe("a provision", () => {
     expect(cluster.polls["db4"]?.incarnation).toBe("incarnation-db4");
   });
 
-  test("is cancelled, and is ONLINE again: a later recovery begins by itself", () => {
+  test("that was cancelled does not block a later automatic recovery", () => {
     const cluster = healthy();
     provision(cluster, "db4");
     ask(cluster, { kind: "cancel" });
@@ -227,7 +227,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     return cluster;
   }
 
-  test("continues, and is shown with the command that ends it", () => {
+  test("continues, and is listed with the command that stops it", () => {
     const cluster = interrupted();
     expect(listProblems(cluster.state)).toContainEqual(
       expect.objectContaining({ ...shown, remedy: "`cancel` stops the rebuild." }),
@@ -241,7 +241,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
   test.each([
     ["the lease", { kind: "settings", change: { ttlMs: 6_000 } }],
     ["the hosts", { kind: "hosts", change: { kind: "add-router", name: "app9" } }],
-  ] as const)("continues where an operator has changed %s", (_, asked) => {
+  ] as const)("continues if an operator has changed %s", (_, asked) => {
     const cluster = copying();
     const { answer, state } = step(cluster.state, { ...asked, by: "ann", at: cluster.atMs, wallMs: cluster.atMs });
     cluster.state = state;
@@ -252,7 +252,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     );
   });
 
-  test("is ended by `cancel`, and not begun again by itself for an hour", () => {
+  test("is stopped by `cancel`, and is not restarted automatically for an hour", () => {
     const cluster = interrupted();
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("accepted");
     const obey = (host: string, command: Command) =>
@@ -268,7 +268,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("wrong-state");
   });
 
-  test("is what a recovery waits for, and no other copy is begun", () => {
+  test("is waited for by a new recovery, which starts no second copy", () => {
     const cluster = interrupted();
     expect(codeOf(provision(cluster, "db4"))).toBe("wrong-state");
     expect(codeOf(ask(cluster, { kind: "datasource-recover", member: "db4" }).answer)).toBe("accepted");
@@ -282,7 +282,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "cancelling" } });
   });
 
-  test("cannot be ended by an agent of the first release, which is told nothing that it does not know", () => {
+  test("cannot be cancelled if the agent has protocol version 1", () => {
     const cluster = interrupted();
     say(cluster, "db4", { protocol: 1 });
     live(cluster, 1_000, { obey: copies });
@@ -292,7 +292,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
 });
 
 describe("a cancellation", () => {
-  test("undoes a switch, and is refused when nothing can be undone", () => {
+  test("rolls back a switch, and is refused if nothing is running or the primary is already stopping", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("wrong-state");
     ask(cluster, { kind: "switch", to: "db2" });
@@ -327,7 +327,7 @@ describe("a restart", () => {
   }
 
   // Spec: RESTART-2
-  test("of all goes from replica to replica, and ends with a switch", () => {
+  test("of all members restarts one replica at a time, and ends with a switch", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, RESTART_ALL).answer)).toBe("accepted");
     expect(restartsOf(cluster)).toEqual(["db2", "db3", "db4"]);
@@ -336,7 +336,7 @@ describe("a restart", () => {
   });
 
   // Spec: SYNC-5
-  test("of all leaves the sync set as it is, until the switch", () => {
+  test("of all members leaves the sync set unchanged until the switch", () => {
     const cluster = synchronous({ k: 2, onLoss: "degrade" });
     round(cluster);
     for (const host of MEMBERS) say(cluster, host, { protocol: PROTOCOL_VERSION });
@@ -351,14 +351,14 @@ describe("a restart", () => {
     expect(cluster.state.durable.syncSets).toEqual(syncSets);
   });
 
-  test("of all stops at the first server that does not come back", () => {
+  test("of all members stops at the first server that does not come back", () => {
     const cluster = healthy();
     ask(cluster, RESTART_ALL);
     expect(restartsOf(cluster, "db3")).toEqual(["db2", "db3"]);
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
   });
 
-  test("of those with settings that wait for it leaves out the others, and the primary", () => {
+  test("of only the members with pending settings skips the others, including the primary", () => {
     const cluster = healthy();
     const request: OperatorRequest = { kind: "restart", onlyPending: true };
     expect(codeOf(ask(cluster, request).answer)).toBe("wrong-state");
@@ -371,7 +371,7 @@ describe("a restart", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
   });
 
-  test("waits for a replica that has no stream yet, and is refused for one that gets none, or while the primary is silent", () => {
+  test("waits for a replica that has no stream yet, and is refused if it stays without one or the primary is silent", () => {
     const cluster = healthy();
     say(cluster, "db2", { server: { receiver: { state: "none" } } });
     const obey = (_: string, command: Command) => atWork(command);
@@ -388,7 +388,7 @@ describe("a restart", () => {
   });
 
   // Spec: RESTART-1
-  test("of one replica is no failure, and the primary is refused", () => {
+  test("of one replica does not mark it FAILED, and a restart of the primary alone is refused", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, { kind: "datasource-restart", member: "db1" }).answer)).toBe("primary-is-live");
     ask(cluster, { kind: "datasource-restart", member: "db2" });
@@ -399,7 +399,7 @@ describe("a restart", () => {
 
   // Spec: CANCEL-1
   test.each(["starting", "stopped"] as const)(
-    "that has outlived its operation holds up a `cancel`, with the server %s",
+    "that is still running after its operation has ended delays a `cancel`, with the server %s",
     (state) => {
       const cluster = healthy();
       ask(cluster, { kind: "datasource-restart", member: "db2" });
@@ -418,7 +418,7 @@ describe("a restart", () => {
     },
   );
 
-  test("of a replica that cannot follow afterwards gives up none of its data", () => {
+  test("of a replica that cannot follow afterwards does not rebuild it", () => {
     const cluster = healthy();
     ask(cluster, { kind: "datasource-restart", member: "db2" });
     const { identities } = cluster.state.durable;
@@ -456,7 +456,7 @@ describe("an upgraded cluster", () => {
   }
 
   // Spec: UPGRADE-1
-  test("is refused until an operator vouches for it; then it is opened, and the others are filled from it", () => {
+  test("is refused until an operator confirms the upgrade, then becomes writable, and the replicas are cloned from it", () => {
     const cluster = upgraded();
     expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("wrong-state");
     const refused = send(cluster, { kind: "poll", poll: nextPoll(cluster, "db1") });
@@ -476,7 +476,7 @@ describe("an upgraded cluster", () => {
     expect(serverOf(cluster, "db2").position).toMatchObject({ systemId: NEW_SYSTEM });
   });
 
-  test("has no good backup, though the old one had", () => {
+  test("has no good backup, even if one was made before the upgrade", () => {
     const cluster = upgraded();
     const times = { startedWallMs: 1, endedWallMs: 2 };
     const made = { ...newJobRun(""), ...times, id: 1, member: "db1", epoch: 1, tool: "pgbackrest", by: "admin" };
@@ -510,7 +510,7 @@ describe("an upgraded cluster", () => {
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("is none while the primary serves, or of another member", () => {
+  test("cannot be declared while the primary is serving, or for another member", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("wrong-state");
     expect(codeOf(ask(upgraded(), { kind: "datasource-upgraded", member: "db2" }).answer)).toBe("wrong-state");
@@ -523,12 +523,12 @@ describe("the progress of a copy", () => {
     [{ copiedBytes: 0, totalBytes: 2e12, forMs: 0 }, "0.0 of 2.0 TB"],
     [{ copiedBytes: 20e9, totalBytes: 80e9, forMs: 60_000 }, "20.0 of 80.0 GB, about 3 min left"],
     [{ copiedBytes: 90e6, totalBytes: 100e6, forMs: 90_000 }, "90.0 of 100.0 MB, about 10 s left"],
-  ])("%o is told as %s, and travels whole", (progress, text) => {
+  ])("%o is formatted as %s, and survives encoding", (progress, text) => {
     expect(formatCopyProgress({ ...progress, leftMs: estimateCopyRemainingMs(progress) })).toBe(text);
     expect(parseCopyProgress(encodeCopyProgress(progress))).toEqual(progress);
   });
 
-  test("of another form is none", () => {
+  test("is parsed as null from other text", () => {
     expect(parseCopyProgress("writable")).toBeNull();
   });
 });

@@ -36,7 +36,7 @@ function stopped(cluster = runningCluster()): Cluster {
   return cluster;
 }
 
-test("the replica is frozen only when the primary needs no promise from it", () => {
+test("`replicator offline` stops replication only once the primary needs no promise from that replica", () => {
   const cluster = runningCluster();
   ask(cluster, OFFLINE);
   live(cluster, 3_000);
@@ -47,7 +47,7 @@ test("the replica is frozen only when the primary needs no promise from it", () 
   expect(viewOf(cluster)?.replicator).toMatchObject({ state: "offline", order: "offline" });
 });
 
-test("AUTOMATIC neither fails nor starts it, no reader gets there, and its data grows old", () => {
+test("a stopped replicator is neither failed nor started in AUTOMATIC, gets no readers, and falls behind", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   stopped(cluster);
@@ -67,14 +67,14 @@ test("AUTOMATIC neither fails nor starts it, no reader gets there, and its data 
   expect(cluster.state.durable.electorate.members).toContain("db2");
 });
 
-test("it is frozen again if somebody starts it", () => {
+test("a stopped replicator is stopped again if somebody starts it by hand", () => {
   const cluster = stopped();
   say(cluster, "db2", { server: { receiver: { state: "streaming", upstream: "db1" } } });
   live(cluster, 3_000);
   expect(receiverOf(cluster).state).toBe("frozen");
 });
 
-test("a failover passes it over and leaves it stopped; `online` has it follow the new primary", () => {
+test("a failover skips a replica whose replicator is stopped, and `online` makes it follow the new primary", () => {
   const cluster = stopped();
   expect(refusalOf(cluster, { kind: "switch", to: "db2" })).toContain("`replicator db2 online` first");
   say(cluster, "db2", { protocol: PROTOCOL_VERSION });
@@ -89,7 +89,7 @@ test("a failover passes it over and leaves it stopped; `online` has it follow th
   expect(receiverOf(cluster)).toEqual({ state: "streaming", upstream: "db3" });
 });
 
-test("without a primary, `online` lets it be elected", () => {
+test("without a primary, `replicator online` makes the replica electable again", () => {
   const cluster = stopped();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   killServer(cluster, "db1");
@@ -100,7 +100,7 @@ test("without a primary, `online` lets it be elected", () => {
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
 });
 
-test("a SHUNNED replica is stopped and started, and stays SHUNNED", () => {
+test("the replicator of a SHUNNED replica can be stopped and started, and the replica stays SHUNNED", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "datasource-shun", member: "db2" });
   ask(stopped(cluster), ONLINE);
@@ -109,14 +109,14 @@ test("a SHUNNED replica is stopped and started, and stays SHUNNED", () => {
   expect(viewOf(cluster)?.replicator).toEqual({ role: "replica", state: "online", upstream: "db1" });
 });
 
-test("an operator's recovery of the member starts it", () => {
+test("`datasource recover` starts a stopped replicator", () => {
   const cluster = stopped();
   expect(refusalOf(cluster, { kind: "datasource-recover", member: "db2" })).toBeNull();
   liveUntil(cluster, () => cluster.state.durable.operation === null);
   expect(viewOf(cluster)?.replicator).toEqual({ role: "replica", state: "online", upstream: "db1" });
 });
 
-test("it leaves the sync set, and the last replica that commits need is stopped only by force", () => {
+test("a stopped replicator leaves the sync set, and the last one that commits need is stopped only by force", () => {
   const cluster = synchronous({ k: 2 });
   const settle = () => Array.from({ length: 6 }, () => round(cluster));
   settle();
@@ -127,7 +127,7 @@ test("it leaves the sync set, and the last replica that commits need is stopped 
   expect(refusalOf(cluster, { ...OFFLINE, member: "db3" }, true)).toBeNull();
 });
 
-test("the primary and a stopped server are refused, and `online` of what runs changes nothing", () => {
+test("`offline` is refused for the primary and a stopped server, and `online` of a running replicator changes nothing", () => {
   const cluster = runningCluster();
   expect(refusalOf(cluster, { ...OFFLINE, member: "db1" })).toContain("is the primary");
   const { members } = cluster.state.durable;
@@ -138,7 +138,7 @@ test("the primary and a stopped server are refused, and `online` of what runs ch
   expect(refusalOf(cluster, OFFLINE)).toContain("does not run as a replica");
 });
 
-test("a coordinator that is restored to the time before the order keeps it", () => {
+test("a coordinator restored from before `replicator offline` keeps the replicator stopped", () => {
   const cluster = runningCluster();
   const { durable, lease } = cluster.state;
   const voucher = buildVoucher(stopped(cluster).state.durable);

@@ -60,14 +60,14 @@ const db = (kind: DatasourceRequest, member: string): OperatorRequest => ({
 
 const rows: Row[] = [
   {
-    title: "a stranger",
+    title: "an unknown member",
     from: settled,
     request: db("datasource-recover", "db9"),
     code: "unknown-member",
     also: "by force",
   },
   {
-    title: "a switch to a stranger",
+    title: "a switch to an unknown member",
     from: settled,
     request: { kind: "switch", to: "db9" },
     code: "unknown-member",
@@ -95,14 +95,14 @@ const rows: Row[] = [
     also: "by force",
   },
   {
-    title: "a switch to one that is not ONLINE",
+    title: "a switch to a member that is not ONLINE",
     from: () => after(settled(), db("datasource-shun", "db3")),
     request: { kind: "switch", to: "db3" },
     code: "target-not-eligible",
     also: "by force",
   },
   {
-    title: "a switch to one that does not stream",
+    title: "a switch to a member that does not stream",
     from: () => {
       const cluster = settled();
       poll(cluster, "db3", { server: { receiver: { state: "ended", upstream: "db1" } } });
@@ -132,27 +132,27 @@ const rows: Row[] = [
     also: "by force",
   },
   {
-    title: "a failover to one that is shunned",
+    title: "a failover to a shunned member",
     from: () => after(vacant(), db("datasource-shun", "db3")),
     request: { kind: "failover", to: "db3" },
     code: "target-not-eligible",
     also: "by force",
   },
   {
-    title: "failing what is failed already",
+    title: "failing a FAILED member",
     from: () => after(settled(), db("datasource-fail", "db3")),
     request: db("datasource-fail", "db3"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "failing what is shunned",
+    title: "failing a SHUNNED member",
     from: () => after(settled(), db("datasource-shun", "db3")),
     request: db("datasource-fail", "db3"),
     code: "wrong-state",
   },
   {
-    title: "shunning what is shunned already",
+    title: "shunning a SHUNNED member",
     from: () => after(settled(), db("datasource-shun", "db3")),
     request: db("datasource-shun", "db3"),
     code: "wrong-state",
@@ -166,27 +166,27 @@ const rows: Row[] = [
     code: "primary-is-live",
   },
   {
-    title: "taking offline what is not ONLINE",
+    title: "taking offline a member that is not ONLINE",
     from: () => after(settled(), db("datasource-shun", "db3")),
     request: db("datasource-offline", "db3"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "bringing online what is ONLINE",
+    title: "bringing an ONLINE member online",
     from: settled,
     request: db("datasource-online", "db3"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "bringing online what is shunned",
+    title: "bringing a SHUNNED member online",
     from: () => after(settled(), db("datasource-shun", "db3")),
     request: db("datasource-online", "db3"),
     code: "wrong-state",
   },
   {
-    title: "bringing online what does not stream",
+    title: "bringing online a member that does not stream",
     from: () => {
       const cluster = after(settled(), { kind: "set-policy", policy: "manual" }, db("datasource-offline", "db3"));
       poll(cluster, "db3", { server: { report: STOPPED, receiver: { state: "none" } } });
@@ -196,46 +196,46 @@ const rows: Row[] = [
     code: "wrong-state",
   },
   {
-    title: "welcoming what is ONLINE",
+    title: "welcoming an ONLINE member",
     from: settled,
     request: db("datasource-welcome", "db3"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "welcoming what is FAILED",
+    title: "welcoming a FAILED member",
     from: () => after(settled(), db("datasource-fail", "db3")),
     request: db("datasource-welcome", "db3"),
     code: "wrong-state",
   },
   {
-    title: "welcoming a former primary that has been succeeded",
+    title: "welcoming a former primary that has been replaced",
     from: phases["reigning-opened"],
     request: db("datasource-welcome", "db1"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "welcoming anybody where nobody reigns",
+    title: "welcoming a member while there is no primary",
     from: shunnedPrimary,
     request: db("datasource-welcome", "db1"),
     code: "needs-force",
   },
   {
-    title: "recovering what is ONLINE",
+    title: "recovering an ONLINE member",
     from: settled,
     request: db("datasource-recover", "db3"),
     code: "wrong-state",
     also: "by force",
   },
   {
-    title: "a failover of a primary whose lease has no end and that is silent",
+    title: "a failover of a silent primary with an unlimited lease",
     from: unheardInMaintenance,
     request: { kind: "failover", to: null },
     code: "needs-force",
   },
   {
-    title: "failing a primary whose lease has no end and that is silent",
+    title: "failing a silent primary with an unlimited lease",
     from: unheardInMaintenance,
     request: db("datasource-fail", "db1"),
     code: "needs-force",
@@ -264,7 +264,7 @@ const rows: Row[] = [
   ]),
 ];
 
-describe("refused", () => {
+describe("the coordinator refuses", () => {
   test.each(rows)("$title: $code", ({ from, request, code, also }) => {
     const cluster = from();
     const before = cluster.state;
@@ -278,7 +278,7 @@ describe("refused", () => {
     );
   });
 
-  test("is the assertion that a primary is dead, while anybody may still rely on its last report", () => {
+  test("a forced failover until the primary has been silent for a whole lease", () => {
     const cluster = settled();
     const assertion = { kind: "failover", to: null } as const;
     expect(refusalOf(ask(cluster, assertion, { force: true }))).toBe("primary-is-live");
@@ -301,14 +301,14 @@ describe("force", () => {
     expect(cluster.state.durable.members["db1"]?.state).toBe(state);
   });
 
-  test("welcomes the former primary as the next one", () => {
+  test("welcomes the former primary as the next primary", () => {
     const cluster = shunnedPrimary();
     expect(refusalOf(ask(cluster, db("datasource-welcome", "db1"), { force: true }))).toBe("accepted");
     live(cluster, 10_000);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1", epoch: 2, opened: true });
   });
 
-  test("welcomes another as the next one, with what it holds", () => {
+  test("welcomes another member as the next primary, with the log that it has", () => {
     const cluster = after(settled(), db("datasource-shun", "db3"));
     ask(cluster, db("datasource-shun", "db1"), { force: true });
     live(cluster, 2_000);
@@ -320,7 +320,7 @@ describe("force", () => {
 });
 
 describe("an offline primary", () => {
-  test("is opened again by its operator, in a new epoch", () => {
+  test("is reopened by `datasource online`, in a new epoch", () => {
     const cluster = settled();
     ask(cluster, db("datasource-offline", "db1"), { force: true });
     live(cluster, 5_000);
@@ -339,7 +339,7 @@ describe("set-policy", () => {
     expect(cluster.state.durable).toMatchObject({ policy: "manual", policyVersion: policyVersion + 1 });
   });
 
-  test("to what it is already changes nothing", () => {
+  test("to the current policy changes nothing", () => {
     const cluster = settled();
     const { policyVersion } = cluster.state.durable;
     expect(refusalOf(ask(cluster, { kind: "set-policy", policy: "automatic" }))).toBe("accepted");

@@ -12,22 +12,28 @@ function countRequests(forMs: number, nextPollMs: number | null): number {
   return requests;
 }
 
-test.each([200, 1_000, 6_000])("two minutes of errors cost about as much as polls every %i ms", (nextPollMs) => {
-  const extra = countRequests(120_000, nextPollMs) - 120_000 / nextPollMs;
-  expect(extra).toBeGreaterThan(0);
-  expect(extra).toBeLessThan(30);
-});
+test.each([200, 1_000, 6_000])(
+  "retries during two minutes of errors cost about as many requests as polls every %i ms",
+  (nextPollMs) => {
+    const extra = countRequests(120_000, nextPollMs) - 120_000 / nextPollMs;
+    expect(extra).toBeGreaterThan(0);
+    expect(extra).toBeLessThan(30);
+  },
+);
 
-test.each([null, 20, 200, 1_000, 6_000])("a day of errors fits the free plan after an interval of %s", (nextPollMs) => {
-  expect(4 * countRequests(24 * HOUR_MS, nextPollMs)).toBeLessThan(70_000);
-});
+test.each([null, 20, 200, 1_000, 6_000])(
+  "retries during a day of errors fit Cloudflare's free plan, after a poll interval of %s",
+  (nextPollMs) => {
+    expect(4 * countRequests(24 * HOUR_MS, nextPollMs)).toBeLessThan(70_000);
+  },
+);
 
-test("a host that may be cut off keeps asking at once, for longer than any timing tolerates", () => {
+test("a host that may be cut off keeps retrying quickly, for longer than any timing tolerates", () => {
   expect(retryMs({ failingMs: 25_000, silentMs: 25_000 })).toBe(100);
   expect(retryMs({ silentMs: 300_000 })).toBe(3_000);
 });
 
-test("a primary asks more often as its lease runs out", () => {
+test("a primary retries more often as its lease runs out", () => {
   expect([16_000, 4_000, 100].map((leaseMs) => retryMs({ leaseMs }))).toEqual([6_000, 2_000, 100]);
 });
 
@@ -39,7 +45,7 @@ test("the quick polls of an operation do not continue through an outage", () => 
   expect(retryMs({ nextPollMs: 20 })).toBe(1_000);
 });
 
-test("an idle agent that is refused from its start asks every 5 s after a while", () => {
+test("an idle agent that is refused from its start slows down to one poll every 5 s", () => {
   const idle = { nextPollMs: null, letsClientsThrough: false };
   expect([0, 300_000].map((failingMs) => retryMs({ ...idle, failingMs }))).toEqual([1_000, 5_000]);
 });

@@ -767,12 +767,12 @@ const table: Record<PhaseKind, Record<EventKind, Outcome>> = {
   },
 };
 
-describe.each(Object.keys(table) as PhaseKind[])("%s", (phase) => {
-  test("is reached through the machine", () => {
+describe.each(Object.keys(table) as PhaseKind[])("the coordinator in the phase %s", (phase) => {
+  test("can be reached through the state machine", () => {
     expect(kindOf(phases[phase]().state.durable.phase)).toBe(phase);
   });
 
-  test.each(Object.keys(table[phase]) as EventKind[])("%s", (event) => {
+  test.each(Object.keys(table[phase]) as EventKind[])("handles the event %s as the table says", (event) => {
     const cluster = phases[phase]();
     const before = cluster.state;
     const steps = events[event](cluster);

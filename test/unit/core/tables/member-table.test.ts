@@ -971,12 +971,12 @@ const restarts: Record<MemberPhaseKind, Record<RestartedUnder, Record<RestartedB
   },
 };
 
-describe.each(Object.keys(table) as MemberPhaseKind[])("%s", (phase) => {
-  test("is reached through the machine", () => {
+describe.each(Object.keys(table) as MemberPhaseKind[])("a member in the phase %s", (phase) => {
+  test("can be reached through the state machine", () => {
     expect(kindOfMember(memberPhases[phase]().state)).toBe(phase);
   });
 
-  test.each(Object.keys(table[phase]) as MemberEventKind[])("%s", (event) => {
+  test.each(Object.keys(table[phase]) as MemberEventKind[])("handles the event %s as the table says", (event) => {
     const member = memberPhases[phase]();
     const before = member.state;
     const steps = memberEvents[event](member);
@@ -984,17 +984,17 @@ describe.each(Object.keys(table) as MemberPhaseKind[])("%s", (phase) => {
   });
 });
 
-describe.each(Object.keys(restarts) as MemberPhaseKind[])("an agent started again after it was %s", (phase) => {
-  test.each(Object.keys(restarts[phase]) as RestartedUnder[])("%s", (under) => {
+describe.each(Object.keys(restarts) as MemberPhaseKind[])("an agent that restarts in the phase %s", (phase) => {
+  test.each(Object.keys(restarts[phase]) as RestartedUnder[])("resumes as the table says, in the case %s", (under) => {
     for (const beside of Object.keys(restarts[phase][under]) as RestartedBeside[]) {
       expect([beside, standingOf(restarted(phase, under, beside))]).toEqual([beside, restarts[phase][under][beside]]);
     }
   });
 });
 
-describe("what a member vouches for", () => {
+describe("a member's release of an epoch", () => {
   // Spec: PROOF-3
-  test("is said when the fence is done and not before", () => {
+  test("is recorded only when the fence is done", () => {
     const member = memberPhases.fencing();
     expect(member.state.durable).toMatchObject({ attempted: 4, released: 1 });
     const ended = memberEvents["task-ended-well"](member);
@@ -1003,7 +1003,7 @@ describe("what a member vouches for", () => {
   });
 
   // Spec: PROOF-2
-  test("is not said where the server is seen to write after the fence: somebody has started it since", () => {
+  test("is not recorded if the server is seen writable after the fence", () => {
     const member = memberPhases.fencing();
     give(member, observed(member, WRITABLE));
     const ended = give(member, finished(member, true));
@@ -1012,21 +1012,21 @@ describe("what a member vouches for", () => {
   });
 
   // Spec: PROOF-2
-  test("is not said by a fence that failed", () => {
+  test("is not recorded if the fence failed", () => {
     const member = memberPhases.fencing();
     memberEvents["task-failed"](member);
     expect(member.state.durable.released).toBe(1);
   });
 
   // Spec: OPEN-3
-  test("covers an epoch whose opening it refused while closed", () => {
+  test("covers an epoch whose promotion it refused while read-only", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [commandOf(member, "promote")] }));
     expect(member.state.durable).toMatchObject({ released: 4, attempted: 1, releaseCause: "promotion-failed" });
   });
 
   // Spec: OPEN-3
-  test("covers an epoch whose opening it refused while open, once it is fenced", () => {
+  test("covers an epoch whose promotion it refused while writable, once it is fenced", () => {
     const member = memberPhases.open();
     give(member, ordered(member, commandOf(member, "promote", { epoch: 7 })));
     expect(member.state.durable.released).toBe(1);
@@ -1035,8 +1035,8 @@ describe("what a member vouches for", () => {
   });
 });
 
-describe("a command that had to wait", () => {
-  test("is taken when the task under way has ended", () => {
+describe("a queued command", () => {
+  test("runs when the current task has ended", () => {
     const member = memberPhases["closed-busy"]();
     give(member, ordered(member, commandOf(member, "promote")));
     const [ended] = memberEvents["task-ended-well"](member);
@@ -1044,7 +1044,7 @@ describe("a command that had to wait", () => {
     expect(ended?.effects.map((effect) => effect.kind)).toContain("run");
   });
 
-  test("is refused when a newer one overtakes it", () => {
+  test("is refused when a newer command supersedes it", () => {
     const member = memberPhases["closed-busy"]();
     give(member, ordered(member, commandOf(member, "freeze")));
     give(member, ordered(member, commandOf(member, "start")));
@@ -1053,7 +1053,7 @@ describe("a command that had to wait", () => {
     );
   });
 
-  test("opens nothing on a lease that ran out while it waited", () => {
+  test("does not promote if its lease expired while it waited", () => {
     const member = memberPhases["closed-busy"]();
     give(member, ordered(member, commandOf(member, "promote")));
     member.atMs += TTL_MS;
@@ -1074,8 +1074,8 @@ test("the first promotion waits for a server that has missed a probe", () => {
   expect(kindOfMember(member.state)).toBe("opening");
 });
 
-describe("a fence that is joined by a command", () => {
-  test("answers it when it is done: nobody waits for it for ever", () => {
+describe("a fence command that arrives during a fence", () => {
+  test("is answered when that fence is done", () => {
     const member = memberPhases.open();
     give(member, replyWith(member, { leaseEnded: { epoch: 4, mac: "" }, commands: [commandOf(member, "fence")] }));
     memberEvents["task-ended-well"](member);
@@ -1092,7 +1092,7 @@ describe("time", () => {
     expect(member.state.live.results.at(-1)).toMatchObject({ outcome: "refused", code: "no-lease" });
   });
 
-  test("a promotion that ends after the lease opens nothing", () => {
+  test("a promotion that finishes after the lease has expired is fenced", () => {
     const member = memberPhases.opening();
     member.atMs += TTL_MS;
     memberEvents["task-ended-well"](member);

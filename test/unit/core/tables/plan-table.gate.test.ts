@@ -1636,24 +1636,24 @@ function outcomeIn(cluster: Cluster, event: (cluster: Cluster) => ReturnType<(ty
   return outcomeOf(cluster, event(cluster));
 }
 
-describe.each(Object.keys(switchTable) as SwitchRow[])("%s", (row) => {
-  test("is reached through the machine", () => {
+describe.each(Object.keys(switchTable) as SwitchRow[])("a switch in the step %s", (row) => {
+  test("can be reached through the state machine", () => {
     const [step] = row.split(",");
     expect(standOf(switchRows[row]().state.durable)).toContain(step);
   });
 
-  test.each(Object.keys(switchTable[row]) as SwitchEventKind[])("%s", (event) => {
+  test.each(Object.keys(switchTable[row]) as SwitchEventKind[])("handles the event %s as the table says", (event) => {
     expect(outcomeIn(switchRows[row](), switchEvents[event])).toEqual(switchTable[row][event]);
   });
 });
 
-describe.each(Object.keys(recoverTable) as RecoverRow[])("%s", (row) => {
-  test("is reached through the machine", () => {
+describe.each(Object.keys(recoverTable) as RecoverRow[])("a recovery in the step %s", (row) => {
+  test("can be reached through the state machine", () => {
     const [step] = row.split(",");
     expect(standOf(recoverRows[row]().state.durable)).toContain(step);
   });
 
-  test.each(Object.keys(recoverTable[row]) as RecoverEventKind[])("%s", (event) => {
+  test.each(Object.keys(recoverTable[row]) as RecoverEventKind[])("handles the event %s as the table says", (event) => {
     expect(outcomeIn(recoverRows[row](), recoverEvents[event])).toEqual(recoverTable[row][event]);
   });
 });

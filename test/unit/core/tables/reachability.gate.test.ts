@@ -670,13 +670,16 @@ const courses: Record<Row, Record<MemberPhaseKind, string>> = {
   },
 };
 
-describe.each(Object.keys(courses) as Row[])("the coordinator is %s, the member", (phase) => {
-  test.each(Object.keys(courses[phase]) as MemberPhaseKind[])("is %s", (kind) => {
-    expect(courseOf(pairOf(phase, kind))).toBe(courses[phase][kind]);
-  });
+describe.each(Object.keys(courses) as Row[])("with the coordinator in the phase %s", (phase) => {
+  test.each(Object.keys(courses[phase]) as MemberPhaseKind[])(
+    "a member in the phase %s gets the commands that the table lists",
+    (kind) => {
+      expect(courseOf(pairOf(phase, kind))).toBe(courses[phase][kind]);
+    },
+  );
 });
 
-describe("a primary that serves already", () => {
+describe("a primary that is already writable", () => {
   // Spec: FOUND-3
   test("is adopted", () => {
     const pair = pairOf("founding", "observing");
@@ -692,7 +695,7 @@ describe("a primary that serves already", () => {
 });
 
 describe("a dead primary whose log reaches further than its successor's", () => {
-  test("is read out before the promotion", () => {
+  test("has the rest of its log fetched before the promotion", () => {
     const pair = pairOf("collecting-natural", "closed-idle");
     const { cluster } = pair;
     const lsn = "0/3000700";
@@ -722,7 +725,7 @@ const EVERY_COMMAND: Record<Command["kind"], true> = {
   cancel: true,
 };
 
-test("every kind of command is asked of somebody", () => {
+test("every kind of command occurs in the table", () => {
   const asked = new Set(
     Object.values(courses).flatMap((cells) => Object.values(cells).flatMap((cell) => cell.split(" "))),
   );
