@@ -19,7 +19,7 @@ async function promtool(...words: string[]): Promise<string> {
 }
 
 describe.skipIf(!PROMTOOL)("the alert rules (skipped where promtool is not installed)", () => {
-  test("are rules", async () => {
+  test("pass promtool's syntax check", async () => {
     expect(await promtool("check", "rules", "monitoring/alerts.yml")).toContain("SUCCESS");
   });
 

@@ -22,14 +22,14 @@ function sorted(words: Iterable<string>): string[] {
   return [...new Set(words)].toSorted();
 }
 
-describe("the manual of monitoring", () => {
-  test("has every metric, and no other", () => {
+describe("the monitoring manual", () => {
+  test("lists exactly the metrics that exist", () => {
     const coordinators = firstCells("The coordinator's metrics").filter((word) => word.startsWith("interrex_"));
     expect(sorted(coordinators)).toEqual(sorted(OF_COORDINATOR.map(({ name }) => name)));
     expect(sorted(firstCells("The agents' metrics"))).toEqual(sorted(OF_AGENTS.map(({ name }) => name)));
   });
 
-  test("has every alert with its severity, and no other", () => {
+  test("lists exactly the alerts that exist, with their severity", () => {
     const rules = [...read("monitoring/alerts.yml").matchAll(/- alert: (\w+)[^]*?severity: (\w+)/g)];
     expect(rules.length).toBeGreaterThan(10);
     expect(sorted(firstCells("All alerts"))).toEqual(sorted(rules.map(([, name = ""]) => name)));
@@ -43,14 +43,14 @@ describe("the manual of monitoring", () => {
     expect(critical).toEqual(expect.arrayContaining(firstCells("Alerts")));
   });
 
-  test("has every path that load balancers may ask, and no other", () => {
+  test("lists exactly the health check paths for load balancers", () => {
     const paths = firstCells("Load balancers").map((path) => path.split("?")[0] ?? "");
     expect(sorted(paths)).toEqual(sorted(CHECKS));
   });
 });
 
 test.each(["monitoring/alerts.yml", "monitoring/dashboard.json", "test/unit/monitoring/alerts.test.yml"])(
-  "%s asks for metrics that exist",
+  "%s uses only metrics that exist",
   (path) => {
     const asked = read(path).match(/\binterrex_\w+/g) ?? [];
     expect(asked.length).toBeGreaterThan(10);

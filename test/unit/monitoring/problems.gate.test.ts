@@ -74,36 +74,39 @@ function textOf(node: unknown): string {
   return node instanceof Object ? textOf((node as { props: { children: unknown } }).props.children) : "";
 }
 
-test("the tables are found", () => {
+test("the list of all problems includes some known codes", () => {
   expect(ALL.map(({ code }) => code)).toEqual(expect.arrayContaining(["no-candidate", "writes-lost", "backup-failed"]));
 });
 
-test.each(ALL)("$code is shown, measured, raised once and resolved once", (problem) => {
-  const { code, member, severity, detail } = problem;
-  const status = statusWith(problem);
-  expect(renderStatusNotes(status, Infinity)).toContain(detail);
-  expect(renderReadiness({ ...evaluateReadiness(state), findings: [problem] }, Infinity)).toContain(detail);
-  expect(textOf(Problems({ status, onAction: null }))).toContain(severity + detail);
-  expect(computeWriteVerdict(status).tone === "good").toBe(severity !== "critical" || code === "writes-lost");
-  const labels = `dataservice="alpha",code="${code}",member="${member ?? ""}"`;
-  expect(seriesOf(problem, "alpha")).toEqual([
-    `interrex_problem{${labels}}`,
-    `interrex_problem_info{${labels},severity="${severity}"}`,
-  ]);
+test.each(ALL)(
+  "the problem $code is shown, exported as a metric, and notified once when raised and once when resolved",
+  (problem) => {
+    const { code, member, severity, detail } = problem;
+    const status = statusWith(problem);
+    expect(renderStatusNotes(status, Infinity)).toContain(detail);
+    expect(renderReadiness({ ...evaluateReadiness(state), findings: [problem] }, Infinity)).toContain(detail);
+    expect(textOf(Problems({ status, onAction: null }))).toContain(severity + detail);
+    expect(computeWriteVerdict(status).tone === "good").toBe(severity !== "critical" || code === "writes-lost");
+    const labels = `dataservice="alpha",code="${code}",member="${member ?? ""}"`;
+    expect(seriesOf(problem, "alpha")).toEqual([
+      `interrex_problem{${labels}}`,
+      `interrex_problem_info{${labels},severity="${severity}"}`,
+    ]);
 
-  const events = eventsOf(problem);
-  const data = { code, member, severity, detail };
-  expect(bodiesOf(events, "standard")).toMatchObject([
-    { type: "problem-raised", data },
-    { type: "problem-resolved", data },
-  ]);
-  for (const event of events) expect(toEventLine({ id: 1, wallMs: 0, event }).text).toContain(detail);
-  const chat = bodiesOf(events, "slack").map(({ text }) => String(text).split(" ")[0]?.toLowerCase());
-  expect(chat).toEqual(severity === "info" ? [] : [severity, "resolved"]);
-  const pages = bodiesOf(events, "pagerduty");
-  expect(pages.map((body) => body["event_action"])).toEqual(severity === "critical" ? ["trigger", "resolve"] : []);
-  expect(pages[0]?.["dedup_key"]).toBe(pages[1]?.["dedup_key"]);
-});
+    const events = eventsOf(problem);
+    const data = { code, member, severity, detail };
+    expect(bodiesOf(events, "standard")).toMatchObject([
+      { type: "problem-raised", data },
+      { type: "problem-resolved", data },
+    ]);
+    for (const event of events) expect(toEventLine({ id: 1, wallMs: 0, event }).text).toContain(detail);
+    const chat = bodiesOf(events, "slack").map(({ text }) => String(text).split(" ")[0]?.toLowerCase());
+    expect(chat).toEqual(severity === "info" ? [] : [severity, "resolved"]);
+    const pages = bodiesOf(events, "pagerduty");
+    expect(pages.map((body) => body["event_action"])).toEqual(severity === "critical" ? ["trigger", "resolve"] : []);
+    expect(pages[0]?.["dedup_key"]).toBe(pages[1]?.["dedup_key"]);
+  },
+);
 
 /** Their alerts read the metric that the problem is computed from. */
 const OWN_METRICS: Record<string, (dataservice: string) => { series: string; values: string }[]> = {
@@ -118,7 +121,7 @@ const OWN_METRICS: Record<string, (dataservice: string) => { series: string; val
 };
 
 test.skipIf(spawnSync("promtool", ["--version"]).status !== 0)(
-  "each fires one alert, and a critical one within a minute (skipped where promtool is not installed)",
+  "each problem fires one alert, within a minute if it is critical (skipped where promtool is not installed)",
   { timeout: 120_000 },
   () => {
     const each = ALL.map((problem, index) => ({ problem, dataservice: `${problem.code}-${index}` }));

@@ -171,7 +171,7 @@ describe.each<[string, Partial<Scenario>]>([
   ["degrade and economy", {}],
   ["async and economy", { durability: "async" }],
   ["degrade and the default timing", { settings: DEFAULT_SETTINGS }],
-])("the reports of a pair with %s are true", (_, shape) => {
+])("the incident reports of a two-host cluster with %s are accurate", (_, shape) => {
   test.each(Object.keys(COORDINATORS))("if the coordinator %s", { timeout: 120_000 }, (name) => {
     const errors = Object.entries(FAULTS).flatMap(([what, fault], index) => {
       const deeds = what === "nothing" && name === "stays" ? [] : [COORDINATORS[name], fault];

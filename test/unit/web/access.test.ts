@@ -2,11 +2,11 @@
 import { expect, it } from "vitest";
 import { parseAccess } from "../../../worker/web/access.ts";
 
-it.each(["alpha", "shop-1", "shop.example.com"])("a token of %s opens that dataservice", (dataservice) => {
+it.each(["alpha", "shop-1", "shop.example.com"])("a token for %s selects that dataservice", (dataservice) => {
   const token = `rex_viewer_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
   expect(parseAccess(token)).toEqual({ token, kind: "viewer", dataservice });
 });
 
-it("every other text can only be the administrator's token", () => {
+it("any other text is treated as the admin token", () => {
   expect(parseAccess("0123abcd")).toEqual({ token: "0123abcd", kind: "administrator", dataservice: null });
 });

@@ -23,13 +23,13 @@ const SHUNNED = status({
 const words = (orders: { commandLine: string }[]) => orders.map((order) => order.commandLine);
 
 describe("the page offers", () => {
-  it("for a healthy dataservice to move the primary, and to take replicas out", () => {
+  it("switch and shun in a healthy dataservice", () => {
     expect(words(listServiceActions(HEALTHY))).toEqual(["switch"]);
     expect(words(listMemberActions("db1", HEALTHY))).toEqual([]);
     expect(words(listMemberActions("db2", HEALTHY))).toEqual(["switch to db2", "datasource db2 shun"]);
   });
 
-  it("to bring back who is out", () => {
+  it("recover, welcome and online for members that are out of service", () => {
     expect(words(listMemberActions("db2", SHUNNED))).toEqual(["datasource db2 recover", "datasource db2 welcome"]);
     expect(words(listMemberActions("db3", SHUNNED))).toEqual(["datasource db3 online", "datasource db3 shun"]);
     expect(words(listServiceActions(SHUNNED))).toEqual(["switch", "recover"]);
@@ -39,7 +39,7 @@ describe("the page offers", () => {
     expect(words(listServiceActions(FAILOVER_ABORTED))).toEqual(["failover", "recover"]);
   });
 
-  it("commands that the coordinator knows, each with what it will do", () => {
+  it("only valid commands without force, each with a description of its effects", () => {
     const typed = ["switch", "switch to db2", "failover", "failover to db2", "recover", "set policy manual"];
     const verbs = ["recover", "online", "shun", "welcome"].map((verb) => `datasource db2 ${verb}`);
     for (const each of [...typed, ...verbs]) {
@@ -90,7 +90,7 @@ describe("the first line of the page", () => {
   });
 });
 
-it("the question before a switch names the sessions that this switch would cut", () => {
+it("the confirmation of a switch names the sessions that it would cut", () => {
   const cut = { reason: "locks", detail: "they hold locks", remedy: "Release them." };
   const wouldCut = [
     { ...cut, count: 2 },
@@ -104,7 +104,7 @@ it("the question before a switch names the sessions that this switch would cut",
   expect([cutBy("switch to db3")?.length, cutBy("switch")?.length]).toEqual([2, 2]);
 });
 
-describe("what was lost", () => {
+describe("the summary of lost writes", () => {
   const { example } = MEMBER_PROBLEMS["writes-lost"];
   const withLoss = (facts: object): Status => ({
     ...HEALTHY,
@@ -132,7 +132,7 @@ describe("what was lost", () => {
     expect(summarize(withLoss(facts))).toMatchObject({ tone, headline: `Clients can write to db1. ${text}` });
   });
 
-  it("in an earlier incident is not taken for the loss of an outage that goes on", () => {
+  it("does not attribute an earlier loss to the current outage", () => {
     const outage = { ...incident("unknown", null), oldPrimary: "db3" };
     expect(lossLines(withLoss({}), outage).map(({ text }) => text)).toEqual([
       "Not known yet whether writes were lost in this incident",
@@ -143,11 +143,11 @@ describe("what was lost", () => {
   it.each<Partial<Status>>([
     { coordinator: { ...HEALTHY.coordinator, state: "restoring", standing: "taking-over" } },
     { writesInDoubt: "agent-silent" },
-  ])("is not said to be nothing while the present is unknown: %j", (given) => {
+  ])("does not claim that nothing was lost while the current state is unknown: %j", (given) => {
     expect(lossLines({ ...HEALTHY, wallMs: 1_000, ...given }, incident("none", 0))).toEqual([]);
   });
 
-  it("is otherwise the verdict on the last incident, for a day", () => {
+  it("otherwise shows the verdict on the last incident, for one day", () => {
     const now = { ...HEALTHY, wallMs: 100_000_000 };
     expect(lossLines(now, incident("none", 99_820_000))).toEqual([
       { tone: "good", text: "Nothing was lost in the incident 3 min ago" },

@@ -112,7 +112,7 @@ describe("when the primary's server has died in MAINTENANCE", () => {
     expect(brokenButtons(state)).toEqual([]);
   });
 
-  it("its buttons lead to another primary", () => {
+  it("the page's buttons can fail over to another primary", () => {
     const cluster = deadPrimary();
     press(cluster, "Mark db1 as failed");
     press(cluster, "Fail over");
@@ -126,7 +126,7 @@ describe("when the primary's server has died in MAINTENANCE", () => {
     expect(buttons(shown(cluster.state)).filter(({ command }) => command.command === "failover")).toEqual([]);
   });
 
-  it("its buttons bring the same primary back", () => {
+  it("the page's buttons can bring the same primary back", () => {
     const cluster = deadPrimary();
     press(cluster, "Recover db1");
     expect(shown(cluster.state)).toMatchObject({ primary: "db1", operation: null });

@@ -16,20 +16,17 @@ it.each([
   ["postgres", "PostgreSQL", "0/3000060"],
   ["mariadb", "MariaDB", "transaction 50331744"],
   ["mysql", "MySQL", "transaction 50331744"],
-] as const)(
-  "a server of %s is called by its name, and its log has the positions that it knows",
-  (engine, title, place) => {
-    const online = { state: "online", engine, version: "10.11.6" } as const;
-    expect(figures({ dataserver: online, position: at(engine) })).toMatchObject({
-      [title]: "10.11.6",
-      Position: place,
-    });
-    expect(figures({ dataserver: { ...online, state: "unknown" } })).toMatchObject({
-      [title]: "does not answer",
-      Position: "unknown",
-    });
-  },
-);
+] as const)("a %s server is shown with its product name and its own format of log position", (engine, title, place) => {
+  const online = { state: "online", engine, version: "10.11.6" } as const;
+  expect(figures({ dataserver: online, position: at(engine) })).toMatchObject({
+    [title]: "10.11.6",
+    Position: place,
+  });
+  expect(figures({ dataserver: { ...online, state: "unknown" } })).toMatchObject({
+    [title]: "does not answer",
+    Position: "unknown",
+  });
+});
 
 it("names the version of an agent while it reports", () => {
   expect(figures({ manager: { state: "online", version: "0.2.0" } })["Agent"]).toBe("0.2.0");
@@ -43,7 +40,7 @@ it.each<[string, Partial<DatasourceStatus>]>([
   ["NO ANSWER", { dataserver: { state: "unknown", engine: "postgres", version: "" } }],
   ["UNKNOWN", { isUnknown: true }],
   ["FAILED", { state: "failed", manager: { state: "stopped" } }],
-])("a member is shown as %s by what is observed", (word, given) => {
+])("a member is shown as %s according to its observed state", (word, given) => {
   const member = datasource("db1", given);
   expect(describeMemberState(member, status({ datasources: [member] })).word).toBe(word);
   expect("In this state for" in figures(given)).toBe(word === "ONLINE" || word === "FAILED");

@@ -62,7 +62,7 @@ function open(): { live: LiveDataservice; shown: () => Snapshot; refused: string
   return { live, shown: () => picture, refused };
 }
 
-it("shows each event once, across the times in which nobody looks", async () => {
+it("shows each event once, even if the page is paused in between", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   expect(shown().events.map(({ id }) => id)).toEqual([1, 2]);
@@ -75,7 +75,7 @@ it("shows each event once, across the times in which nobody looks", async () => 
   expect(shown().events.map(({ id }) => id)).toEqual([1, 2, 3]);
 });
 
-it("asks for nothing while nobody looks", async () => {
+it("makes no requests while the page is paused", async () => {
   const { live } = open();
   await vi.advanceTimersByTimeAsync(5_000);
   expect(asked.length).toBeGreaterThan(5);
@@ -119,7 +119,7 @@ it("backs off while the coordinator fails, and is live again within a minute of 
   expect(shown()).toMatchObject({ errorText: null, isDelayed: false });
 });
 
-it("says that it asks rarely if no stream gets through, and asks at once when the visitor acts", async () => {
+it("reports delayed updates if streaming fails, and refreshes at once when the visitor acts", async () => {
   const { live, shown } = open();
   await countRequestsOfHour();
   expect(await countRequestsOfHour()).toBeLessThan(190);
@@ -129,7 +129,7 @@ it("says that it asks rarely if no stream gets through, and asks at once when th
   expect(shown()).toMatchObject({ receivedWallMs: Date.now(), isDelayed: false });
 });
 
-it("does not pass an old status off as current while a request hangs", async () => {
+it("does not present an old status as current while a request hangs", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   live.stop();
@@ -148,7 +148,7 @@ it("shows nothing that arrives after the visitor has left", async () => {
   expect(shown()).toBe(EMPTY_SNAPSHOT);
 });
 
-it("keeps what it shows while the coordinator cannot answer, and gives up a token that is refused", async () => {
+it("keeps the last status while the coordinator is unavailable, and stops using a refused token", async () => {
   const { shown, refused } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   refusal = unavailable();
@@ -163,7 +163,7 @@ it("keeps what it shows while the coordinator cannot answer, and gives up a toke
   expect(asked.length).toBe(before);
 });
 
-it("measures on when the coordinator's clock was set back, by a little or by an hour", async () => {
+it("keeps sampling when the coordinator's clock is set back, by a second or by an hour", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(20_000);
   const before = shown().samples;

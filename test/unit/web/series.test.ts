@@ -11,7 +11,7 @@ const sample = (seconds: number, logBytes: number | null, primary: string | null
 });
 
 describe("the growth of the log", () => {
-  it("is what was written in between, for each second", () => {
+  it("is the amount written between samples, per second", () => {
     expect(logGrowth([sample(0, 100), sample(10, 5_100), sample(12, 5_100)])).toEqual([null, 500, 0]);
   });
 
@@ -25,7 +25,7 @@ describe("the growth of the log", () => {
   });
 });
 
-it("marks when another member is the primary, and not when the same one is back", () => {
+it("the chart marks a change of primary, but not the return of the same one", () => {
   const primaries = [null, "db1", null, "db1", null, "db2", "db2", "db1"];
   expect(findPrimaryChanges(primaries.map((primary, index) => sample(index, 0, primary)))).toEqual([5_000, 7_000]);
 });

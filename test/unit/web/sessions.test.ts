@@ -32,7 +32,7 @@ test("sessions that bypass the connectors are named, with the remedy", () => {
   ]);
 });
 
-test("the section is left out if there are none, or if an older coordinator does not report them", () => {
+test("the section on bypassing sessions is omitted if there are none, or if an older coordinator does not report them", () => {
   expect(CutForecast({ status: statusWith({ directSessions: [] }) })).toBeNull();
   expect(CutForecast({ status: statusWith({}) })).toBeNull();
 });

@@ -34,8 +34,8 @@ async function allOf(
   }
 }
 
-describe("a list that grows", () => {
-  it("of operations or events comes in pages, and none is missing", async () => {
+describe("a paginated list", () => {
+  it("of operations or events returns every item", async () => {
     await foundedService();
     for (const policy of ["manual", "automatic", "manual", "automatic"]) {
       await ask(`${ALPHA}/policy`, { method: "PUT", body: { policy } });
@@ -85,7 +85,7 @@ describe("an Idempotency-Key", () => {
   const headers = { "Idempotency-Key": "7e57-1" };
   const viewer = { kind: "viewer", label: "once" };
 
-  it("has a request change something once, and answers the same again", async () => {
+  it("makes a repeated request take effect once, and return the same response", async () => {
     await createService();
     const make = (body: object): Promise<Response> => ask(`${ALPHA}/tokens`, { body, headers });
     const [first, again] = [await make(viewer), await make(viewer)];
@@ -106,7 +106,7 @@ describe("an Idempotency-Key", () => {
     expect((await make({ ...viewer, label: "another" })).status).toBe(201);
   });
 
-  it("belongs to the token that sent it", async () => {
+  it("is scoped to the token that sent it", async () => {
     await createService();
     const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "operator" } })).json<TokenCreated>();
     const make = async (as?: string): Promise<string> => {
@@ -120,13 +120,13 @@ describe("an Idempotency-Key", () => {
     expect(await make(token)).not.toBe(await make());
   });
 
-  it("lets a creation be repeated whose answer was lost", async () => {
+  it("lets a creation be repeated after its response was lost", async () => {
     const create = async (): Promise<unknown> => (await ask("/v1/dataservices", { body: CREATE, headers })).json();
     expect(await create()).toEqual(await create());
     await refusedWith(await ask("/v1/dataservices", { body: CREATE }), "dataservice-exists");
   });
 
-  it("whose answer cannot be stored changes nothing about that answer", async () => {
+  it("still gets the normal response if that response cannot be stored", async () => {
     await createService();
     await runInDurableObject(stub(), (_, { storage }) =>
       storage.sql.exec(
@@ -142,7 +142,7 @@ describe("an Idempotency-Key", () => {
     logged.mockRestore();
   });
 
-  it("does not keep a refusal: the same request may succeed later", async () => {
+  it("does not store a refusal, so that the same request may succeed later", async () => {
     await createService();
     const body = { command: "failover" };
     await refusedWith(await ask(`${ALPHA}/commands`, { body, headers }), "not-founded");
@@ -158,7 +158,9 @@ describe("an Idempotency-Key", () => {
 });
 
 // Spec: TOKEN-4
-it("people's tokens that ask without a pause are told to wait, and agents never", async ({ service }) => {
+it("a viewer token that sends requests without a pause is rate-limited, and an agent token never is", async ({
+  service,
+}) => {
   const made = async (kind: string): Promise<string> =>
     (await (await ask(`${ALPHA}/tokens`, { body: { kind } })).json<TokenCreated>()).token;
   const [viewer, other] = [await made("viewer"), await made("viewer")];
@@ -177,7 +179,7 @@ it("people's tokens that ask without a pause are told to wait, and agents never"
   expect((await ask(ALPHA, { token: viewer })).status).toBe(200);
 });
 
-it("a dataservice is created near the place that was asked for", async () => {
+it("a dataservice is created with the requested location hint", async () => {
   const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
   const worker = (await import("../../../worker/index.ts")).default;
   const create = (body: object): Promise<Response> | Response =>
@@ -210,7 +212,7 @@ it.each([
   expect(await refusedWith(answer, "coordinator-unavailable")).toContain(explanation);
 });
 
-it("an address that knows other methods names them", async () => {
+it("a wrong HTTP method gets 405 with the allowed methods", async () => {
   await createService();
   const response = await ask(`${ALPHA}/commands`);
   expect(response.headers.get("Allow")).toBe("POST");

@@ -84,7 +84,7 @@ describe("routes", () => {
   });
 
   // Spec: POLICY-6
-  it("accept every command of the console, and note who gave it and with what force", async ({ service }) => {
+  it("accept every console command, and log who gave it and whether it was forced", async ({ service }) => {
     const operator = await mint("operator");
     const give = async (body: unknown, token = ADMIN): Promise<void> => {
       expect((await ask(`${ALPHA}/commands`, { token, body })).status).toBe(202);
@@ -116,7 +116,7 @@ describe("routes", () => {
   });
 
   // Spec: SYNC-8
-  it("change the durability, as a command and as a resource, and tell how far that has come", async ({ service }) => {
+  it("change the durability by command or by PUT, and report the progress", async ({ service }) => {
     const durability = async () => (await (await ask(ALPHA)).json<Status>()).durability;
     const set = async (body: unknown): Promise<number> => {
       const changed = await ask(`${ALPHA}/durability`, { method: "PUT", body });
@@ -166,7 +166,7 @@ describe("routes", () => {
     expect(done).toMatchObject({ kind: "switch", state: "succeeded" });
   });
 
-  it("answer a request that waits for an operation when that ends, or when its time is over", async ({ service }) => {
+  it("answer a long poll for an operation when it ends, or when the wait expires", async ({ service }) => {
     const response = await ask(`${ALPHA}/commands`, { body: { command: "datasource-fail", member: "db1" } });
     const { op } = (await response.json<{ operation: OperationStatus }>()).operation;
     const after = (waitMs: number) => ask(`${ALPHA}/operations/${op}?waitMs=${waitMs}`);
@@ -179,7 +179,7 @@ describe("routes", () => {
   });
 
   // Spec: PROVISION-1
-  it("provision a member whose agent can do it, under a kind of operation that older programs know", async ({
+  it("provision a member whose agent supports it, reported as an operation kind that older consoles know", async ({
     service,
   }) => {
     const order = () => ask(`${ALPHA}/commands`, { body: { command: "datasource-provision", member: "db3" } });
@@ -198,7 +198,7 @@ describe("routes", () => {
   });
 
   // Spec: PEER-1
-  it("give the agents of one dataservice one key for their channel, and another's another", async ({ service }) => {
+  it("give all agents of a dataservice the same peer key, which differs between dataservices", async ({ service }) => {
     const keys = Object.values(service.members).map((member) => member.reply?.peerKey);
     expect(keys[0]).toMatch(/^[0-9a-f]{64}$/);
     expect(new Set(keys).size).toBe(1);
@@ -207,7 +207,7 @@ describe("routes", () => {
   });
 
   // Spec: NET-1
-  it("sign what is answered to a poll, over both bodies, with the token that asked", async () => {
+  it("sign a poll's reply over the request and response bodies, with the agent's token", async () => {
     const { db2 } = (await foundedService()).members;
     const body = JSON.stringify({ ...db2.poll, seq: db2.poll.seq + 1 });
     const response = await ask(`${ALPHA}/poll`, { token: db2.token, body });
@@ -219,7 +219,7 @@ describe("routes", () => {
     expect(refused.headers.get(REPLY_SIGNATURE_HEADER)).toBe(null);
   });
 
-  it("describe themselves without a token", async () => {
+  it("serve the OpenAPI description, the docs and /healthz without a token", async () => {
     const openapi = await (
       await ask("/openapi.json", { token: null })
     ).json<{ openapi: string; paths: Record<string, Record<string, { operationId?: string }>> }>();
@@ -255,7 +255,7 @@ describe("tokens", () => {
     ["a truncated one", genuine.slice(0, -1)],
     ["one with another kind", genuine.replace("agent", "operator")],
     ["one with another dataservice", genuine.replace("alpha", "gamma")],
-  ])("%s: refused before any object is reached", async (_, token) => {
+  ])("are refused before any Durable Object is reached: %s", async (_, token) => {
     const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
     for (const path of [ALPHA, `${ALPHA}/events`, `${ALPHA}/operations`, "/v1/dataservices/gamma", "/v1/nothing"]) {
       await refusedWith(await ask(path, { token }), "unauthorized");
@@ -268,7 +268,7 @@ describe("tokens", () => {
     reached.mockRestore();
   });
 
-  it("that were minted by us but are unknown to the object are refused by it", async () => {
+  it("that are correctly signed but unknown to the Durable Object are refused by it", async () => {
     await createService();
     await refusedWith(await ask(`${ALPHA}/poll`, { token: genuine, body: {} }), "invalid-request");
     const unknown = newToken(macs, "viewer", "alpha");
@@ -294,7 +294,7 @@ describe("tokens", () => {
   });
 
   // Spec: TOKEN-1
-  it("open nothing outside their own dataservice", async ({ unfounded: { tokens } }) => {
+  it("give no access to another dataservice", async ({ unfounded: { tokens } }) => {
     await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     const elsewhere = await ask("/v1/dataservices/beta/poll", { token: tokens["db1"] ?? "", body: {} });
     expect(await refusedWith(elsewhere, "forbidden")).toContain("'alpha', not to 'beta'");
@@ -305,7 +305,7 @@ describe("tokens", () => {
   });
 
   // Spec: ID-1
-  it("of an agent speak for its own host only, and only poll", async ({ unfounded: { members, tokens } }) => {
+  it("of an agent can only poll, and only for their own host", async ({ unfounded: { members, tokens } }) => {
     const before = withoutEvents(await stored());
     const response = await send({ ...members.db1.poll, seq: 1 }, tokens["db2"] ?? "");
     expect(await refusedWith(response, "forbidden")).toContain("'db1'");
@@ -318,7 +318,7 @@ describe("tokens", () => {
   });
 
   // Spec: TOKEN-1
-  it("of a viewer read and of an operator command as well", async () => {
+  it("of a viewer can only read, and those of an operator can also send commands", async () => {
     await foundedService();
     const viewer = await mint("viewer");
     const operator = await mint("operator");
@@ -348,7 +348,7 @@ describe("bad input", () => {
     ["no members", "invalid-request", { ...valid, members: [] }, ["members", "[]"]],
     ["a member without a name", "invalid-request", { ...valid, members: [{}] }, ["members.0.name", "nothing"]],
     ["an unknown field", "invalid-request", { ...valid, colour: "red" }, ["colour", "red", "leave it out"]],
-    ["a durability we lack", "invalid-request", { ...valid, durability: "both" }, ["durability", "sync", "async"]],
+    ["an unsupported durability", "invalid-request", { ...valid, durability: "both" }, ["durability", "sync", "async"]],
     [
       "a primary that is no member",
       "invalid-request",
@@ -369,7 +369,7 @@ describe("bad input", () => {
       ["settings.ttlMs", "1000", "more than"],
     ],
     [
-      "a pace faster than allowed",
+      "a poll interval shorter than allowed",
       "invalid-settings",
       { ...valid, settings: { pollInOperationMs: 9 } },
       ["settings.pollInOperationMs", "9", "at least 10"],
@@ -383,13 +383,13 @@ describe("bad input", () => {
     ["half a JSON", "invalid-request", '{"name":', ["not JSON"]],
     ["nothing", "invalid-request", "", ["not JSON"]],
     ["a list", "invalid-request", [], ["the whole body"]],
-  ])("to a creation: %s", async (_, code, body, words) => {
+  ])("to a creation is refused: %s", async (_, code, body, words) => {
     const detail = await refusedWith(await ask("/v1/dataservices", { body }), code);
     for (const word of words) expect(detail).toContain(word);
     await refusedWith(await ask(ALPHA), "unknown-dataservice");
   });
 
-  it("to a creation: a name that is taken", async () => {
+  it("to a creation is refused: a name that is taken", async () => {
     await createService();
     const before = await stored();
     const detail = await refusedWith(
@@ -401,7 +401,7 @@ describe("bad input", () => {
   });
 
   // Spec: ID-2, ID-3, ID-4, POLL-2, POLL-8
-  it("to a poll, each with its own code, changes nothing", async ({ service }) => {
+  it("to a poll is refused with a specific code, and changes nothing", async ({ service }) => {
     const { db1, db2 } = service.members;
     const good = { ...db2.poll, seq: db2.poll.seq + 1 };
     const cases: [ErrorCode, unknown, string[]][] = [
@@ -438,7 +438,7 @@ describe("bad input", () => {
     expect((await ask(`${ALPHA}/poll`, { token: db2.token, body: good })).status).toBe(200);
   });
 
-  it("to a command, each with its own code, changes nothing", async () => {
+  it("to a command is refused with a specific code, and changes nothing", async () => {
     await createService();
     await refusedWith(await ask(`${ALPHA}/commands`, { body: { command: "failover" } }), "not-founded");
     await reset();
@@ -468,7 +468,7 @@ describe("bad input", () => {
     expect(told).toEqual(cases.slice(-5).map(([code]) => code));
   });
 
-  it("to what is read: unknown things and impossible numbers", async () => {
+  it("to a read is refused: unknown resources and out-of-range numbers", async () => {
     await createService();
     expect(await refusedWith(await ask(`${ALPHA}/operations/99`), "unknown-operation")).toContain("99");
     await refusedWith(await ask(`${ALPHA}/operations/first`), "invalid-request");
@@ -491,7 +491,7 @@ describe("bad input", () => {
     expect(await refusedWith(await exports.default.fetch(streamed), "payload-too-large")).toContain("262144");
   });
 
-  it("of another content type names the one to use", async () => {
+  it("with the wrong content type is refused, naming the right one", async () => {
     await createService();
     const response = await exports.default.fetch(`http://coordinator${ALPHA}/commands`, {
       method: "POST",
@@ -502,7 +502,7 @@ describe("bad input", () => {
   });
 });
 
-it("of a dataservice that was never created leaves nothing in storage", async () => {
+it("a request for a dataservice that was never created leaves nothing in storage", async () => {
   await refusedWith(await ask("/v1/dataservices/never"), "unknown-dataservice");
   await refusedWith(
     await ask("/v1/dataservices/never/commands", { body: { command: "failover" } }),
@@ -515,7 +515,7 @@ it("of a dataservice that was never created leaves nothing in storage", async ()
   expect(tables).toEqual([]);
 });
 
-it("refuses everything with a remedy while a secret is missing", async () => {
+it("every request is refused with a remedy while a secret is missing", async () => {
   const worker = (await import("../../../worker/index.ts")).default;
   const request = new Request(`http://coordinator${ALPHA}`, { headers: { Authorization: "Bearer undefined" } });
   for (const lacking of [{ ADMIN_TOKEN: "" }, { SECRET: "short" }]) {
@@ -524,7 +524,7 @@ it("refuses everything with a remedy while a secret is missing", async () => {
   }
 });
 
-it("grants a lease whose version and end are authenticated by keys that storage does not hold", async ({ service }) => {
+it("the voucher in a reply is signed with a per-dataservice key, and is not kept in storage", async ({ service }) => {
   const { reply } = service.members.db1;
   expect(createMacs(env.SECRET).verifyVoucher("alpha", reply?.mac ?? "")).toMatchObject({
     version: reply?.version,

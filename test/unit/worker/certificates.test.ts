@@ -22,7 +22,9 @@ async function tokenOf(body: object): Promise<TokenCreated> {
   return (await ask(`${ALPHA}/tokens`, { body })).json<TokenCreated>();
 }
 
-it("signs a connector's certificate for 45 days, with a CA that a viewer gets", async ({ unfounded: { tokens } }) => {
+it("signs a connector's certificate for 45 days, with a CA that a viewer can download", async ({
+  unfounded: { tokens },
+}) => {
   const { token } = await tokenOf({ kind: "viewer" });
   const shown = zAuthorityCertificate.parse(await (await ask(`${ALPHA}/ca`, { token })).json());
   const authority = new X509Certificate(shown.certificate);
@@ -38,7 +40,7 @@ it("signs a connector's certificate for 45 days, with a CA that a viewer gets", 
   expect(Math.round((Date.parse(issued.validTo) - Date.now()) / DAY_MS)).toBe(45);
 });
 
-it("has a CA for each dataservice, which stays the same file", async () => {
+it("each dataservice has its own CA, which never changes", async () => {
   await createService();
   const fingerprint = async (path: string) =>
     zAuthorityCertificate.parse(await (await ask(`${path}/ca`)).json()).fingerprint;
@@ -52,7 +54,9 @@ it("has a CA for each dataservice, which stays the same file", async () => {
 });
 
 // Spec: TOKEN-6
-it("signs nothing for another host's token, a person's or a revoked one", async ({ unfounded: { tokens } }) => {
+it("signs no certificate for another host's token, an operator's token or a revoked token", async ({
+  unfounded: { tokens },
+}) => {
   await refusedWith(await certify("app1", tokens["db1"]!), "forbidden");
   await refusedWith(await certify("app1", (await tokenOf({ kind: "operator" })).token), "forbidden");
   const { id, token } = await tokenOf({ kind: "agent", host: "app1" });
@@ -61,7 +65,7 @@ it("signs nothing for another host's token, a person's or a revoked one", async 
   await refusedWith(await certify("app1", token), "unauthorized");
 });
 
-it("refuses what is no P-256 key, and what is no name", async ({ unfounded: { tokens } }) => {
+it("refuses a key that is not P-256, and invalid host names", async ({ unfounded: { tokens } }) => {
   const refusal = async (changes: object) =>
     refusedWith(await certify("app1", tokens["app1"]!, changes), "invalid-request");
   const offCurve = keyOn("P-256").fill(7, 60);

@@ -7,7 +7,7 @@ import { ask, foundedService, refusedWith } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 
-it("a viewer reads the configuration, and a change is refused for its token, its names, its size and released agents", async () => {
+it("a viewer can read the configuration, and a change is refused for a wrong token, a bad name, its size or old agents", async () => {
   await foundedService();
   const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>();
   const change = (settings: object, as = {}) =>

@@ -57,7 +57,7 @@ async function copied() {
 
 // Spec: STANDBY-1
 describe("a standby", () => {
-  it("holds every row after a whole copy and the changes since", async () => {
+  it("holds every row after a full copy and the changes since", async () => {
     const service = await foundedService();
     const webhook = await subscribe();
     await pair();
@@ -81,7 +81,7 @@ describe("a standby", () => {
     expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
   });
 
-  it("gets the end of a change of the configuration that has outlasted a later operation", async () => {
+  it("receives the end of a configuration change that outlasted a later operation", async () => {
     const service = await foundedService();
     for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
     await round(service);
@@ -95,14 +95,14 @@ describe("a standby", () => {
     expect(rows.map((row) => row[columns.indexOf("op")])).toContain(op);
   });
 
-  it("is told of a change that it waits for", async () => {
+  it("that is long-polling receives a change at once", async () => {
     await foundedService();
     const waiting = give(`?since=${(await give()).cursor}&waitMs=30000`);
     await causeEvent("news");
     expect(JSON.stringify((await waiting).tables["tokens"])).toContain("news");
   });
 
-  it("changes nothing, reports no metrics, and names the coordinator that decides", async () => {
+  it("refuses changes, reports no metrics, and names the active coordinator", async () => {
     await foundedService();
     await pair();
     const whole = await give();
@@ -114,7 +114,7 @@ describe("a standby", () => {
     expect(await (await ask("/metrics")).text()).not.toContain("alpha");
   });
 
-  it("delivers what was pending only after it has taken over", async () => {
+  it("delivers pending webhook messages only after it has taken over", async () => {
     await foundedService();
     await pair();
     const webhook = await subscribe({ events: ["token-created"] });
@@ -195,7 +195,7 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
     await expectOneIncident(scene, "standby-waits");
   });
 
-  it("are left to an active coordinator that it hears", async () => {
+  it("are not sent while it is in contact with the active coordinator", async () => {
     const { service, own, side } = await standby();
     for (let exchange = 0; exchange < 10; exchange += 1) {
       await pair(side);
@@ -216,7 +216,7 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
     expect(second?.headers["webhook-id"]).toBe(first?.headers["webhook-id"]);
   });
 
-  it("resolve what it has raised while it was active, and its successor never knew", async () => {
+  it("resolve a problem that it raised while active and that its successor never knew", async () => {
     const scene = await active();
     await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
     const [successor, successorsCopy] = [await (await pair()).json<object>(), await give()];
@@ -239,7 +239,7 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
 
 // Spec: STORAGE-1
 describe("a backup", () => {
-  it("is the administrator's alone", async () => {
+  it("needs the admin token", async () => {
     await foundedService();
     const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "operator" } })).json<{ token: string }>();
     for (const path of ["/v1/secrets", COPY, `${COPY}/pair`])
@@ -260,7 +260,7 @@ describe("a backup", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("of earlier tables is migrated, knows no standby, and waits for the members", async () => {
+  it("with an older schema is migrated, drops the standby pairing, and waits for the members", async () => {
     await foundedService();
     await pair();
     const whole = await give();
@@ -299,7 +299,7 @@ describe("a copy", () => {
         storage.sql.exec("INSERT INTO transcript (op, line, body) VALUES (999, ?, ?)", line, text);
     });
 
-  it("is read the same however it is laid out, and wherever its pieces end", async () => {
+  it("is parsed the same whatever its indentation and chunk size", async () => {
     await foundedService();
     await addLines(3, '\\"],[{ \u00e4\u{1F418}\\');
     const copy = await give();
@@ -308,7 +308,7 @@ describe("a copy", () => {
         expect(await parseCopy(inPieces(text, size), "alpha")).toEqual({ ok: true, value: copy });
   });
 
-  it("is refused if it is cut off, too deep, of another shape or of another name", async () => {
+  it("is refused if it is truncated, too deeply nested, malformed or of another dataservice", async () => {
     await foundedService();
     const copy = await give();
     const text = JSON.stringify(copy);
@@ -318,13 +318,13 @@ describe("a copy", () => {
       expect(await parseCopy(inPieces(each, 100), "alpha")).toMatchObject({ code: "invalid-request" });
   });
 
-  it("is not given if no coordinator would take it", async () => {
+  it("is not exported if it is too large to be imported", async () => {
     await foundedService();
     await addLines(MAX_COPY_BYTES / 1_048_576, '"'.repeat(524_288));
     expect(await refusedWith(await ask(COPY), "payload-too-large")).toContain("webhook ls");
   });
 
-  it("is stored near the place that was asked for, from the first question on", async () => {
+  it("is restored with the requested location hint, from the first request on", async () => {
     await foundedService();
     const body = JSON.stringify(await give());
     await forget();

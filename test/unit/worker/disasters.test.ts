@@ -11,7 +11,7 @@ const metrics = async () => (await ask("/metrics")).text();
 const viewer = async () =>
   (await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>()).token;
 
-it("sites are stored and measured, and a viewer sets none", async () => {
+it("sites are stored and exported as metrics, and a viewer cannot set them", async () => {
   const service = await foundedService();
   expect(await metrics()).not.toMatch(/^interrex_(site|backup)/m);
   const change = { method: "PATCH", body: { site: "east", hosts: ["db1", "db2"] } };
@@ -32,7 +32,7 @@ it("sites are stored and measured, and a viewer sets none", async () => {
   ]);
 });
 
-it("the recovery windows that the primary reports are listed and measured", async () => {
+it("the recovery windows that the primary reports are listed and exported as metrics", async () => {
   const { members } = await foundedService();
   const windows = [{ fromWallMs: 1_000_000, toWallMs: 2_000_000 }];
   const archive = { windows, failing: { forMs: 20_000, detail: "Permission denied" }, gap: null, ageMs: 0, epoch: 1 };
@@ -47,7 +47,7 @@ it("the recovery windows that the primary reports are listed and measured", asyn
   expect(measured).toContain('code="archive-unavailable",member="db1"');
 });
 
-it("a backup is stored and measured, and a viewer only lists it", async () => {
+it("a backup is stored and exported as a metric, and a viewer can only list it", async () => {
   const { members } = await foundedService();
   const backup = { tool: "command", needsPrimary: false, canRestore: false } as const;
   await members["db2"]?.speak((poll, token) => send({ ...poll, protocol: 3, backup }, token));

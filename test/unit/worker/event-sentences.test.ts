@@ -9,7 +9,7 @@ const RECORDINGS = import.meta.glob<{ dataservices: { events: { kind: string; da
   { eager: true },
 );
 
-test("every recorded event has a whole sentence", () => {
+test("every recorded event is rendered as a complete sentence", () => {
   const recorded = Object.values(RECORDINGS).flatMap(({ dataservices }) =>
     dataservices.flatMap(({ events }) => events),
   );
@@ -23,7 +23,7 @@ test("every recorded event has a whole sentence", () => {
 test.each([
   [{}, true],
   [{ isUnacknowledged: true }, false],
-] as const)("a successor that lacks log with %o alarms: %s", (more, isAlarm) => {
+] as const)("whether a possible-loss event with %o warns that writes may be lost is %s", (more, isAlarm) => {
   const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
   expect(toEventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
 });

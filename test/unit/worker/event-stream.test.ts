@@ -93,7 +93,7 @@ describe("a stream of events", () => {
     await second.close();
   });
 
-  it("begins again when the number is of a log that is no more", async () => {
+  it("starts from the beginning if Last-Event-ID is beyond the end of the log", async () => {
     await createService();
     const reader = await Reader.open(ADMIN, 1_000_000);
     await expect.poll(() => reader.events).toEqual(await logged());
@@ -115,23 +115,23 @@ describe("a stream of events", () => {
   });
 
   // Spec: TOKEN-1
-  it("is for those who may read", async ({ service }) => {
+  it("is forbidden to an agent's token", async ({ service }) => {
     await refusedWith(await openStream(service.tokens["db1"]), "forbidden");
   });
 
-  it("names a number that is none", async () => {
+  it("refuses a Last-Event-ID that is not a number", async () => {
     await createService();
     expect(await refusedWith(await openStream(ADMIN, "yesterday"), "invalid-request")).toContain("last-event-id");
   });
 
-  it("ends with its dataservice", async () => {
+  it("ends when its dataservice is deleted", async () => {
     await createService();
     const reader = await Reader.open();
     await ask("/v1/dataservices/alpha?confirm=alpha&force=true", { method: "DELETE" });
     await expect.poll(() => reader.end).toBe("complete");
   });
 
-  it("ends in favour of a new one when there are too many, and its client can continue", async () => {
+  it("is closed in favour of a new one when there are too many, and its client can resume", async () => {
     await createService();
     const readers: Reader[] = [];
     for (let count = 0; count <= MAX_STREAMS; count += 1) readers.push(await Reader.open());
@@ -143,7 +143,7 @@ describe("a stream of events", () => {
   });
 
   // Spec: TOKEN-1
-  it("brings the status every 2 s if it is asked to, until its token is revoked", async () => {
+  it("sends the status every 2 s on request, until its token is revoked", async () => {
     await createService();
     const { id, token } = await createToken();
     vi.useFakeTimers({ toFake: ["Date", "setTimeout", "clearTimeout"] });

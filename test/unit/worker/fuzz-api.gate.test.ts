@@ -70,7 +70,7 @@ async function kept(): Promise<Record<string, unknown[]>> {
 
 // Spec: TOKEN-3
 it(
-  "are answered in the documented shape, and change nothing when they are refused",
+  "random API requests are answered in the documented shape, and change nothing when refused",
   { timeout: 600_000 },
   async ({ service: { tokens } }) => {
     const holders = [

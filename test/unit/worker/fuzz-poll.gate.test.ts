@@ -44,7 +44,7 @@ function nextPoll(service: Service, name: "db1" | "db2" | "db3"): unknown {
 }
 
 // Spec: TOKEN-3
-it("polls that differ from good ones in a few places", { timeout: 600_000 }, async () => {
+it("randomly mutated polls are handled without an internal error", { timeout: 600_000 }, async () => {
   const member = fc.constantFrom("db1", "db2", "db3");
   await fc.assert(
     fc.asyncProperty(fc.array(fc.tuple(member, changes), { minLength: 5, maxLength: 15 }), async (attempts) => {
@@ -63,14 +63,18 @@ it("polls that differ from good ones in a few places", { timeout: 600_000 }, asy
   );
 });
 
-it("bodies that are no polls at all", { timeout: 600_000 }, async ({ service }) => {
-  const bodies = fc.oneof(fc.json(), fc.string(), fc.constantFrom("", "null", "[]", "{}", '{"protocol":1e400}'));
-  await fc.assert(
-    fc.asyncProperty(bodies, async (body) => {
-      const handled = await handling(service, "db1", body);
-      expect(handled).toSatisfy(isHandled);
-      expect(handled.status).toBeGreaterThanOrEqual(400);
-    }),
-    { numRuns: RUNS.numRuns * 5 },
-  );
-});
+it(
+  "random bodies that are not polls are refused without an internal error",
+  { timeout: 600_000 },
+  async ({ service }) => {
+    const bodies = fc.oneof(fc.json(), fc.string(), fc.constantFrom("", "null", "[]", "{}", '{"protocol":1e400}'));
+    await fc.assert(
+      fc.asyncProperty(bodies, async (body) => {
+        const handled = await handling(service, "db1", body);
+        expect(handled).toSatisfy(isHandled);
+        expect(handled.status).toBeGreaterThanOrEqual(400);
+      }),
+      { numRuns: RUNS.numRuns * 5 },
+    );
+  },
+);

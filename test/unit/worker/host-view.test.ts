@@ -5,7 +5,7 @@ import { ask, refusedWith, stored } from "./service.ts";
 
 const HOSTS = "/v1/dataservices/alpha/hosts";
 
-it("tells an agent that its token is good, and where the members are, and changes nothing", async ({
+it("gives an agent its host's details and the members' addresses, and changes nothing", async ({
   service: { tokens, members },
 }) => {
   const before = await stored();
@@ -27,7 +27,7 @@ it("tells an agent that its token is good, and where the members are, and change
   expect(await stored()).toEqual(before);
 });
 
-it("answers before anybody has polled, and a host without a server too", async ({ unfounded: { tokens } }) => {
+it("is served before any host has polled, and to a host without a server too", async ({ unfounded: { tokens } }) => {
   const view = zHostView.parse(await (await ask(`${HOSTS}/app1`, { token: tokens["app1"]! })).json());
   expect(view.isMember).toBe(false);
   expect(view).not.toHaveProperty("replicationPassword");
@@ -38,7 +38,7 @@ it("answers before anybody has polled, and a host without a server too", async (
   ]);
 });
 
-it("refuses another host's token, and everybody's but an agent's", async ({ unfounded: { tokens } }) => {
+it("is refused to another host's token, and to a viewer's", async ({ unfounded: { tokens } }) => {
   const detail = await refusedWith(await ask(`${HOSTS}/db2`, { token: tokens["db1"]! }), "forbidden");
   expect(detail).toContain("the token belongs to 'db1'");
   const made = await ask("/v1/dataservices/alpha/tokens", { body: { kind: "viewer" } });
@@ -49,7 +49,7 @@ it("refuses another host's token, and everybody's but an agent's", async ({ unfo
 });
 
 // Spec: LEASE-11
-it("takes the announcement of a restart from that host's agent alone", async ({ service: { tokens } }) => {
+it("a restart can be announced only by that host's agent", async ({ service: { tokens } }) => {
   await refusedWith(await ask(`${HOSTS}/db1/restart`, { token: tokens["db2"]!, body: {} }), "forbidden");
   expect((await ask(`${HOSTS}/db1/restart`, { token: tokens["db1"]!, body: {} })).status).toBe(202);
 });

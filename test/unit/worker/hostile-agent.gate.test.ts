@@ -46,7 +46,7 @@ async function kept(): Promise<Record<string, unknown[]>> {
 }
 
 describe("an agent's token", () => {
-  it("opens nothing but the polls of its own host", async ({ service }) => {
+  it("can do nothing but poll for its own host", async ({ service }) => {
     await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     const before = await kept();
     const tries: [string, string, unknown][] = [
@@ -77,8 +77,8 @@ describe("an agent's token", () => {
   });
 });
 
-describe("what a replica's agent makes up", () => {
-  it("of releases, leases, results and places in the log deposes nobody", async ({ service }) => {
+describe("a replica's agent that lies", () => {
+  it("about releases, leases, results or log positions cannot depose the primary", async ({ service }) => {
     const results = ["1.db1.fence", "2.db1.fence", "9.db1.shut"].map((id) => ({
       id,
       op: 1,
@@ -104,7 +104,7 @@ describe("what a replica's agent makes up", () => {
     expect(service.members.db1.obeyed.map(({ kind }) => kind)).not.toContain("fence");
   });
 
-  it("of a later time that was never told stops no failover", async ({ service }) => {
+  it("about a later epoch, without a valid voucher, cannot block a failover", async ({ service }) => {
     pass(20);
     const lie = lieOf(service, { version: 1_000_000, epochSeen: 99, opSeen: 99, mac: "f".repeat(64) });
     expect((await send(lie, tokenOf(service))).status).toBe(200);
@@ -113,7 +113,7 @@ describe("what a replica's agent makes up", () => {
     await roundsUntil(service, () => isWhole(2, ["db1", "db2"]));
   });
 
-  it("of its clocks ends no lease before the coordinator's own clock has", async ({ service }) => {
+  it("about its clocks cannot expire a lease before the coordinator's own clock does", async ({ service }) => {
     for (let second = 0; second < 5; second += 1) {
       pass(1_000);
       const far = Date.now() + 1e9 * (second + 1);
@@ -124,7 +124,7 @@ describe("what a replica's agent makes up", () => {
     }
   });
 
-  it("of a fence that takes longer than a minute is refused: nobody would ever be called dead", async ({ service }) => {
+  it("about a fence time above one minute is refused, because it could block every failover", async ({ service }) => {
     const detail = await refusedWith(
       await send(lieOf(service, { fenceMs: 60_001 }), tokenOf(service)),
       "invalid-request",
@@ -134,8 +134,8 @@ describe("what a replica's agent makes up", () => {
   });
 });
 
-describe("a poll that was listened to", () => {
-  it("is of no use a second time, nor after the agent was started again", async ({ service }) => {
+describe("a replayed poll", () => {
+  it("has no effect, and is refused after a newer poll or an agent restart", async ({ service }) => {
     const { db1 } = service.members;
     pass(100);
     await db1.speak(send);
@@ -150,7 +150,7 @@ describe("a poll that was listened to", () => {
     await refusedWith(await send({ ...heard, seq: 1_000_000 }, db1.token), "second-agent");
   });
 
-  it("is of no use with another's token", async ({ service }) => {
+  it("is refused with another host's token", async ({ service }) => {
     const { db1, db3 } = service.members;
     const heard = { ...db1.poll, seq: db1.poll.seq + 1 };
     expect(await refusedWith(await send(heard, db3.token), "forbidden")).toContain("belongs to 'db3'");

@@ -23,7 +23,7 @@ function remove(path: string): Promise<Response> {
 
 // Spec: HOSTS-1
 describe("a member", () => {
-  it("is added with a token, joins with it, and is removed with it", async () => {
+  it("is added with a new token, joins with it, and loses it when removed", async () => {
     const service = await foundedService();
     const { host, token } = await add({ name: "db4", priority: 50 });
     expect(host).toBe("db4");
@@ -49,7 +49,7 @@ describe("a member", () => {
   });
 
   // Spec: HOSTS-3
-  it("is replaced: the old token is dead and is told why, and the new host learns what the old one had", async () => {
+  it("that is replaced has its old token refused with the reason, and the new host gets the old one's settings", async () => {
     const { members } = await foundedService();
     const old = members["db3"];
     const keys = { "monitoring.port": 9187 };
@@ -63,7 +63,7 @@ describe("a member", () => {
     });
   });
 
-  it("gets a tag for its stream only where another host has had its name", async () => {
+  it("gets a stream tag only if another host has had its name", async () => {
     await foundedService();
     const viewOf = async (name: string) => (await ask(`${ALPHA}/hosts/${name}`, await add({ name }))).json();
     expect((await remove("members/db3")).status).toBe(200);
@@ -71,7 +71,7 @@ describe("a member", () => {
     expect(await viewOf("db4")).not.toHaveProperty("streamTag");
   });
 
-  it("is configured while it serves", async () => {
+  it("can be reconfigured while it is running", async () => {
     await foundedService();
     const changed = await ask(`${ALPHA}/members/db3`, { method: "PATCH", body: { neverPrimary: true } });
     expect(await changed.json()).toEqual({ name: "db3", priority: 100, neverPrimary: true });
@@ -95,14 +95,14 @@ describe("a member", () => {
     expect(await tokens()).toBe(before);
   });
 
-  it("is no business of a viewer", async () => {
+  it("cannot be added by a viewer", async () => {
     await foundedService();
     const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>();
     await refusedWith(await ask(`${ALPHA}/members`, { body: { name: "db4" }, token }), "forbidden");
   });
 });
 
-it("a router host comes and goes with its token", async () => {
+it("a router is added with a new token, and can be removed", async () => {
   await foundedService();
   const { token } = await add({ name: "app2" }, "routers");
   expect(token).toContain("rex_agent_alpha_");
@@ -111,7 +111,7 @@ it("a router host comes and goes with its token", async () => {
 });
 
 // Spec: ROUTER-1
-it("a connector is taken offline and put online again; the events say who it was", async () => {
+it("a connector is taken offline and put online again, and the events name the operator", async () => {
   await foundedService();
   const order = (host: string, body: unknown) => ask(`${ALPHA}/routers/${host}`, { method: "PATCH", body });
   expect(await (await order("app1", { order: "drain" })).json()).toEqual({ order: "drain" });

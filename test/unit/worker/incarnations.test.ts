@@ -42,8 +42,8 @@ function watcher(service: Service) {
   };
 }
 
-describe.each(Object.entries(ENDINGS))("%s of the object", (_, end) => {
-  it("after every single round of a bootstrap delays it and changes nothing else", async ({ unfounded: service }) => {
+describe.each(Object.entries(ENDINGS))("%s of the Durable Object", (_, end) => {
+  it("after every round of polls in a bootstrap only delays the bootstrap", async ({ unfounded: service }) => {
     const watch = watcher(service);
     await roundsUntil(service, () => isWhole(1), {
       between: async () => {
@@ -58,7 +58,7 @@ describe.each(Object.entries(ENDINGS))("%s of the object", (_, end) => {
   });
 
   // Spec: ID-8
-  it("after every single round of a failover delays it and changes nothing else", async ({ service }) => {
+  it("after every round of polls in a failover only delays the failover", async ({ service }) => {
     killPrimary(service);
     const watch = watcher(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]), {
@@ -73,7 +73,7 @@ describe.each(Object.entries(ENDINGS))("%s of the object", (_, end) => {
   });
 
   // Spec: PROOF-5
-  it("at any one round of a failover leaves one succession, in one epoch", async () => {
+  it("at any one round of a failover results in exactly one promotion, in one new epoch", async () => {
     for (const at of [0, 1, 2, 3]) {
       const service = await foundedService();
       killPrimary(service);
@@ -113,7 +113,7 @@ it("extends the lease across an eviction without a new epoch", async ({ service 
 });
 
 // Spec: ID-8
-it("answers 503 from an incarnation that was replaced, and writes nothing in it", async ({ service }) => {
+it("a replaced instance answers 503, and writes nothing", async ({ service }) => {
   await runInDurableObject(stub(), (_, { storage }) => {
     storage.sql.exec("UPDATE meta SET generation = generation + 1");
   });
@@ -126,7 +126,7 @@ it("answers 503 from an incarnation that was replaced, and writes nothing in it"
 });
 
 // Spec: ID-8
-it("writes nothing into a dataservice of the same name that was created since", async () => {
+it("an old instance writes nothing into a newer dataservice of the same name", async () => {
   await foundedService();
   await runInDurableObject(stub(), async (_, state) => {
     const storedMembers = () => {
@@ -169,7 +169,7 @@ it("answers 500 and keeps the last state when a step breaks an invariant", async
 });
 
 // Spec: POLL-7
-it("arms an alarm again that was lost in an operation", async ({ service }) => {
+it("sets the alarm again if it was lost during an operation", async ({ service }) => {
   killPrimary(service);
   await service.members.db1.speak(send);
   await runInDurableObject(stub(), (_, { storage }) => storage.deleteAlarm());
@@ -180,7 +180,7 @@ it("arms an alarm again that was lost in an operation", async ({ service }) => {
 });
 
 // Spec: STATE-3
-it("shows whoever looks that everybody is silent", async () => {
+it("a status request marks silent replicas as failed, even if no host polls", async () => {
   await foundedService();
   pass(20_000);
   const { datasources } = await status();
@@ -204,7 +204,7 @@ it("survives an alarm whose step throws, and stays armed", async () => {
 });
 
 // Spec: ID-9
-it("believes a member that remembers more only with this coordinator's own voucher for it", async ({ service }) => {
+it("does not believe a member's higher version without a valid voucher", async ({ service }) => {
   const { db2 } = service.members;
   db2.poll = { ...db2.poll, version: 999_999, mac: "f".repeat(64) };
   await db2.speak(send);
@@ -215,7 +215,7 @@ it("believes a member that remembers more only with this coordinator's own vouch
 });
 
 // Spec: ID-9
-it("recognises that its storage was restored to the past", async ({ service }) => {
+it("the coordinator recognises that its storage was restored to an earlier state", async ({ service }) => {
   const past = await stored();
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]));
@@ -251,7 +251,7 @@ it("recognises that its storage was restored to the past", async ({ service }) =
 });
 
 // Spec: ID-12
-it("takes a dataservice over whose storage was lost", async ({ service }) => {
+it("takes over a running dataservice after its storage was lost", async ({ service }) => {
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]));
   await runInDurableObject(stub(), (_, { storage }) => storage.deleteAll());

@@ -53,7 +53,7 @@ it("neither the bootstrap nor a late agent is an incident", async ({ service }) 
   await refusedWith(await ask(`${ALPHA}/incidents/1`), "not-found");
 });
 
-it("the list says which pauses rare polls can miss", async ({ service }) => {
+it("the incident list says how short a pause can be missed with a long poll interval", async ({ service }) => {
   await rest(service, 3);
   expect(await list()).not.toHaveProperty("resolutionMs");
   const changed = ask(`${ALPHA}/settings`, { method: "PATCH", body: TIMINGS.economy });
@@ -62,7 +62,9 @@ it("the list says which pauses rare polls can miss", async ({ service }) => {
   expect(formatAvailability(await list())).toMatch(/pauses of up to 12(\.0)? s can be missing/);
 });
 
-it("a silent primary counts from its last poll, and its last writes are in doubt", async ({ service }) => {
+it("the incident of a silent primary starts at its last poll, and its last writes count as possibly lost", async ({
+  service,
+}) => {
   await rest(service, 3);
   const webhook = await subscribe({ events: ["failover-completed"] });
   const lostMs = Date.now();
@@ -105,7 +107,7 @@ it("the sessions that connectors move after a failover are added to its incident
   expect((await status()).routers).toMatchObject([{ failover: { kept: 2 } }]);
 });
 
-it("the end of `writes-lost` brings the corrected report", async ({ service }) => {
+it("the notification that `writes-lost` is resolved contains the corrected incident report", async ({ service }) => {
   const webhook = await subscribe({ events: ["problem-resolved"] });
   const wait = async (seconds: number) => {
     for (let count = 0; count < seconds; count += 1) await round(service, { silent: ["db1"], apartMs: 500 });
@@ -128,7 +130,7 @@ it("the end of `writes-lost` brings the corrected report", async ({ service }) =
   });
 });
 
-it("a new host is not taken for the old primary's return", async ({ service }) => {
+it("after the old primary's host is replaced, the report no longer expects it to return", async ({ service }) => {
   await rest(service, 2);
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
@@ -161,14 +163,14 @@ it("an incident outlasts the coordinator's restart", async ({ service }) => {
   expect((await list()).incidents).toMatchObject([{ toWallMs: expect.any(Number), cause: { code: "server-died" } }]);
 });
 
-it("the time in which nobody was heard is stated", async ({ service }) => {
+it("time in which no host polled is reported as unobserved", async ({ service }) => {
   await rest(service, 2);
   pass(60_000);
   await round(service);
   expect((await list()).availability?.unobservedMs).toBe(60_020);
 });
 
-it("a busy log that stands still is an incident only during a disturbance, and until it grows again", async ({
+it("a pause in a busy log is an incident only during a disturbance, and ends when the log grows again", async ({
   service,
 }) => {
   await write(service, 5);
@@ -244,7 +246,7 @@ it("a primary that refuses all writes is an incident for as long as it does", as
   expect((await list()).incidents).toMatchObject([{ kind: "interruption", toWallMs: expect.any(Number) }]);
 });
 
-it("a doubt is withdrawn although its member has an earlier loss", async ({ service }) => {
+it("a possible loss is withdrawn even if its member has an earlier loss", async ({ service }) => {
   await rest(service, 2);
   const { db1 } = service.members;
   const losses = [{ incarnation: "earlier", wallMs: Date.now() - 60_000, paths: [] }];

@@ -13,7 +13,7 @@ it.each([
   ["Łukasz.Żak@example-1", "Łukasz.Żak@example-1"],
   ["田中", "田中"],
   ["प्रिया", "प्रिया"],
-])("%j is a label, and shown whole", async (label, shown) => {
+])("the label %j is accepted and shown in full", async (label, shown) => {
   await createService();
   const response = await ask(TOKENS, { body: { kind: "operator", label } });
   const { id, token } = zTokenCreated.parse(await response.json());
@@ -21,8 +21,11 @@ it.each([
   expect(tokens.find((line) => line.id === id)?.label).toBe(shown);
 });
 
-it.each(["", " Jörg", "Jörg\n", "Jörg:admin", "J\u202Erg", "ö".repeat(65)])("%j is none", async (label) => {
-  await createService();
-  const detail = await refusedWith(await ask(TOKENS, { body: { kind: "viewer", label } }), "invalid-request");
-  expect(detail).toContain("must be 1 to 64 letters, digits and");
-});
+it.each(["", " Jörg", "Jörg\n", "Jörg:admin", "J\u202Erg", "ö".repeat(65)])(
+  "the label %j is refused",
+  async (label) => {
+    await createService();
+    const detail = await refusedWith(await ask(TOKENS, { body: { kind: "viewer", label } }), "invalid-request");
+    expect(detail).toContain("must be 1 to 64 letters, digits and");
+  },
+);

@@ -37,7 +37,7 @@ async function createToken(kind: "viewer" | "operator"): Promise<string> {
 }
 
 describe("the metrics of a dataservice", () => {
-  it("say who is the primary, for how long, and how far the replicas are behind", async () => {
+  it("say which member is the primary, since when, and how far the replicas are behind", async () => {
     const beganS = Date.now() / 1_000;
     await foundedService();
     const seen = await metrics();
@@ -55,7 +55,7 @@ describe("the metrics of a dataservice", () => {
     expect(heardS).toSatisfy((at: number) => at > beganS - 1 && at < Date.now() / 1_000 + 1);
   });
 
-  it("count a failover with its steps, and what webhooks have not got", async ({ service }) => {
+  it("count a failover with its steps, and pending webhook deliveries", async ({ service }) => {
     const receiver = inject("receiverUrl");
     await fetch(`${receiver}/box/metrics`, { method: "PUT", body: "[500]" });
     await ask("/v1/dataservices/alpha/webhooks", { body: { url: `${receiver}/hook/metrics` } });
@@ -72,7 +72,7 @@ describe("the metrics of a dataservice", () => {
     expect(seen.get('interrex_webhook_deliveries{dataservice="alpha",state="pending"}')).toBeGreaterThan(0);
   });
 
-  it("notice that nobody is heard any more", async () => {
+  it("show agents as down when no host polls any more", async () => {
     await foundedService();
     pass(60_000);
     const seen = await metrics();
@@ -81,8 +81,8 @@ describe("the metrics of a dataservice", () => {
   });
 });
 
-describe("a dataservice whose object hangs", () => {
-  it("is down, and the others are reported within the scrape's timeout", async () => {
+describe("a dataservice whose Durable Object hangs", () => {
+  it("is reported as down, and the others are reported within the scrape timeout", async () => {
     await createService();
     await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     let isHanging = false;
@@ -100,8 +100,8 @@ describe("a dataservice whose object hangs", () => {
   });
 });
 
-describe("the metrics that a token may see", () => {
-  it("are of its own dataservice, and of all for the administrator", async () => {
+describe("access to the metrics", () => {
+  it("covers a token's own dataservice, and all dataservices for the admin token", async () => {
     await createService();
     await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     const ups = async (...asked: Parameters<typeof metrics>) =>
@@ -113,7 +113,7 @@ describe("the metrics that a token may see", () => {
     expect(await ups(await createToken("operator"), "?dataservice=alpha")).toEqual([alpha]);
   });
 
-  it("are none without one, with an agent's, and of another dataservice", async ({ unfounded }) => {
+  it("is refused without a token, with an agent's token, and for another dataservice", async ({ unfounded }) => {
     await refusedWith(await ask("/metrics", { token: null }), "unauthorized");
     await refusedWith(await ask("/metrics", { token: "rex_viewer_forged" }), "unauthorized");
     await refusedWith(await ask("/metrics", { token: unfounded.tokens["db1"] ?? "" }), "forbidden");

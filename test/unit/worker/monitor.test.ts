@@ -6,7 +6,7 @@ import { it } from "./fixtures.ts";
 import { ask, CREATE, refusedWith, send } from "./service.ts";
 import { ALPHA, subscribe, WEBHOOKS } from "./subscriber.ts";
 
-it("lists, reads and scrapes, and can neither change anything nor get a secret", async ({ service }) => {
+it("the monitor token can list, read and scrape, but neither change anything nor get a secret", async ({ service }) => {
   const { token } = await (await ask("/v1/monitor-token", { body: {} })).json<{ token: string }>();
   await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
   expect(await (await ask("/metrics", { token })).text()).toMatch(/dataservice="alpha"[^]*dataservice="beta"/);
@@ -31,7 +31,7 @@ it("lists, reads and scrapes, and can neither change anything nor get a secret",
   });
 });
 
-it("ends with the administrator's token", () => {
+it("the monitor token becomes invalid with the admin token that it was derived from", () => {
   const macs = createMacs("secret");
   const header = `Bearer ${monitorToken(macs, "old")}`;
   expect(identifyCaller(header, ["new", "old"], macs)).toEqual({ kind: "monitor" });

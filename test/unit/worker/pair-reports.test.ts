@@ -180,7 +180,7 @@ async function loseWrites(): Promise<Service> {
   return pair;
 }
 
-it("a loss begins with the incident's window, and its remedy retrieves before it acknowledges", async () => {
+it("a loss names the incident's time window, and its remedy recovers the member before acknowledging", async () => {
   await loseWrites();
   const { fromWallMs = 0, toWallMs = 0 } = (await report(1)).loss.window ?? {};
   const problem = (await status()).problems?.find(({ code }) => code === "writes-lost");
@@ -209,7 +209,7 @@ it("a loss stays listed while no member reports, and during a takeover", async (
   expect(await codes()).toEqual(["coordinator-taking-over", "writes-lost"]);
 });
 
-it("what only the members know is unknown for production while they do not report", async () => {
+it("production checks that depend on the members' reports are unknown while they do not report", async () => {
   const pair = await foundPair();
   const connector = { pid: 7, state: "online" as const, created: 0, active: 0, targets: [] };
   pair.members.db1.poll.connector = { ...connector, forecast: { keepsSessions: true, wouldCut: [] } };

@@ -67,7 +67,9 @@ async function command(body: object): Promise<void> {
 
 // Spec: PROBLEM-3, PROBLEM-4
 describe("when all hosts fall silent", { timeout: 120_000 }, () => {
-  it("that is critical within a minute, no member is failed for it, and their return ends it", async ({ service }) => {
+  it("a critical problem is raised within a minute, no member is failed, and their return resolves it", async ({
+    service,
+  }) => {
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
     await Promise.all([until(isEmpty, slack), until(isEmpty, pager)]);
     await sleep(60);
@@ -117,7 +119,9 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual([]);
   });
 
-  it("of a former primary is told once, however long its recovery takes, and so is its return", async ({ service }) => {
+  it("of a former primary is announced once, however long its recovery takes, and its return is announced too", async ({
+    service,
+  }) => {
     const slack = await subscribe({ template: "slack" });
     killPrimary(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]));
@@ -135,7 +139,7 @@ describe("a problem", { timeout: 120_000 }, () => {
   });
 
   // Spec: PROBLEM-5
-  it("that nobody could take over is in the status once it has lasted, and reaches the chat", async ({ service }) => {
+  it("that no member could take over is listed after a delay, and is sent to Slack", async ({ service }) => {
     const slack = await subscribe({ template: "slack" });
     const codes = async () => (await status()).problems?.map(({ code }) => code);
     for (const member of ["db2", "db3"]) {
@@ -157,7 +161,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await story()).toEqual([]);
   });
 
-  it("of commits that wait pages, and is resolved when they flow again", async ({ service }) => {
+  it("of blocked commits triggers a page, and is resolved when commits continue", async ({ service }) => {
     await command({ command: "set-durability", durability: "sync" });
     await roundsUntil(service, async () => (await status()).operation === null);
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
@@ -177,7 +181,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await story()).toEqual(["raised primary-silent db1 critical"]);
   });
 
-  it("of an outage belongs to the incident that the primary's failure has opened", async ({ service }) => {
+  it("of an outage joins the PagerDuty incident that the primary's failure opened", async ({ service }) => {
     await command({ command: "set-policy", policy: "manual" });
     await run(service, 3);
     const pager = await subscribe({ routingKey: ROUTING_KEY });

@@ -9,7 +9,7 @@ import { ALPHA, causeEvent, isEmpty, isTried, setAnswers, subscribe, until } fro
 const items = async () => zProduction.parse(await (await ask(`${ALPHA}/production`)).json()).items;
 const lacks = async (topic: string) => (await items()).find((item) => item.topic === topic)?.lacks;
 
-it("a new dataservice lacks much, its settings are one command, and the primary is set up last", async () => {
+it("the production advice for a new dataservice merges settings into one command, and sets up the primary last", async () => {
   await foundedService();
   const lines = mergeProductionCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
   expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
@@ -21,7 +21,7 @@ it("a new dataservice lacks much, its settings are one command, and the primary 
   expect(lines.at(-1)).toBe("null: rex coordinator backup FILE");
 });
 
-it("a webhook counts while it gets problems, and its receiver accepts them", async () => {
+it("a webhook satisfies the alerts check only if it subscribes to problems and its deliveries succeed", async () => {
   await foundedService();
   await until(isEmpty, await subscribe({ events: ["failover-completed"] }));
   expect(await lacks("alerts")).toBe("no-webhook");
@@ -34,13 +34,13 @@ it("a webhook counts while it gets problems, and its receiver accepts them", asy
   expect(await lacks("alerts")).toBe("undelivered");
 });
 
-it("a receiver that was sent nothing is not blamed", async () => {
+it("a webhook that was never sent anything is reported as untested, not as failing", async () => {
   await foundedService();
   await subscribe({ events: ["problem-raised"] });
   expect(await lacks("alerts")).toBe("untested");
 });
 
-it("a backup of the coordinator counts until a token is made, and not if a standby was made of it", async () => {
+it("a coordinator backup is outdated by a new token, and no longer counts once a standby is paired", async () => {
   await foundedService();
   const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });
   await ask("/v1/copies/alpha");

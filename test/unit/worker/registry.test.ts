@@ -29,7 +29,7 @@ function remove(query = "?confirm=alpha", token?: string): Promise<Response> {
 }
 
 describe("the list of dataservices", () => {
-  it("holds what was created, by name, for the administrator only", async () => {
+  it("lists the created dataservices by name, for the admin token only", async () => {
     expect(await listed()).toEqual({ dataservices: [], deleted: [] });
     await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     const { tokens } = await createService();
@@ -43,7 +43,7 @@ describe("the list of dataservices", () => {
     expect(await eventsOf("dataservice-created")).toEqual([{ kind: "dataservice-created", data: { by: "admin" } }]);
   });
 
-  it("survives the eviction of its object, and a refused creation changes nothing in it", async () => {
+  it("survives the eviction of its Durable Object, and is unchanged by a refused creation", async () => {
     await createService();
     const before = await listed();
     await evictDurableObject(env.REGISTRY.getByName("registry"));
@@ -56,7 +56,7 @@ describe("the list of dataservices", () => {
     expect(await listed()).toEqual(before);
   });
 
-  it("gains a dataservice that it did not know when somebody tries to create it", async () => {
+  it("regains a missing dataservice when somebody tries to create it again", async () => {
     await createService();
     await env.REGISTRY.getByName("registry").remove("alpha", null);
     expect((await listed()).dataservices).toEqual([]);
@@ -123,7 +123,7 @@ describe("a dataservice that is created while another of its name is deleted is 
 
 describe("a deletion", () => {
   // Spec: TOKEN-2
-  it("must be confirmed by name, and is the administrator's alone", async () => {
+  it("must be confirmed by name, and needs the admin token", async () => {
     await createService();
     const operator = await (await ask(`${ALPHA}/tokens`, { body: { kind: "operator" } })).json<TokenCreated>();
     for (const query of ["", "?confirm=beta", "?force=true"]) {
@@ -136,7 +136,7 @@ describe("a deletion", () => {
   });
 
   // Spec: TOKEN-2
-  it("is refused while a primary reigns, unless it is forced", async ({ service }) => {
+  it("is refused while there is a primary, unless it is forced", async ({ service }) => {
     expect(await refusedWith(await remove(), "primary-is-live")).toContain("'db1'");
     expect((await service.members.db1.speak(send)).status).toBe(200);
     const response = await remove("?confirm=alpha&force=true");
@@ -161,7 +161,7 @@ describe("a deletion", () => {
     expect((await listed()).dataservices).toEqual([]);
   });
 
-  it("in the middle of a failover needs no force: nobody reigns", async ({ service }) => {
+  it("in the middle of a failover needs no force, because there is no primary", async ({ service }) => {
     killPrimary(service);
     await service.members.db1.speak(send);
     expect((await remove()).status).toBe(200);
@@ -173,7 +173,7 @@ describe("a deletion", () => {
     expect((await listed()).dataservices).toEqual([]);
   });
 
-  it("makes room for another of the same name, to which the old tokens open nothing", async ({ unfounded: old }) => {
+  it("frees the name for a new dataservice, which refuses the old tokens", async ({ unfounded: old }) => {
     await remove();
     const service = await createService();
     await refusedWith(await old.members.db1.speak(send), "unauthorized");

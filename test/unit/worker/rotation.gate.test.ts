@@ -74,7 +74,7 @@ async function reach(stage: string, agents: Agent[]): Promise<void> {
 }
 
 // Spec: TOKEN-7
-describe("a rotation", () => {
+describe("a rotation of secrets", () => {
   it("replaces tokens and keys across a restart, and a spare token never sees the new ones", async ({ service }) => {
     const agents = await agentsOf(service);
     const [db1] = agents;
@@ -99,7 +99,7 @@ describe("a rotation", () => {
     for (const secret of [db1.token, after.peerKey, after.replicationPassword]) expect(storage).not.toContain(secret);
   });
 
-  it("names a host that is away or of a released version, and ends no old secret meanwhile", async ({ service }) => {
+  it("names a host that is away or too old, and keeps the old secrets valid meanwhile", async ({ service }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const { secrets: _, ...released } = db2.member.poll;
     db2.member.poll = { ...released, protocol: 3 };
@@ -115,7 +115,7 @@ describe("a rotation", () => {
     expect((await db3.speak()).status).toBe(200);
   });
 
-  it("is made again without a host that was shut out after it had heard the new secrets", async ({ service }) => {
+  it("is repeated with fresh secrets if a host is revoked after it has received the new ones", async ({ service }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const listed = db3.token;
     await rotation(ALL);
@@ -138,7 +138,7 @@ describe("a rotation", () => {
     expect([...db1.peerKeys, ...db2.peerKeys]).not.toContain(db3.peerKeys[0]);
   });
 
-  it("keeps the peer key of a primary that lives on its peers' promises", async ({ service }) => {
+  it("keeps the old peer key valid while the primary runs on its peers' promises", async ({ service }) => {
     const [db1, db2, db3] = await agentsOf(service);
     await rounds([db1, db2, db3], 1);
     const promises = [{ holder: "db1", epoch: 1, remainingMs: 5_000 }];
@@ -150,7 +150,7 @@ describe("a rotation", () => {
     await finish([db1, db2, db3]);
   });
 
-  it("offers no token that the standby would refuse", async ({ service }) => {
+  it("offers no new token before the standby has a copy of it", async ({ service }) => {
     const agents = await agentsOf(service);
     const pair = {
       id: 1,
@@ -171,7 +171,7 @@ describe("a rotation", () => {
     expect(agents[0].token).not.toBe(agents[0].member.token);
   });
 
-  it("is not a viewer's to begin, and whom the agents trust is not an operator's to say", async () => {
+  it("cannot be started by a viewer, and an operator cannot change which CA the agents trust", async () => {
     await createService();
     const made = async (kind: string) =>
       zTokenCreated.parse(await (await ask(`${ALPHA}/tokens`, { body: { kind } })).json());
@@ -183,7 +183,7 @@ describe("a rotation", () => {
     await refusedWith(await ask("/v1/secrets", { method: "PATCH", body: {} }), "not-supported");
   });
 
-  it("shows the connectors' next CA before it signs", async ({ service }) => {
+  it("publishes the connectors' next CA before that CA signs anything", async ({ service }) => {
     const agents = await agentsOf(service);
     const ca = async () => (await (await ask(`${ALPHA}/ca`)).json<{ certificate: string }>()).certificate;
     const first = await ca();
@@ -201,7 +201,7 @@ describe("a join line's token", () => {
   const expire = (token: string) =>
     ask(`${ALPHA}/tokens/${token.split("_")[3]}`, { method: "PATCH", body: { expiresInMs: 60_000 } });
 
-  it("is void after its time, and makes room for another", async ({ unfounded: { members } }) => {
+  it("expires, and then no longer counts against the host's token limit", async ({ unfounded: { members } }) => {
     await expire(members.db2.token);
     expect((await view("db2", members.db2.token)).status).toBe(200);
     pass(60_000);
@@ -210,7 +210,9 @@ describe("a join line's token", () => {
       expect((await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db2" } })).status).toBe(201);
   });
 
-  it("lasts while its host says that it clones, and is not revived", async ({ unfounded: { members } }) => {
+  it("stays valid while its host reports that it is cloning, and is not revived once expired", async ({
+    unfounded: { members },
+  }) => {
     const { token } = members.db2;
     const joining = (host: string) => ask(`${ALPHA}/hosts/${host}/joining`, { token, body: {} });
     await expire(token);
@@ -224,7 +226,7 @@ describe("a join line's token", () => {
     await refusedWith(await joining("db2"), "unauthorized");
   });
 
-  it("does not keep its host from being barred once it is void", async ({ service }) => {
+  it("once expired does not keep its host from being barred", async ({ service }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const spare = await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db3" } });
     await expire(zTokenCreated.parse(await spare.json()).token);
@@ -235,7 +237,9 @@ describe("a join line's token", () => {
     expect(db1.member.reply?.barred).toContain("db3");
   });
 
-  it("is exchanged by the first agent, and a released one keeps it for good", async ({ unfounded: { members } }) => {
+  it("is exchanged by the first agent that uses it, but an older agent keeps it permanently", async ({
+    unfounded: { members },
+  }) => {
     for (const { token } of [members.db1, members.db2]) await expire(token);
     const db1 = new Agent(members.db1);
     await members.db2.speak(send);

@@ -10,7 +10,7 @@ const SAMPLES = "/v1/dataservices/alpha/samples";
 const EVERY_MS = 10_000;
 const samplesIn = (sql: SqlStorage): Samples => new Samples(sql, (write) => write());
 
-it("is measured every ten seconds while agents poll, and only then", async ({ service }) => {
+it("a sample is taken every ten seconds while agents poll, and only then", async ({ service }) => {
   for (let count = 0; count < 20; count += 1) await round(service, { apartMs: 500 });
   const { samples } = await (await ask(SAMPLES)).json<Listed>();
   const times = samples.map(({ wallMs }) => wallMs);
@@ -22,7 +22,7 @@ it("is measured every ten seconds while agents poll, and only then", async ({ se
   expect(Object.keys(last?.latencyMs ?? {})).toEqual(["db2", "db3"]);
 });
 
-it("continues when the clock was set back a little, and begins again after more", async () => {
+it("sampling continues if the clock is set back a little, and starts over after a large step", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {
@@ -36,7 +36,7 @@ it("continues when the clock was set back a little, and begins again after more"
   });
 });
 
-it("outlasts a restart, but for its last minute, with one write a minute", async () => {
+it("samples are written once a minute, and survive a restart except for the last minute", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {
@@ -54,18 +54,18 @@ it("outlasts a restart, but for its last minute, with one write a minute", async
   });
 });
 
-it("ends with its dataservice: another of the same name has none yet", async ({ service }) => {
+it("samples are deleted with their dataservice, and a new one of the same name has none", async ({ service }) => {
   await service.members.db1.speak(send);
   await ask("/v1/dataservices/alpha?confirm=alpha&force=true", { method: "DELETE" });
   await createService();
   expect(await (await ask(SAMPLES)).json()).toEqual({ samples: [] });
 });
 
-it("is for those who may read", async ({ service }) => {
+it("samples are forbidden to an agent's token", async ({ service }) => {
   await refusedWith(await ask(SAMPLES, { token: service.tokens["db1"] ?? "" }), "forbidden");
 });
 
-it("keeps the worst lag of each five minutes for a week, and no more rows than that", async ({ service }) => {
+it("the weekly history keeps the worst lag of each five minutes, and no more rows than that", async ({ service }) => {
   await round(service);
   const [seen, count] = [await status(), 8 * 8_640];
   const rows = await runInDurableObject(stub(), (_, { storage: { sql } }) => {

@@ -21,8 +21,8 @@ async function tokenOf(kind: string): Promise<TokenCreated> {
 }
 
 // Spec: TOKEN-2
-describe("who did what", () => {
-  it("a refused command is an event, with its sender, its force and the reason", async () => {
+describe("the audit trail", () => {
+  it("logs a refused command with its sender, its force flag and the reason", async () => {
     await foundedService();
     const { id, token } = await tokenOf("operator");
     const response = await ask(`${ALPHA}/commands`, { token, body: { command: "failover", force: true } });
@@ -33,7 +33,7 @@ describe("who did what", () => {
     expect(events.at(-1)?.text).toBe("ann was refused the command `failover --force`: primary is live.");
   });
 
-  it("an operation names who asked for it, also when it has ended and others have given commands", async () => {
+  it("names who requested an operation, even after it has ended and others have given commands", async () => {
     const service = await foundedService();
     const { id, token } = await tokenOf("operator");
     await ask(`${ALPHA}/commands`, { token, body: { command: "switch" } });
@@ -50,31 +50,35 @@ describe("who did what", () => {
   });
 });
 
-it("a viewer finds the host of a webhook in no list, event, stream or error", { timeout: 60_000 }, async () => {
-  await createService();
-  const { token: viewer } = await tokenOf("viewer");
-  // The receiver's host, at a port where nothing listens: the error names both.
-  const { hostname } = new URL(inject("receiverUrl"));
-  const body = { url: `http://${hostname}:1/hook` };
-  const { id } = await (await ask(`${ALPHA}/webhooks`, { body })).json<WebhookCreated>();
-  const read = async (path: string, token: string): Promise<string> => {
-    const reader = (await ask(`${ALPHA}/${path}`, { token })).body!.pipeThrough(new TextDecoderStream()).getReader();
-    let text = "";
-    for (let part = await reader.read(); !part.done; part = await reader.read()) {
-      text += part.value;
-      if (path === "events/stream" && /webhook-created.*\n\n/.test(text)) break;
+it(
+  "the host name of a webhook is hidden from a viewer in every list, event, stream and error",
+  { timeout: 60_000 },
+  async () => {
+    await createService();
+    const { token: viewer } = await tokenOf("viewer");
+    // The receiver's host, at a port where nothing listens: the error names both.
+    const { hostname } = new URL(inject("receiverUrl"));
+    const body = { url: `http://${hostname}:1/hook` };
+    const { id } = await (await ask(`${ALPHA}/webhooks`, { body })).json<WebhookCreated>();
+    const read = async (path: string, token: string): Promise<string> => {
+      const reader = (await ask(`${ALPHA}/${path}`, { token })).body!.pipeThrough(new TextDecoderStream()).getReader();
+      let text = "";
+      for (let part = await reader.read(); !part.done; part = await reader.read()) {
+        text += part.value;
+        if (path === "events/stream" && /webhook-created.*\n\n/.test(text)) break;
+      }
+      await reader.cancel();
+      return text;
+    };
+    const deliveries = `webhooks/${id}/deliveries`;
+    await vi.waitFor(async () => expect(await read(deliveries, ADMIN)).toContain(hostname), { timeout: 30_000 });
+    for (const path of ["webhooks", "events", "events/stream", deliveries]) {
+      expect([path, await read(path, ADMIN)]).toEqual([path, expect.stringContaining(hostname)]);
+      const seen = await read(path, viewer);
+      expect([path, seen.includes(hostname), seen.includes("(hidden)")]).toEqual([path, false, true]);
     }
-    await reader.cancel();
-    return text;
-  };
-  const deliveries = `webhooks/${id}/deliveries`;
-  await vi.waitFor(async () => expect(await read(deliveries, ADMIN)).toContain(hostname), { timeout: 30_000 });
-  for (const path of ["webhooks", "events", "events/stream", deliveries]) {
-    expect([path, await read(path, ADMIN)]).toEqual([path, expect.stringContaining(hostname)]);
-    const seen = await read(path, viewer);
-    expect([path, seen.includes(hostname), seen.includes("(hidden)")]).toEqual([path, false, true]);
-  }
-});
+  },
+);
 
 describe("malformed input gets a short refusal", () => {
   it.each(["commands", "poll", "tokens"])("JSON that is nested 5,000 deep, at %s", async (path) => {
@@ -84,7 +88,7 @@ describe("malformed input gets a short refusal", () => {
     expect(detail).toBe("the whole body: it is nested more than 32 deep: send what /docs describes");
   });
 
-  it("but brackets in a string are no nesting", async () => {
+  it("but brackets inside a string do not count as nesting", async () => {
     await createService();
     const body = { command: "switch", to: `\\"${"[".repeat(50)}` };
     expect(await refusedWith(await ask(`${ALPHA}/commands`, { body }), "invalid-request")).toMatch(/^to: /);

@@ -35,7 +35,7 @@ async function tokenOf(kind: "operator" | "viewer"): Promise<string> {
 }
 
 describe("settings", () => {
-  it("are those of the creation, and rejoining is off unless it was asked for", async () => {
+  it("are those given at creation, and auto_rejoin is off by default", async () => {
     await createService();
     expect(await settings(ask(SETTINGS))).toEqual({ ...DEFAULT_SETTINGS, autoRejoin: false });
     const beta = { ...CREATE, name: "beta", autoRejoin: true, settings: { budget: 5 } };
@@ -44,7 +44,7 @@ describe("settings", () => {
     expect(ofBeta).toEqual({ ...DEFAULT_SETTINGS, budget: 5, autoRejoin: true });
   });
 
-  it("are changed by an operator while the dataservice lives, and stay so; the events say who it was", async () => {
+  it("can be changed by an operator at run time, persist, and are logged with the operator's name", async () => {
     await foundedService();
     const operator = await tokenOf("operator");
     const before = await (await ask("/v1/dataservices/alpha/operations")).json<{ operations: unknown[] }>();
@@ -63,7 +63,7 @@ describe("settings", () => {
     expect(await (await ask("/v1/dataservices/alpha/operations")).json()).toEqual(before);
   });
 
-  it("are answered when the hosts have confirmed them, with the name of one that has long been silent", async () => {
+  it("are answered once the hosts have confirmed them, naming a host that has long been silent", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
@@ -84,7 +84,7 @@ describe("settings", () => {
     expect([answer?.status, answer?.headers.get("Interrex-Unconfirmed")]).toEqual([200, null]);
   });
 
-  it("wait for the same hosts when the request is repeated, also at another instance", async () => {
+  it("wait for the same hosts when the request is repeated, even after a coordinator restart", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
@@ -106,7 +106,7 @@ describe("settings", () => {
     expect(await eventsOf("setting-changed")).toHaveLength(1);
   });
 
-  it("are refused with field, value and remedy, and nothing has changed", async () => {
+  it("are refused with field, value and remedy, and nothing changes", async () => {
     await createService();
     const before = await stored();
     expect(await refusedWith(await change({ budget: 0 }), "invalid-settings")).toBe(
@@ -147,7 +147,7 @@ describe("settings", () => {
     expect(zCreated.parse(await plain.json())).not.toHaveProperty("warnings");
   });
 
-  it("are read by a viewer and changed by none; of a stranger's dataservice nothing is told", async () => {
+  it("can be read but not changed by a viewer, and those of an unknown dataservice are refused", async () => {
     await createService();
     const viewer = await tokenOf("viewer");
     expect((await settings(ask(SETTINGS, { token: viewer }))).budget).toBe(DEFAULT_SETTINGS.budget);

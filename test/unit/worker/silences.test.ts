@@ -48,8 +48,8 @@ async function kept(): Promise<string[]> {
   );
 }
 
-describe("a silence is kept", () => {
-  it("beside the state, across a restart, and for `validate` and monitoring", async ({ service }) => {
+describe("a host's silence is recorded", () => {
+  it("apart from the state, survives a restart, and is shown by `validate` and the metrics", async ({ service }) => {
     const live = await atRest(service);
     const { state } = await stored();
     await live(6_000, { paused: ["db1"] });
@@ -66,14 +66,14 @@ describe("a silence is kept", () => {
     expect(await (await ask("/metrics")).text()).toMatch(/longest_silence_seconds\{.*host="db1"\} [56]/);
   });
 
-  it("of a host that is cut off while others are heard", async ({ service }) => {
+  it("if the host is cut off while others still poll", async ({ service }) => {
     const live = await atRest(service);
     await live(8_000, { cut: ["db2"] });
     await live(2_000);
     expect(await kept()).toEqual(["db2 8"]);
   });
 
-  it("of hosts that all pause, even if the coordinator restarts meanwhile", async ({ service }) => {
+  it("if all hosts pause, even if the coordinator restarts meanwhile", async ({ service }) => {
     const live = await atRest(service);
     await live(6_000, { paused: MEMBERS });
     await evictDurableObject(stub());
@@ -81,7 +81,9 @@ describe("a silence is kept", () => {
     expect(await kept()).toEqual(["db1 6", "db2 6", "db3 6"]);
   });
 
-  it("if it is the day's longest, for 30 days, and not for a host that is replaced", async ({ service }) => {
+  it("only if it is the day's longest, is kept for 30 days, and is dropped when the host is replaced", async ({
+    service,
+  }) => {
     pass(DAY_MS - (Date.now() % DAY_MS));
     const live = await atRest(service);
     const pause = async (ms: number): Promise<void> => {
@@ -103,8 +105,8 @@ describe("a silence is kept", () => {
   });
 });
 
-describe("no host's silence is", () => {
-  it("the coordinator's absence, though one host returns later than the others", async ({ service }) => {
+describe("no silence of a host is recorded for", () => {
+  it("an outage of the coordinator, even if one host returns later than the others", async ({ service }) => {
     const live = await atRest(service);
     for (const ms of [300, 700, 1_200, 2_500, 9_000]) {
       await live(ms, { cut: MEMBERS });
@@ -138,7 +140,7 @@ describe("no host's silence is", () => {
     expect(await kept()).toEqual([]);
   });
 
-  it("a reboot, or an outage", async ({ service }) => {
+  it("a reboot, or a long outage of the host", async ({ service }) => {
     const live = await atRest(service);
     const { db2 } = service.members;
     await live(9_000, { paused: ["db2", "db3"] });

@@ -36,7 +36,7 @@ async function lease(): Promise<{ serial: number; confirmations: number }> {
 
 describe("rows written", () => {
   // Spec: LEASE-7
-  it("are at rest one per lease extension, and hardly any other", async ({ service }) => {
+  it("are about one per lease renewal while idle", async ({ service }) => {
     await rest(service, 2);
     const before = { rows: await rowsChanged(), ...(await lease()) };
     await rest(service, 40);
@@ -48,7 +48,7 @@ describe("rows written", () => {
     expect(after.rows - before.rows).toBeLessThanOrEqual(extensions + 2);
   });
 
-  it("count one for an extension by the platform's own measure", async () => {
+  it("are one per lease renewal by Cloudflare's own count", async () => {
     await foundedService();
     const written = await runInDurableObject(
       stub(),
@@ -58,7 +58,7 @@ describe("rows written", () => {
   });
 
   // Spec: POLL-2
-  it("are none for a poll that comes again, nor for one that is refused", async ({ service }) => {
+  it("are zero for a repeated poll and for a refused one", async ({ service }) => {
     // The very same poll comes twice.
     let [poll, token, answered] = [service.members.db2.poll, "", ""];
     await service.members.db2.speak(async (...sent) => {
@@ -77,7 +77,7 @@ describe("rows written", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("are measured by a count that sees an alarm being armed", async () => {
+  it("include the setting of an alarm, as the tests count them", async () => {
     await createService();
     const before = await rowsChanged();
     await runInDurableObject(stub(), (_, { storage }) => storage.setAlarm(Date.now() + 100_000));
@@ -85,7 +85,7 @@ describe("rows written", () => {
   });
 
   // Spec: PROBLEM-3
-  it("are few for the alarm, which polls keep from firing", async ({ service }) => {
+  it("are few for the alarm, which is rarely moved and never fires while agents poll", async ({ service }) => {
     const times = new Set<number | null>();
     for (let second = 0; second < 60; second += 1) {
       await rest(service, 1);
@@ -98,8 +98,8 @@ describe("rows written", () => {
   });
 });
 
-describe("tokens and keyring in memory", () => {
-  it("follow a transaction that is rolled back", async () => {
+describe("the cached tokens and keyring", () => {
+  it("are reverted when a transaction is rolled back", async () => {
     await createService();
     await runInDurableObject(stub(), (_, { storage }) => {
       const store = new Store(storage.sql);
@@ -127,8 +127,8 @@ describe("tokens and keyring in memory", () => {
 });
 
 // Spec: POLL-4
-describe("an answer with authority", () => {
-  it("is confirmed by a write of its own event: leases, commands and ends of leases, and no other answer", async ({
+describe("a reply that grants authority", () => {
+  it("is confirmed by its own storage write (leases, commands and ends of leases), and other replies are not", async ({
     service,
   }) => {
     const seen = { authoritative: 0, other: 0 };
@@ -158,7 +158,7 @@ describe("an answer with authority", () => {
   });
 
   // Spec: POLL-6
-  it("repeats a command with a write although nothing else changed", async ({ service }) => {
+  it("is confirmed by a write even if it only repeats a command", async ({ service }) => {
     killPrimary(service);
     const { db1, db2, db3 } = service.members;
     await db1.speak(send);
@@ -191,7 +191,7 @@ describe("migrations", () => {
     statements: ["CREATE TABLE half (id INTEGER)", "CREATE NONSENSE"],
   };
 
-  it("run once each, in order, and leave what was stored", async () => {
+  it("run once each, in order, and keep the stored data", async () => {
     await runInDurableObject(scratch(), (_, { storage }) => {
       expect(isSetUp(storage.sql)).toBe(false);
       expect(migrate(storage.sql, MIGRATIONS, 1)).toBe(MIGRATIONS.length);
@@ -231,7 +231,7 @@ describe("migrations", () => {
     });
   });
 
-  it("leave a waiting webhook message its id", async () => {
+  it("keep the id of a pending webhook message", async () => {
     await runInDurableObject(scratch(), (_, { storage: { sql } }) => {
       migrate(sql, MIGRATIONS.slice(0, 3), 1);
       sql.exec("INSERT INTO webhooks VALUES ('hook', 'https://example.com', NULL, 'secret', 1)");
@@ -289,14 +289,14 @@ describe("a state that an earlier version stored", () => {
     expect(after.durable).toMatchObject({ plan: null, endlessBelow: 0 });
   });
 
-  it("continues: its primary reigns, and a failover follows its death", async ({ service }) => {
+  it("keeps its primary, and fails over when that dies", async ({ service }) => {
     await stepBack();
     await roundsUntil(service, () => isWhole(1));
     killPrimary(service);
     expect(await roundsUntil(service, () => isWhole(2, ["db1"]))).toBeGreaterThan(0);
   });
 
-  it("lacks what its phases and commands have gained, which then means what it did", () => {
+  it("gets defaults for newer fields of phases and commands, which keep the old behaviour", () => {
     const vacant = { kind: "vacant", epoch: 1, deposed: "db1", op: 2, proof: "released", code: "no-candidate" };
     const collecting = {
       kind: "collecting",
@@ -330,7 +330,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("names the successor to a primary that is to block sessions, and has no such command without its switch", () => {
+  it("gets the switch target added to a pending session block, which is dropped if its switch is gone", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };
     const plan = { kind: "switch", op: 7, primary: "db1", target: "db2", step: { kind: "draining" } };
     const old = (patch: object) =>
@@ -350,7 +350,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("continues in the middle of a switch: no reply is one that its agents cannot read", async ({ service }) => {
+  it("continues in the middle of a switch, with replies that the agents can parse", async ({ service }) => {
     const { db1 } = service.members;
     await ask("/v1/dataservices/alpha/commands", { body: { command: "switch", to: "db2" } });
     const commandOf = async () => {
@@ -375,8 +375,8 @@ describe("a state that an earlier version stored", () => {
   });
 });
 
-describe("what only grows is capped", () => {
-  it("events: the newest are kept, their ids continue", async () => {
+describe("storage limits", () => {
+  it("only the newest events are kept, and their ids keep increasing", async () => {
     await createService();
     const { events, last } = await runInDurableObject(stub(), (_, { storage }) => {
       const store = new Store(storage.sql);
@@ -426,14 +426,14 @@ describe("what only grows is capped", () => {
     expect(found).toEqual({ before: undefined, isCheap: true, after: [7, 7], deleted: undefined });
   });
 
-  it("a storage quota that is used up is named", () => {
+  it("an exhausted storage quota is named in the error", () => {
     const result = attempt("poll", () => {
       throw new Error("Exceeded allowed rows read in Durable Objects free tier.");
     });
     expect(result).toMatchObject({ code: "coordinator-unavailable", detail: expect.stringContaining("(rows read)") });
   });
 
-  it("operations and their transcripts: the newest are kept", async ({ service }) => {
+  it("only the newest operations and their transcripts are kept", async ({ service }) => {
     const [record] = (await stored())["operations"] as { body: string }[];
     const counts = await runInDurableObject(stub(), (_, { storage }) => {
       const store = new Store(storage.sql);
@@ -463,7 +463,7 @@ describe("what only grows is capped", () => {
   });
 });
 
-it("counts one generation per incarnation and tells each in the events", async () => {
+it("each new instance increments the generation, and logs it", async () => {
   await createService();
   await evictDurableObject(stub());
   await ask("/v1/dataservices/alpha");
@@ -478,7 +478,7 @@ it("counts one generation per incarnation and tells each in the events", async (
   ]);
 });
 
-it("carries state over a restart: the same picture, the same tokens", async ({ service }) => {
+it("the state and the tokens survive a restart", async ({ service }) => {
   const before = await stored();
   await abortAllDurableObjects();
   expect(await stored()).toMatchObject({

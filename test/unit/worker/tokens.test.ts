@@ -47,7 +47,7 @@ describe("a token", () => {
     expect(JSON.stringify(await stored())).not.toContain(token.split("_").at(-1));
   });
 
-  it("that is revoked is refused at once, and by the next incarnation too", async ({ service: { members } }) => {
+  it("that is revoked is refused at once, and after a restart too", async ({ service: { members } }) => {
     const [viewer, operator] = [await make({ kind: "viewer" }), await make({ kind: "operator" })];
     expect((await ask(ALPHA, { token: viewer.token })).status).toBe(200);
     expect(z.object({ id: z.literal(viewer.id) }).safeParse(await (await revoke(viewer.id)).json()).success).toBe(true);
@@ -60,7 +60,7 @@ describe("a token", () => {
     await refusedWith(await revoke(own.id), "unknown-token");
   });
 
-  it("of an agent is rotated with two live ones; a third is refused", async ({ service: { members } }) => {
+  it("of an agent can be rotated with two valid at once, and a third is refused", async ({ service: { members } }) => {
     const first = (await list()).find(({ host }) => host === "db3")!;
     const second = await make({ kind: "agent", host: "db3" });
     const detail = await refusedWith(await ask(TOKENS, { body: { kind: "agent", host: "db3" } }), "too-many-tokens");
@@ -77,7 +77,9 @@ describe("a token", () => {
     expect((await make({ kind: "agent", host: "db3" })).host).toBe("db3");
   });
 
-  it("is made by the administrator or an operator only, and for what exists", async ({ unfounded: { tokens } }) => {
+  it("is created only by the administrator or an operator, and only for an existing host", async ({
+    unfounded: { tokens },
+  }) => {
     const operator = await make({ kind: "operator" });
     const viewer = await make({ kind: "viewer", label: "wall screen" }, operator.token);
     const [any] = await list();
@@ -94,7 +96,7 @@ describe("a token", () => {
     await refusedWith(await revoke("nonsense"), "invalid-request");
   });
 
-  it("of people is one of a hundred at most", async () => {
+  it("for a viewer or an operator is refused beyond a hundred", async () => {
     await createService();
     for (let count = 0; count < 100; count += 1) await make({ kind: "viewer" });
     await refusedWith(await ask(TOKENS, { body: { kind: "operator" } }), "too-many-tokens");
@@ -125,7 +127,7 @@ describe("the event log", () => {
     ]);
   });
 
-  it("tells what a valid token was refused, once a minute for each", async () => {
+  it("records a forbidden request of a valid token, at most once a minute per token", async () => {
     await foundedService();
     const viewer = await make({ kind: "viewer" });
     const other = await make({ kind: "viewer" });
@@ -155,7 +157,7 @@ describe("the event log", () => {
 });
 
 // Spec: HOSTS-2
-it("a token of a dataservice whose name has dots opens it, and is not repeated by a refusal", async () => {
+it("a token works for a dataservice whose name has dots, and is masked in a refusal", async () => {
   const path = "/v1/dataservices/shop.example.com";
   const members = [{ name: "db1.example.com" }, { name: "db1" }];
   const created = await ask("/v1/dataservices", {

@@ -5,7 +5,7 @@ import { zStatus } from "#shared/protocol/api.ts";
 import { it } from "./fixtures.ts";
 import { ask, status } from "./service.ts";
 
-it("is what its last accepted poll has said", async ({ service: { members } }) => {
+it("an agent's version is taken from its last accepted poll", async ({ service: { members } }) => {
   const speak = (name: keyof typeof members, agent: string) =>
     members[name].speak((body, token) =>
       ask("/v1/dataservices/alpha/poll", { token, body, headers: { "User-Agent": agent } }),

@@ -40,13 +40,13 @@ async function lead(service: Service, primary: string): Promise<void> {
   await round(service);
 }
 
-it("only a watched dataservice needs no primary", async () => {
+it("only a dataservice in watch mode can be created without a primary", async () => {
   expect(await refusedWith(await ask("/v1/dataservices", { body: WITHOUT_PRIMARY }), "invalid-request")).toContain(
     "primary",
   );
 });
 
-it("hosts, status, validate and metrics have the observed primary, and that it is only watched", async () => {
+it("the host view, status, validate and metrics show the observed primary and watch mode", async () => {
   const { members, tokens } = await watchedService();
   expect(zReply.parse(members.db1.reply)).toMatchObject({ watched: true, commands: [], lease: null });
   const view = zHostView.parse(await (await ask(`${ALPHA}/hosts/db1`, { token: tokens["db1"]! })).json());
@@ -59,7 +59,7 @@ it("hosts, status, validate and metrics have the observed primary, and that it i
   expect(metrics).toContain('interrex_primary{dataservice="alpha",member="db2"} 1');
 });
 
-it("what would change a server is refused", async () => {
+it("requests that would change a server are refused in watch mode", async () => {
   await watchedService();
   expect(await refusedWith(await ask(`${ALPHA}/commands`, { body: { command: "switch" } }), "only-watched")).toContain(
     "`adopt`",
@@ -94,14 +94,14 @@ it("a move of the primary is an event, and the new one is adopted", async () => 
   await refusedWith(await ask(`${ALPHA}/commands`, { body: { command: "adopt" } }), "wrong-state");
 });
 
-it("a loss is a message that pages nobody", () => {
+it("a loss of the primary in watch mode sends a notification, but no page", () => {
   const loss = { member: "db1", how: "stopped", seenWallMs: 0, couldActWallMs: 300, wouldChoose: "db2", whyNobody: "" };
   const [news] = buildNotification({ id: 1, event: { kind: "watched-loss", ...loss }, dataservice: "alpha" }, null);
   expect(news).toEqual({ text: expect.stringContaining("Interrex would have chosen db2"), incident: null });
 });
 
 // Spec: SETTING-6
-it("the silences of its hosts are measured", async () => {
+it("the silences of hosts are measured in watch mode too", async () => {
   const service = await watchedService();
   for (let count = 0; count < 12; count += 1) await round(service, { silent: ["db1"], apartMs: 200 });
   await round(service);

@@ -5,7 +5,7 @@ import { createService, eventsOf, pass, stub } from "./service.ts";
 import { alarm, causeEvent, deliveries, isTried, received, setTries, subscribe, until } from "./subscriber.ts";
 
 // Spec: HOOK-2
-it("a webhook that fails gets no event of a start that only its own retries have caused", async () => {
+it("a coordinator start that only a webhook's retry caused is not sent to that webhook", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500] });
   // No agent polls: between two tries the platform gives the object up, and the alarm starts it again.
@@ -23,7 +23,7 @@ it("a webhook that fails gets no event of a start that only its own retries have
 });
 
 // Spec: HOOK-2
-it("a webhook whose next try is an hour away wakes the object for that, and not before", async () => {
+it("a webhook whose next try is an hour away wakes the Durable Object then, and not before", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500], events: ["token-created"] });
   await causeEvent("one");

@@ -40,7 +40,7 @@ const bodies = async (webhook: Made, count: number): Promise<Record<string, unkn
   (await received(webhook, count)).letters.map(({ body }) => JSON.parse(body) as Record<string, unknown>);
 
 // Spec: HOOK-5
-it("a heartbeat comes each minute in which members poll, whatever became of the last", async ({ service }) => {
+it("a heartbeat is sent each minute in which members poll, even if the last one failed", async ({ service }) => {
   const advice = async () => (await ask("/v1/dataservices/alpha/production")).text();
   expect(await advice()).toContain("--template heartbeat");
   const webhook = await subscribe({ template: "heartbeat", answers: [{ status: 503, retryAfter: "3600" }, 204] });
@@ -95,7 +95,7 @@ test.each(["slack", "teams"] as const)("%s gets no escape sequences of a tool's 
   expect(body).toContain("Warning in alpha: pgbackrest: ERROR [082] : no archive.");
 });
 
-it("Teams gets its sentences in a card", async () => {
+it("Teams gets its messages as an Adaptive Card", async () => {
   await createService();
   const inlines = [{ text: "Interrex reports failures and switches of alpha here." }];
   expect(await bodies(await subscribe({ template: "teams" }), 1)).toMatchObject([
@@ -134,7 +134,7 @@ describe("a receiver that answers", () => {
     expect(labelled((await received(gone, 3)).letters, gone)).toEqual(["one", "three", "one"]);
   });
 
-  it("with Retry-After is left alone for that long", async () => {
+  it("with Retry-After is not tried again for that long", async () => {
     await createService();
     const webhook = await subscribe({ answers: [{ status: 503, retryAfter: "600" }, 204], events: ["token-created"] });
     await causeEvent("one");
@@ -149,13 +149,13 @@ describe("a receiver that answers", () => {
     ["Thu, 01 Jan 2026 00:00:00 GMT", 0],
     ["9999999999", 86_400_000],
     ["soon", 0],
-  ])("Retry-After: %s asks for %i ms", (header, ms) => {
+  ])("Retry-After: %s is parsed as %i ms", (header, ms) => {
     expect(retryAfterMs(header, Date.UTC(2026, 0, 2))).toBe(ms);
   });
 });
 
 // Spec: HOOK-1
-it("a letter that is refused for an hour lets newer ones pass, and goes out when its receiver is back", async () => {
+it("a message that fails for an hour lets newer ones pass, and is delivered when its receiver is back", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500, 500, 500, 204], events: ["token-created"] });
   await causeEvent("one");
@@ -178,7 +178,7 @@ it("a letter that is refused for an hour lets newer ones pass, and goes out when
 });
 
 describe("Slack", () => {
-  it("gets a failover in sentences", async ({ service }) => {
+  it("gets readable messages about a failover", async ({ service }) => {
     const webhook = await subscribe({ template: "slack" });
     killPrimary(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]));
@@ -197,7 +197,7 @@ describe("Slack", () => {
 
 describe("PagerDuty", () => {
   // Spec: HOOK-1
-  it("gets an outage although it has refused the message before", async ({ service }) => {
+  it("is sent an outage even after it has rejected the previous message", async ({ service }) => {
     const webhook = await subscribe({ answers: [400, 202], routingKey: "0123456789abcdef0123456789abcdef" });
     killPrimary(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]));
@@ -206,7 +206,7 @@ describe("PagerDuty", () => {
     expect(delivered.map(({ type }) => type)).toEqual(["primary-opened", "datasource-changed"]);
   });
 
-  it("gets one incident for an outage, which ends with it", async ({ service }) => {
+  it("gets one incident per outage, which is resolved when the outage ends", async ({ service }) => {
     const webhook = await subscribe({ routingKey: "0123456789abcdef0123456789abcdef" });
     killPrimary(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]));
@@ -233,7 +233,7 @@ describe("PagerDuty", () => {
     });
   });
 
-  it("needs a key, which no message repeats, and chooses its events itself", async () => {
+  it("needs a routing key, which no error repeats, and options that do not fit the template are refused", async () => {
     await createService();
     const url = "http://127.0.0.1:9/";
     const refusal = async (spec: object): Promise<string> =>
@@ -245,7 +245,7 @@ describe("PagerDuty", () => {
   });
 });
 
-test("the address and the key show which template is meant", () => {
+test("the template is inferred from the URL and the routing key", () => {
   expect(inferTemplate({ url: "https://hooks.slack.com/services/T/B/X" })).toBe("slack");
   expect(inferTemplate({ url: "https://events.eu.pagerduty.com/v2/enqueue" })).toBe("pagerduty");
   expect(inferTemplate({ url: "https://pager.example.com/", routingKey: "key" })).toBe("pagerduty");
@@ -275,7 +275,7 @@ describe("an outage", () => {
   const aborted = { kind: "failover-aborted", op: 1, deposed: "db1", code: "no-candidate", members: [] };
   const again = { ...aborted, op: 2 };
 
-  test("is one story over all its failovers, and nothing is said twice", () => {
+  test("is announced as one incident across all its failover attempts, with no repeated message", () => {
     const opened = { kind: "primary-opened", member: "db3" };
     const problem = { code: "no-candidate", member: null, severity: "critical", detail: "", cause: "outage" };
     const [raised, resolved] = [
@@ -294,7 +294,7 @@ describe("an outage", () => {
     ]);
   });
 
-  test("is none where an operator has taken the primary out, or another one has replaced it", () => {
+  test("is not announced if an operator has taken the primary out, or another has replaced it", () => {
     expect(
       story(
         changed("manually-shunned", { to: "shunned" }),

@@ -45,7 +45,7 @@ import {
 
 describe("a webhook", () => {
   // Spec: HOOK-3
-  it("is told of its own creation, signed, in the documented shape", async () => {
+  it("is sent its own creation event, signed, in the documented shape", async () => {
     await createService();
     const webhook = await subscribe();
     const [letter] = (await received(webhook, 1)).letters;
@@ -77,7 +77,7 @@ describe("a webhook", () => {
     expect(JSON.stringify(await eventsOf("webhook-created"))).not.toContain("/hook/");
   });
 
-  it("gets the kinds it asked for and no others, under the secret it was given", async ({ service }) => {
+  it("gets only the event kinds that it subscribed to, signed with its secret", async ({ service }) => {
     const secret = `whsec_${btoa("a secret of twenty-four bytes, and more")}`;
     const webhook = await subscribe({ events: ["failover-started", "failover-completed"], secret });
     expect(webhook.secret).toBe(secret);
@@ -106,7 +106,7 @@ describe("a webhook", () => {
     );
   });
 
-  it("is refused where it makes no sense", async () => {
+  it("is refused for an invalid URL, event kind or secret, and beyond the maximum number", async () => {
     await createService();
     const url = "https://example.com/";
     await refusedWith(await ask(WEBHOOKS, { body: { url: "nowhere" } }), "url-not-allowed");
@@ -141,7 +141,7 @@ describe("a webhook", () => {
 
 // Spec: HOOK-1
 describe("a receiver that fails", () => {
-  it("gets the same again later, then the rest in order; another webhook waits for nothing", async () => {
+  it("gets the same message again later, then the rest in order, and other webhooks are not delayed", async () => {
     await createService();
     const failing = await subscribe({ answers: [500, 503, 204], events: ["token-created"] });
     const other = await subscribe({ events: ["token-created"] });
@@ -169,7 +169,7 @@ describe("a receiver that fails", () => {
     expect(d!.id).not.toBe(a!.id);
   });
 
-  it("keeps its wait across an eviction", async () => {
+  it("keeps its retry time across an eviction", async () => {
     await createService();
     const webhook = await subscribe({ answers: [500, 204], events: ["token-created"] });
     await causeEvent("one");
@@ -185,7 +185,7 @@ describe("a receiver that fails", () => {
     expect((await received(webhook, 2)).letters).toHaveLength(2);
   });
 
-  it("is given up after three days: the letter is dead, the next goes out, and a hand sends it again", async () => {
+  it("is given up after three days: the message is marked dead, the next is sent, and it can be retried by hand", async () => {
     await createService();
     const webhook = await subscribe({ answers: [500, 500, 204], events: ["token-created"] });
     await causeEvent("one");
@@ -210,7 +210,7 @@ describe("a receiver that fails", () => {
   });
 
   // Spec: HOOK-3
-  it("by sending elsewhere is not followed", async () => {
+  it("with a redirect is not followed", async () => {
     await createService();
     const webhook = await subscribe({ answers: [307], events: ["token-created"] });
     await causeEvent("one");
@@ -219,7 +219,7 @@ describe("a receiver that fails", () => {
     expect((await received({ ...webhook, box: "elsewhere" }, 0)).letters).toEqual([]);
   });
 
-  it("by not being there is told so", async () => {
+  it("because it is unreachable has that recorded as its last error", async () => {
     await createService();
     const response = await ask(WEBHOOKS, { body: { url: "http://127.0.0.1:1/" } });
     const webhook = { ...zWebhookCreated.parse(await response.json()), box: "" };
@@ -249,7 +249,7 @@ describe("a receiver that hangs", () => {
     },
   );
 
-  it("holds one of four places, which is free for another when its webhook is deleted", async () => {
+  it("occupies one of four delivery slots, which is freed when its webhook is deleted", async () => {
     await createService();
     const webhooks: Made[] = [];
     for (let count = 0; count < 6; count += 1) {
@@ -269,7 +269,7 @@ describe("a receiver that hangs", () => {
     expect(refilled.letters).toHaveLength(5);
   });
 
-  it("is left alone once its webhook is deleted", async () => {
+  it("gets no more requests once its webhook is deleted", async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"] });
     await causeEvent("one");
@@ -286,7 +286,7 @@ describe("a receiver that hangs", () => {
     expect((await stored())["deliveries"]).toEqual([]);
   });
 
-  it("ends with its dataservice", async () => {
+  it("is disconnected when its dataservice is deleted", async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"] });
     await received(webhook, 1);
@@ -303,7 +303,7 @@ describe("between commit and delivery", () => {
   it.each([
     ["abort", () => abortAllDurableObjects()],
     ["eviction", () => evictDurableObject(stub())],
-  ])("an %s loses nothing: the next incarnation delivers", { timeout: 60_000 }, async (_, end) => {
+  ])("an %s loses no message: the next instance delivers it", { timeout: 60_000 }, async (_, end) => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"], events: ["token-created", "coordinator-started"] });
     await causeEvent("one");
@@ -327,7 +327,7 @@ describe("between commit and delivery", () => {
   });
 
   // Spec: HOOK-1
-  it("the events and what is to be told of them stand or fall together", async () => {
+  it("events and their pending deliveries are committed or rolled back together", async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
     await causeEvent("one");
@@ -355,7 +355,7 @@ describe("between commit and delivery", () => {
     expect((await deliveries(webhook)).pending).toHaveLength(1);
   });
 
-  it("a replaced incarnation notes nothing of how its letters ended", { timeout: 60_000 }, async () => {
+  it("a replaced instance does not record the outcome of its deliveries", { timeout: 60_000 }, async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
     await causeEvent("one");
@@ -372,9 +372,9 @@ describe("between commit and delivery", () => {
   });
 });
 
-describe("at rest", () => {
+describe("while idle", () => {
   // Spec: HOOK-2
-  it("a webhook costs nothing: one row for each lease extension", async ({ service }) => {
+  it("a webhook adds no writes to the one row per lease renewal", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
     // By then the problems of the bootstrap are cleared, and the alarm has been moved far ahead.
@@ -388,7 +388,7 @@ describe("at rest", () => {
     expect((await rowsChanged()) - before.rows).toBe((await serial()) - before.serial);
   });
 
-  it("what was delivered is kept for a while only, and so is what nobody takes", async () => {
+  it("the numbers of stored delivered and pending messages are capped", async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
     await causeEvent("one");
@@ -418,7 +418,7 @@ describe("at rest", () => {
   });
 });
 
-describe("addresses", () => {
+describe("webhook URLs", () => {
   it.each([
     "https://example.com/hook?x=1",
     "https://93.184.216.34/",
@@ -471,7 +471,7 @@ describe("addresses", () => {
   );
 
   // Spec: HOOK-3
-  it("are refused by the Worker, before any object, unless its operator permits them", async () => {
+  it("that are insecure are refused by the Worker before any Durable Object is reached, unless its operator permits them", async () => {
     await createService();
     const worker = (await import("../../../worker/index.ts")).default;
     const request = (): Request =>
@@ -488,8 +488,8 @@ describe("addresses", () => {
   });
 });
 
-describe("waits between tries", () => {
-  it("double from two seconds up to an hour, a fifth more or less, and end after three days", () => {
+describe("the delays between retries", () => {
+  it("double from two seconds up to an hour, with 20% jitter, and end after three days", () => {
     const middle = Array.from({ length: MAX_TRIES }, (_, index) => backoffMs(index + 1, 0.5));
     expect(middle.slice(0, 4)).toEqual([2_000, 4_000, 8_000, 16_000]);
     expect(middle.slice(10, 13)).toEqual([2_048_000, 3_600_000, 3_600_000]);
@@ -500,7 +500,7 @@ describe("waits between tries", () => {
   });
 });
 
-it("a poll is answered by an object whose webhook was deleted under way", async ({ service }) => {
+it("a poll is still answered after a webhook is deleted during a delivery", async ({ service }) => {
   const webhook = await subscribe({ answers: ["hang"] });
   await received(webhook, 1);
   await ask(`${WEBHOOKS}/${webhook.id}`, { method: "DELETE" });
