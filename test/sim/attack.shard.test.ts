@@ -28,8 +28,8 @@ function seedsWith(text: string, among = outcomes): number {
   return among.filter(({ trace }) => trace.some((line) => line.includes(text))).length;
 }
 
-describe("the seeds", () => {
-  test("hold failovers and lost writes, and mostly end with a primary", () => {
+describe("the simulated runs", () => {
+  test("include failovers and lost writes, and most end with a primary", () => {
     expect(outcomes.reduce((sum, { epochs }) => sum + epochs, 0)).toBeGreaterThan(300);
     expect(outcomes.filter(({ rest }) => rest.kind === "reigning").length).toBeGreaterThan(120);
     expect(outcomes.some(({ acknowledged, lost }) => acknowledged > 0 && lost > 0)).toBe(true);
@@ -46,17 +46,20 @@ describe("the seeds", () => {
     '"proof":"expired"',
     "possible-loss",
     "withheld",
-  ])("hold %s", (text) => {
+  ])("include a run whose trace contains %s", (text) => {
     expect(seedsWith(text)).toBeGreaterThan(0);
   });
 });
 
-describe("the seeds of operators who use force", () => {
-  test.each(['"proof":"asserted"', "recovery-failed", "failover-aborted"])("hold %s", (text) => {
-    expect(seedsWith(text, byForce)).toBeGreaterThan(1);
-  });
+describe("the simulated runs in which operators use force", () => {
+  test.each(['"proof":"asserted"', "recovery-failed", "failover-aborted"])(
+    "include several whose trace contains %s",
+    (text) => {
+      expect(seedsWith(text, byForce)).toBeGreaterThan(1);
+    },
+  );
 
-  test("break nothing", () => {
+  test("violate no invariant", () => {
     expect(
       byForce.flatMap(({ seed, violation }) => (violation ? [[seed, violation.rule, violation.what]] : [])),
     ).toEqual([]);

@@ -15,7 +15,7 @@ const SEEDS = {
   watched: 3,
 };
 
-test("every command succeeds in some world, and then what it declares holds", { timeout: 0 }, () => {
+test("every operator command succeeds in some scenario, and its postconditions hold", { timeout: 0 }, () => {
   const outcomes = Object.entries(SEEDS).flatMap(([world, seeds]) =>
     Array.from({ length: seeds }, (_, index) => runSeed(index + 1, { scenario: WORLDS[world] ?? {} })),
   );

@@ -30,14 +30,14 @@ function runAll(machines: Machines) {
 }
 
 // Spec: ID-13
-test("write nothing beside another member, and are settled by an operator", { timeout: 0 }, () => {
+test("a cloned host never becomes a second writer, and an operator resolves the conflict", { timeout: 0 }, () => {
   const { told, broken } = runAll({ cluster, member });
   expect(broken).toEqual([]);
   expect(told.copies).toBeGreaterThan(SEEDS);
   expect(told.forks).toBeGreaterThan(SEEDS / 5);
 });
 
-test("become second writers where nobody asks where they are", { timeout: 0 }, () => {
+test("the simulator finds a split brain if the check for cloned hosts is removed", { timeout: 0 }, () => {
   const { broken } = runAll({ cluster: trusting, member });
   expect(broken.some((what) => what.includes("G1"))).toBe(true);
 });

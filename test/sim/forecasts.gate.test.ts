@@ -5,8 +5,12 @@ import { violationsIn } from "./violations.ts";
 
 const CASES = Object.keys(CONDITIONS).flatMap((condition) => Object.keys(FAULTS).map((fault) => [condition, fault]));
 
-test.each(CASES)("%s, and %s", { timeout: 0 }, (condition, fault) => {
-  const scenario = buildForecastScenario(condition, fault);
-  expect(violationsIn(scenario, [1])).toEqual([]);
-  expect(violationsIn({ ...scenario, durability: "async" }, [2])).toEqual([]);
-});
+test.each(CASES)(
+  "the failover forecast is right for the condition '%s' and the fault '%s'",
+  { timeout: 0 },
+  (condition, fault) => {
+    const scenario = buildForecastScenario(condition, fault);
+    expect(violationsIn(scenario, [1])).toEqual([]);
+    expect(violationsIn({ ...scenario, durability: "async" }, [2])).toEqual([]);
+  },
+);

@@ -36,8 +36,8 @@ function twoServers() {
   return { primary, replica, pass };
 }
 
-describe("a server", () => {
-  test("whose disk hangs acknowledges nothing, says so, and continues where it was", () => {
+describe("a simulated server", () => {
+  test("acknowledges no commit while its disk hangs, reports the wait, and resumes afterwards", () => {
     const { primary, pass } = twoServers();
     primary.setDiskStuck(true);
     const { length } = primary.acknowledged;
@@ -49,7 +49,7 @@ describe("a server", () => {
     expect(primary.view().health.commitWaitMs).toBeNull();
   });
 
-  test("that is killed while its disk hangs dies when the disk continues, and acknowledges nothing more", () => {
+  test("that is killed while its disk hangs exits only when the disk resumes, and acknowledges no more commits", () => {
     const { primary, pass } = twoServers();
     primary.setDiskStuck(true);
     primary.kill();
@@ -62,7 +62,7 @@ describe("a server", () => {
     expect(primary.acknowledged).toHaveLength(length);
   });
 
-  test("that refuses its agent serves its clients, and names the refusal", () => {
+  test("that rejects its agent's login still serves clients, and reports the login error", () => {
     const { primary, pass } = twoServers();
     const refusal = { code: "login-refused" as const, detail: "no" };
     primary.refuseAgent(refusal);
@@ -72,7 +72,7 @@ describe("a server", () => {
     expect(primary.view()).toMatchObject({ report: { state: "unresponsive" }, health: { troubles: [refusal] } });
   });
 
-  test("that ends a file of its log early tells how much of it holds nothing, until it writes on", () => {
+  test("reports the padding after an early WAL segment switch, until it writes again", () => {
     const { primary, pass } = twoServers();
     primary.endLogFile();
     expect(primary.view()).toMatchObject({ position: { lsn: "0/4000000" } });
@@ -82,8 +82,8 @@ describe("a server", () => {
   });
 });
 
-describe("a replica", () => {
-  test("that needs log which the primary has removed streams no more than an instant, until it is a new copy", () => {
+describe("a simulated replica", () => {
+  test("cannot stream if the primary has removed the log that it needs, until it is cloned again", () => {
     const { primary, replica, pass } = twoServers();
     replica.kill();
     pass(1_000);
@@ -102,7 +102,7 @@ describe("a replica", () => {
     expect(replica.log.end).toBeGreaterThan(primary.log.start);
   });
 
-  test("whose replay is paused receives on, says how old its data is, and replays all when it is promoted", () => {
+  test("with paused replay keeps receiving, reports its lag, and replays everything when promoted", () => {
     const { replica, pass } = twoServers();
     replica.holdReplay({ isPaused: true });
     const { applied } = replica;
@@ -124,7 +124,7 @@ test.each([
   ["stopped-postmasters", '"cause":"not-accepting"'],
   ["reset-settings", "durability-regained"],
   ["upgrades", "fault server-restart"],
-])("the world %s holds %s", (world, text) => {
+])("the scenario %s produces a trace that contains %s", (world, text) => {
   const outcomes = Array.from({ length: 25 }, (_, index) => runSeed(index + 1, { scenario: WORLDS[world] ?? {} }));
   const isTold = outcomes.some(({ trace, rest }) => {
     const aside = rest.kind === "reigning" ? rest.aside : [];

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { branchedOff, cutAt, extended, FIRST_LOG, isPrefixOf, timelineOf } from "./simulator/log.ts";
 
-test("a log that lost its end continues before the promotions that it lost", () => {
+test("a simulated log that is truncated to before a promotion returns to the earlier timeline", () => {
   const written = extended(FIRST_LOG, 10, 0);
   const promoted = extended(branchedOff(written, 2, 2), 10, 0);
   const cut = cutAt(promoted, written.end - 1);

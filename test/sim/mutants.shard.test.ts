@@ -96,13 +96,13 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   "a firewall is set for a whole lease from when it is set": { from: 60, by: ["G1"], scenario: BEHIND_FIREWALLS },
 };
 
-describe("machines with one rule less", () => {
-  test("are all hunted", () => {
+describe("state machines with one safety rule removed", () => {
+  test("each have a search for a violation defined", () => {
     expect(Object.keys(HUNTS)).toEqual(Object.keys(MUTANTS));
   });
 
   for (const [name, machines] of Object.entries(MUTANTS)) {
-    test(`are caught: ${name}`, { timeout: 0 }, () => {
+    test(`violate an invariant: ${name}`, { timeout: 0 }, () => {
       const { from, by, scenario = {} } = HUNTS[name] ?? { from: 1, by: [] };
       // Behind a firewall in the kernel less can go wrong: who lacks a rule must be caught where there is none.
       const alterations: Alterations = { machines, scenario: { hasLeaseFirewall: false, ...scenario } };
@@ -110,21 +110,17 @@ describe("machines with one rule less", () => {
     });
   }
 
-  test(
-    "are caught by nothing but their lack: the whole machines hold in the same altered world",
-    { timeout: 0 },
-    () => {
-      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
-    },
-  );
+  test("are not blamed wrongly: the unmodified machines pass in the same scenarios", { timeout: 0 }, () => {
+    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
+  });
 });
 
-describe("a world with one duty less", () => {
+describe("a simulation with one safeguard removed", () => {
   // Spec: OPEN-9
-  test("is caught when promotions reserve no timeline numbers", { timeout: 0 }, () => {
+  test("violates an invariant if promotions reserve no timeline numbers", { timeout: 0 }, () => {
     const broken = firstBroken(
       { from: 300, seeds: SEEDS },
       { scenario: { reservesTimelines: false, hasLeaseFirewall: false } },

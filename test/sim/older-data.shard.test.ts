@@ -38,15 +38,19 @@ function runAll(machines: Machines) {
   return { told, broken };
 }
 
-test("are opened by nobody, and nothing is said of any other", { timeout: 0 }, () => {
-  const { told, broken } = runAll({ cluster, member });
-  expect(broken).toEqual([]);
-  expect(told.lost).toBeGreaterThan(SEEDS / 2);
-  expect(told.regained).toBeGreaterThan(SEEDS / 4);
-  expect(told.reigning).toBeGreaterThan(SEEDS / 3);
-});
+test(
+  "a server that was reset to older data is never made primary, and no other server is reported as reset",
+  { timeout: 0 },
+  () => {
+    const { told, broken } = runAll({ cluster, member });
+    expect(broken).toEqual([]);
+    expect(told.lost).toBeGreaterThan(SEEDS / 2);
+    expect(told.regained).toBeGreaterThan(SEEDS / 4);
+    expect(told.reigning).toBeGreaterThan(SEEDS / 3);
+  },
+);
 
-test("are opened where nobody asks how far they had come", { timeout: 0 }, () => {
+test("the simulator finds a primary with older data if the check of log positions is removed", { timeout: 0 }, () => {
   const { broken } = runAll({ cluster: forgetful, member });
   expect(broken.some((what) => what.includes("older"))).toBe(true);
 });

@@ -59,16 +59,20 @@ function runAll(machines: Machines) {
   return { refusals, broken: [...broken] };
 }
 
-test("a coordinator that hears of promises elects nobody in vain", { timeout: 0 }, () => {
-  expect(runAll({ cluster, member })).toEqual({ refusals: 0, broken: [] });
-});
+test(
+  "a coordinator that knows of the members' promises elects no member that would refuse promotion",
+  { timeout: 0 },
+  () => {
+    expect(runAll({ cluster, member })).toEqual({ refusals: 0, broken: [] });
+  },
+);
 
-test("a coordinator that hears of none elects in vain, and there is one writer all the same", { timeout: 0 }, () => {
+test("a coordinator that ignores promises has promotions refused, but causes no split brain", { timeout: 0 }, () => {
   const { refusals, broken } = runAll({ cluster: deaf, member });
   expect(refusals).toBeGreaterThan(0);
   expect(broken).toEqual([]);
 });
 
-test("members that do not keep their promises are caught", { timeout: 0 }, () => {
+test("the simulator finds a split brain if members break their promises", { timeout: 0 }, () => {
   expect(runAll({ cluster: deaf, member: faithless }).broken).toContain("G1");
 });

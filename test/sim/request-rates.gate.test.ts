@@ -7,11 +7,11 @@ import { FAIR_WEATHER } from "./simulator/network.ts";
 import type { Script } from "./simulator/script.ts";
 import { violationsIn } from "./violations.ts";
 
-test.each(Object.keys(STATES))("the free plan is enough while %s", { timeout: 0 }, (what) => {
+test.each(Object.keys(STATES))("requests stay within Cloudflare's free plan while %s", { timeout: 0 }, (what) => {
   expect(violationsIn(buildLastingState(what), [1])).toEqual([]);
 });
 
-test("the checker finds a coordinator that forgets how often its hosts have polled", { timeout: 0 }, () => {
+test("the request checker fails a coordinator that forgets how often its hosts have polled", { timeout: 0 }, () => {
   const { cluster } = REAL_MACHINES;
   const step: Machines["cluster"]["step"] = (state, event) => {
     const { extraPolls: _, ...live } = state.live;

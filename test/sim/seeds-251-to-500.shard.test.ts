@@ -2,6 +2,6 @@
 import { expect, test } from "vitest";
 import { faultsOf } from "./sound.ts";
 
-test("seeds 251 to 500 hold every rule, and each is one and the same story twice", { timeout: 0 }, () => {
+test("seeds 251 to 500 violate no invariant, and each run is deterministic", { timeout: 0 }, () => {
   expect(faultsOf(251, 500)).toEqual([]);
 });

@@ -2,6 +2,6 @@
 import { expect, test } from "vitest";
 import { faultsOf } from "./sound.ts";
 
-test("seeds 751 to 1000 hold every rule, and each is one and the same story twice", { timeout: 0 }, () => {
+test("seeds 751 to 1000 violate no invariant, and each run is deterministic", { timeout: 0 }, () => {
   expect(faultsOf(751, 1_000)).toEqual([]);
 });

@@ -36,7 +36,7 @@ function losing(outcomes: Outcome[]): number {
   return outcomes.filter(({ lost }) => lost > 0).length;
 }
 
-describe("primaries that die with a tail", () => {
+describe("primaries that crash with log that no replica has received", () => {
   let salvaging: Outcome[];
   let unreadable: Outcome[];
   let without: Outcome[];
@@ -46,7 +46,7 @@ describe("primaries that die with a tail", () => {
     without = outcomesOf({ settings: { ...MEDIUM_SETTINGS, salvageMs: 0 } });
   }, 0);
 
-  test("break no rule", () => {
+  test("violate no invariant", () => {
     const violations = [...salvaging, ...unreadable, ...without].flatMap(({ seed, violation }) =>
       violation ? [[seed, violation]] : [],
     );
@@ -54,12 +54,12 @@ describe("primaries that die with a tail", () => {
   });
 
   // Spec: CHOOSE-10, CHOOSE-13
-  test("lose nothing, whether or not the tail can be read", () => {
+  test("lose no commit, whether or not that log can be read", () => {
     expect(told(salvaging, '"kind":"tail-salvaged"')).toBeGreaterThan(20);
     expect([losing(salvaging), losing(unreadable)]).toEqual([0, 0]);
   });
 
-  test("lose it with salvage_ms 0, and say so", () => {
+  test("lose commits with salvage_ms 0, and the possible loss is reported", () => {
     expect(losing(without)).toBeGreaterThan(20);
     const untold = without.filter(
       ({ trace, lost }) => lost > 0 && !trace.some((line) => line.includes("possible-loss")),

@@ -6,11 +6,15 @@ import { WORLDS } from "./simulator/worlds.ts";
 /** Each of these once ended with a primary that could not commit, beside a neighbour that could. */
 const ONCE_STUCK = [23, 25, 29, 30, 43, 70, 113, 177, 234];
 
-test("a neighbour takes over, and commits flow while the cut lasts", { timeout: 0 }, () => {
-  const outcomes = ONCE_STUCK.map((seed) => runSeed(seed, { scenario: WORLDS["takeover"] ?? {} }));
-  expect(outcomes.flatMap(({ violation }) => violation ?? [])).toEqual([]);
-  for (const sign of ['"cause":"cut-off"', "commits flow despite the cut"]) {
-    const seen = outcomes.filter(({ trace }) => trace.some((line) => line.includes(sign)));
-    expect(seen.length).toBeGreaterThan(outcomes.length / 2);
-  }
-});
+test(
+  "another member replaces a primary that is cut off, and commits continue during the partition",
+  { timeout: 0 },
+  () => {
+    const outcomes = ONCE_STUCK.map((seed) => runSeed(seed, { scenario: WORLDS["takeover"] ?? {} }));
+    expect(outcomes.flatMap(({ violation }) => violation ?? [])).toEqual([]);
+    for (const sign of ['"cause":"cut-off"', "commits flow despite the cut"]) {
+      const seen = outcomes.filter(({ trace }) => trace.some((line) => line.includes(sign)));
+      expect(seen.length).toBeGreaterThan(outcomes.length / 2);
+    }
+  },
+);

@@ -7,27 +7,35 @@ import { firstBroken } from "./sound.ts";
 
 const SEEDS = { from: 1, seeds: 10 };
 
-test("disturbances beyond the tolerance are found to do harm", { timeout: 0 }, () => {
+test("the simulator reports harm from disturbances that last longer than the timing tolerates", { timeout: 0 }, () => {
   const scenario = { course: "disturbances", settings: MEDIUM_SETTINGS, maxDisturbanceMs: 10_000 } as const;
   expect(firstBroken(SEEDS, { scenario })?.rule).toBe("G8");
 });
 
 // Spec: ALONE-8
-test("so is a replica's absence during an outage, if no promise is a long one", { timeout: 0 }, () => {
-  const { member } = REAL_MACHINES;
-  const step: Machines["member"]["step"] = (state, event) =>
-    member.step(state, event.kind === "promised" ? { ...event, extraMs: 0 } : event);
-  const machines = { ...REAL_MACHINES, member: { ...member, step } };
-  expect(firstBroken(SEEDS, { machines, scenario: { course: "long-outages" } })?.rule).toBe("G8");
-});
+test(
+  "without long promises, the simulator reports harm when a replica is away during a coordinator outage",
+  { timeout: 0 },
+  () => {
+    const { member } = REAL_MACHINES;
+    const step: Machines["member"]["step"] = (state, event) =>
+      member.step(state, event.kind === "promised" ? { ...event, extraMs: 0 } : event);
+    const machines = { ...REAL_MACHINES, member: { ...member, step } };
+    expect(firstBroken(SEEDS, { machines, scenario: { course: "long-outages" } })?.rule).toBe("G8");
+  },
+);
 
-test("a primary that still counts on the long promises that it has returned is a second writer", { timeout: 0 }, () => {
-  const { member } = REAL_MACHINES;
-  const step: Machines["member"]["step"] = (state, event) => {
-    const next = member.step(state, event);
-    const live = { ...next.state.live, promised: state.live.promised };
-    return event.kind === "replied" ? { ...next, state: { ...next.state, live } } : next;
-  };
-  const machines = { ...REAL_MACHINES, member: { ...member, step } };
-  expect(firstBroken({ from: 1, seeds: 40 }, { machines, scenario: WORLDS["long-promises"] ?? {} })?.rule).toBe("G1");
-});
+test(
+  "the simulator finds a split brain if a primary relies on long promises that it has given back",
+  { timeout: 0 },
+  () => {
+    const { member } = REAL_MACHINES;
+    const step: Machines["member"]["step"] = (state, event) => {
+      const next = member.step(state, event);
+      const live = { ...next.state.live, promised: state.live.promised };
+      return event.kind === "replied" ? { ...next, state: { ...next.state, live } } : next;
+    };
+    const machines = { ...REAL_MACHINES, member: { ...member, step } };
+    expect(firstBroken({ from: 1, seeds: 40 }, { machines, scenario: WORLDS["long-promises"] ?? {} })?.rule).toBe("G1");
+  },
+);

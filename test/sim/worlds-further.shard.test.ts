@@ -5,6 +5,6 @@ import { violationsIn } from "./violations.ts";
 
 const SEEDS = [5, 6, 7, 8, 9, 10, 11, 12];
 
-test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 0 }, (_, scenario) => {
+test.each(Object.entries(WORLDS))("the scenario %s violates no invariant", { timeout: 0 }, (_, scenario) => {
   expect(violationsIn(scenario, SEEDS)).toEqual([]);
 });

@@ -19,6 +19,6 @@ const BROKEN: Record<string, number[]> = {
   "reset-settings": [171],
 };
 
-test.each(Object.entries(WORLDS))("%s: nothing is broken", { timeout: 0 }, (world, scenario) => {
+test.each(Object.entries(WORLDS))("the scenario %s violates no invariant", { timeout: 0 }, (world, scenario) => {
   expect(violationsIn(scenario, [...SEEDS, ...(BROKEN[world] ?? [])])).toEqual([]);
 });

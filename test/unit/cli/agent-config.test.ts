@@ -6,12 +6,12 @@ import { resolveConfigPath } from "../../../cli/commands/process.ts";
 const THERE = fileURLToPath(import.meta.url);
 const CALL = { operands: [], options: {} };
 
-test("the file that was named comes before the usual one", () => {
+test("--config takes precedence over the default configuration file", () => {
   expect(resolveConfigPath({ ...CALL, options: { config: "mine.toml" } }, THERE)).toBe("mine.toml");
   expect(resolveConfigPath(CALL, THERE)).toBe(THERE);
 });
 
-test("where neither is there, the usual one is named", () => {
+test("without --config and without the default file, the error names the default path", () => {
   expect(() => resolveConfigPath(CALL, `${THERE}.missing`)).toThrow(
     `--config is missing, and there is no ${THERE}.missing`,
   );

@@ -11,24 +11,24 @@ function durable(patch: Partial<Status["durability"]>): string {
   return renderStatusNotes({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
 }
 
-it("is nothing of a founded dataservice that promises nothing of its commits", () => {
+it("prints no notes for a healthy asynchronous dataservice", () => {
   expect(renderStatusNotes(RECOVERED, WIDTH)).toBe("");
 });
 
-it("is what the bootstrap waits for", () => {
+it("prints what the bootstrap is waiting for", () => {
   const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
   const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
   expect(renderStatusNotes(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
 });
 
-it("is who acknowledges, and whether anybody does", () => {
+it("prints which replicas must acknowledge commits, or that none does", () => {
   expect(durable({})).toBe("Durability: sync, 1 of db2, db3 must acknowledge every commit.\n");
   expect(durable({ settled: false })).toContain("may still need other members");
   expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
 });
 
 // Spec: WATCH-3
-it("is no claim while commits are not observed to wait", () => {
+it("does not claim synchronous durability while it is broken or unconfirmed", () => {
   expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
     "Durability: sync is not in effect, and a failover may lose commits: on db1, fsync is off.\n",
   );
@@ -37,7 +37,7 @@ it("is no claim while commits are not observed to wait", () => {
   );
 });
 
-it("is what the durability is being changed to, until that is done", () => {
+it("prints the target durability while a change is in progress", () => {
   expect(durable({ mode: "async", k: 0, members: [], settled: false })).toBe(
     "Durability: async; it is being changed to sync.\n",
   );
@@ -45,10 +45,10 @@ it("is what the durability is being changed to, until that is done", () => {
   expect(durable({ mode: "async", goal: "async", k: 0, members: [], settled: false })).toContain("still protected");
 });
 
-describe("what is wrong", () => {
+describe("the list of problems", () => {
   const wrong = { member: "db1", code: "dataserver-stopped" as const, detail: "The server of db1 is stopped." };
 
-  it("stands in a sentence each, with what to type below it", () => {
+  it("shows each problem as a sentence, with its remedy below", () => {
     const problems = [
       { ...wrong, remedy: "Type `datasource db1 recover` to have it back." },
       { ...wrong, detail: "db2: it passes by itself", remedy: "" },
@@ -65,7 +65,7 @@ describe("what is wrong", () => {
     );
   });
 
-  it("is folded to the terminal, and no command is broken", () => {
+  it("wraps at the terminal's width without splitting a command", () => {
     const remedy = "To have it back as a replica, type `datasource db1 recover --force`, and wait.";
     const text = renderStatusNotes({ ...RECOVERED, problems: [{ ...wrong, remedy }] }, 44);
     expect(text.split("\n").slice(3)).toEqual([
@@ -76,7 +76,7 @@ describe("what is wrong", () => {
     ]);
   });
 
-  it("comes before what is promised of commits, and lets no foreign text move the cursor", () => {
+  it("comes before the durability note, and escapes control characters", () => {
     const problems = [{ ...wrong, detail: "db1: \u001b[2J\nFATAL", remedy: "" }];
     expect(renderStatusNotes({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
       "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 must acknowledge every commit.\n",

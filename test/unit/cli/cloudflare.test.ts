@@ -32,35 +32,41 @@ test.each<[string, string, number, Record<string, string>, string]>([
   ["no Worker at this address, or not yet (status 404)", "npm run deploy", 404, EDGE, "There is nothing here yet"],
   ["neither a Worker nor a server", "npm run deploy", 523, {}, "error code: 523"],
   ["not the coordinator's (status 502)", "cloudflarestatus", 502, EDGE, "<html>"],
-])("the console and the agent say '%s', and advise '%s'", async (detail, remedy, status, headers, body) => {
-  const url = await serve(status, headers, body);
-  const said = { detail: expect.stringContaining(detail), remedy: expect.stringContaining(remedy) };
-  const client = createClient({ ...SETTINGS, url }, new AbortController().signal);
-  await expect(client.dataservices()).rejects.toMatchObject({ parts: { code: "coordinator-unavailable", ...said } });
-  const agent = new CoordinatorClient({ coordinator: url.href, dataservice: "a", token: "token", timeoutMs: 20_000 });
-  onTestFinished(() => agent.close());
-  expect(await agent.poll({} as Poll)).toMatchObject({ kind: "unreachable", ...said });
-});
+])(
+  "the console and the agent explain a Cloudflare error as '%s', and advise '%s'",
+  async (detail, remedy, status, headers, body) => {
+    const url = await serve(status, headers, body);
+    const said = { detail: expect.stringContaining(detail), remedy: expect.stringContaining(remedy) };
+    const client = createClient({ ...SETTINGS, url }, new AbortController().signal);
+    await expect(client.dataservices()).rejects.toMatchObject({ parts: { code: "coordinator-unavailable", ...said } });
+    const agent = new CoordinatorClient({ coordinator: url.href, dataservice: "a", token: "token", timeoutMs: 20_000 });
+    onTestFinished(() => agent.close());
+    expect(await agent.poll({} as Poll)).toMatchObject({ kind: "unreachable", ...said });
+  },
+);
 
-test("neither the coordinator's own refusal nor another proxy's page is taken for Cloudflare's", () => {
+test("an error of the coordinator itself or of another proxy is not mistaken for a Cloudflare error", () => {
   const own = JSON.stringify(problem("not-found", "error code: 1042"));
   expect(explainCloudflareResponse({ status: 404, headers: new Headers(EDGE) }, own)).toBeNull();
   expect(explainCloudflareResponse({ status: 403, headers: new Headers({ server: "nginx" }) }, "<html>")).toBeNull();
 });
 
-test("another redirect is named without its query, and is not followed", async () => {
+test("any other redirect is reported without its query string, and is not followed", async () => {
   const url = await serve(302, { location: "http://127.0.0.1:1/login?state=secret" }, "");
   await expect(createClient({ ...SETTINGS, url }, new AbortController().signal).dataservices()).rejects.toMatchObject({
     parts: { code: "unreachable", detail: expect.stringContaining("redirects to http://127.0.0.1:1/login, ") },
   });
 });
 
-test.each(["ENOTFOUND", "EPROTO"])("%s of a new workers.dev name is no reason to doubt the address", (code) => {
-  const url = new URL("https://interrex.example.workers.dev");
-  const context = { settings: { ...SETTINGS, url }, url, isInterrupted: false, isTimedOut: false };
-  const { parts } = noResponseFailure(Object.assign(new Error(code), { code }), {
-    ...context,
-    request: { method: "POST", path: "" },
-  });
-  expect(parts.remedy).toContain("a new name can take minutes");
-});
+test.each(["ENOTFOUND", "EPROTO"])(
+  "%s for a workers.dev address advises waiting, because a new name can take minutes",
+  (code) => {
+    const url = new URL("https://interrex.example.workers.dev");
+    const context = { settings: { ...SETTINGS, url }, url, isInterrupted: false, isTimedOut: false };
+    const { parts } = noResponseFailure(Object.assign(new Error(code), { code }), {
+      ...context,
+      request: { method: "POST", path: "" },
+    });
+    expect(parts.remedy).toContain("a new name can take minutes");
+  },
+);

@@ -41,7 +41,7 @@ function inTurn(...statuses: Status[]): () => Response {
 }
 
 // Spec: REPLICATOR-3
-test("a heartbeat waits for a position that was read after it began, and then for the replica", async () => {
+test("`cluster heartbeat` waits for a fresh position of the primary, and then for the replica to apply it", async () => {
   const stale = seen(100, 1_000, { progress: 100 });
   const answers = inTurn(stale, stale, seen(200, 1_001, { progress: 100 }), seen(300, 1_002, { progress: 200 }));
   expect(await run("cluster heartbeat", answers)).toMatchObject({
@@ -64,7 +64,7 @@ test.each<[string, Status, RegExp]>([
   expect(said).not.toContain("COORDINATOR");
 });
 
-test("an older coordinator is refused, because its positions may be old", async () => {
+test("`cluster flush` refuses an older coordinator, whose positions may be stale", async () => {
   const older = status({ primary: "db1", datasources: [datasource("db1", { role: "primary" })] });
   expect((await run("cluster flush", inTurn(older))).said).toMatch(/coordinator is of an earlier version/);
 });
@@ -87,18 +87,18 @@ test("`use` of an unknown dataservice changes nothing", async () => {
   expect(await run("use gamma", twoServices)).toMatchObject({ exit: 1, prompt: "[LOGICAL] /alpha > " });
 });
 
-test("after `cd ..`, `ls` lists the dataservices, and no command guesses one", async () => {
+test("after `cd ..`, `ls` lists the dataservices, and other commands ask for one", async () => {
   const { exit, said, prompt } = await run("cd ..; ls; switch", twoServices);
   expect(said).toMatch(/^alpha\(master=db1, policy=AUTOMATIC, online=2\/2\)\nbeta\(.*\n.*no dataservice is named/);
   expect({ exit, prompt }).toEqual({ exit: 1, prompt: "[LOGICAL] / > " });
 });
 
-test("a coordinator without a dataservice says so, and how to get one", async () => {
+test("if the coordinator has no dataservice, the error says how to create or restore one", async () => {
   const { said } = await run("cd ..; switch", () => Response.json({ dataservices: [], deleted: [] }));
   expect(said).toMatch(/has no dataservice.*rex create.*rex coordinator restore/s);
 });
 
-test("`services` shows an operator the dataservice of the token", async () => {
+test("`services` with an operator's token requests only that token's dataservice", async () => {
   const { asked } = await run("services", twoServices, "rex_operator_beta_k1_sesame");
   expect(asked).toEqual(["/v1/dataservices/beta"]);
 });

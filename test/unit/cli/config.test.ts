@@ -33,15 +33,15 @@ test.each<[string[], object]>([
     { settings: { work_mem: "64 MB", "a.b": "", temp_file_limit: "-1" } },
   ],
   [["reset", "TimeZone", "hba", "--restart"], { settings: { timezone: null }, hba: [], restart: true }],
-])("%j", async (words, fields) => {
+])("`config` parses the arguments %j into a request", async (words, fields) => {
   expect(await sentFor(words)).toEqual({ command: "config", restart: false, ...fields });
 });
 
-test("rules from a pipe arrive also if the dataservice must first be asked for", async () => {
+test("`config hba -` reads the rules from a pipe, even if the dataservice must be looked up first", async () => {
   const rule = "host shop app 10.0.0.0/8 scram-sha-256";
   expect(await sentFor(["hba", "-"], { token: ADMIN, input: `${rule}\n` })).toMatchObject({ hba: [rule] });
 });
 
-test("a name without a value sends nothing", async () => {
+test("`config set` with a name but no value sends no request", async () => {
   expect(await sentFor(["set", "work_mem"])).toContain("a name or a value is missing");
 });

@@ -41,7 +41,7 @@ test.each<[string, Partial<ScenarioResult>]>([
   ["an epoch did not grow", { openings: [FIRST, opening("db2", 1)] }],
   ["not exactly one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
   ["no member succeeded", { timedOutStep: "no member succeeded db2 within 35.5 s" }],
-])("the succession fails: %s", (detail, played) => {
+])("the failover check fails with '%s'", (detail, played) => {
   expect(lineOf("succession", {})?.verdict).toBe("ok");
   expect(lineOf("succession", played)).toMatchObject({ verdict: "failed", detail: expect.stringContaining(detail) });
 });
@@ -51,11 +51,11 @@ test.each([
   ["warning", pollsOf([100, 301])],
   ["warning", pollsOf([95, 10], [5, 501])],
   ["failed", pollsOf([94, 10], [6, 501])],
-])("polls are judged %s", (verdict, polls) => {
+])("the check of poll latency gives the verdict %s", (verdict, polls) => {
   expect(lineOf("poll", { polls })?.verdict).toBe(verdict);
 });
 
-test("the remedy is a timing where one fits, and otherwise settings that agree with each other", () => {
+test("the remedy for slow polls is a named timing if one fits, and otherwise a consistent set of settings", () => {
   expect(lineOf("poll", { polls: pollsOf([20, 550]) })?.remedy).toContain("`rex set timing distant`");
   const remedy = lineOf("poll", { polls: pollsOf([20, 1_700]) })?.remedy;
   const named = SETTING_KEYS.flatMap((key) => {
@@ -67,7 +67,7 @@ test("the remedy is a timing where one fits, and otherwise settings that agree w
   expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
 });
 
-test("only a check's own name has a time at which it is swept", () => {
+test("a start time for cleanup is parsed only from the name of a check's own dataservice", () => {
   expect(parseCheckStartTime(buildCheckDataserviceName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
   expect(["alpha", "rex-check", "rex-check-2026"].map(parseCheckStartTime)).toEqual([
     Number.NaN,

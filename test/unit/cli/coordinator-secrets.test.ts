@@ -30,7 +30,7 @@ function firstStartWithLittleRoom(): string {
 }
 
 // Spec: ID-8
-test("that there is no room for leave nothing that the next start would refuse", () => {
+test("a failed write of secrets.json leaves no partial file that would block the next start", () => {
   const path = join(folder, "secrets.json");
   expect(firstStartWithLittleRoom()).toContain(`CannotStart: ${path} cannot be written (EFBIG)`);
   expect(readdirSync(folder)).toEqual([]);
@@ -41,7 +41,7 @@ test("that there is no room for leave nothing that the next start would refuse",
   expect(readdirSync(folder)).toEqual(["secrets.json"]);
 });
 
-test("that no request could carry are refused at the start, and never quoted", () => {
+test("an invalid admin token or secrets file is rejected at startup, without quoting its content", () => {
   for (const REX_ADMIN_TOKEN of ["a token of several words", "Schl\u00fcssel-ohne-Ende"]) {
     expect(() => loadSecrets(folder, { REX_ADMIN_TOKEN })).toThrow(/^REX_ADMIN_TOKEN holds a character/);
   }

@@ -39,7 +39,7 @@ test.each([
   ["indented, with CRLF", JSON.stringify(JSON.parse(TEXT), null, 2).replaceAll("\n", "\r\n")],
   ["with a byte order mark", `\uFEFF${TEXT}`],
   ["as UTF-16", Buffer.from(`\uFEFF${TEXT}`, "utf16le")],
-])("a backup is the same %s", async (_, content) => {
+])("a backup file is read correctly when saved %s", async (_, content) => {
   expect(await read(content)).toEqual(BACKUP);
 });
 
@@ -49,13 +49,13 @@ test.each([
   ["is damaged", TEXT.replace("Jürgen", "Jurgen")],
   ["is compressed", gzipSync(TEXT)],
   ["of a later version", TEXT.replace(":1,", ":2,")],
-])("a backup is refused: %s", async (why, content) => {
+])("a backup file is rejected with the message '%s'", async (why, content) => {
   await expect(read(content)).rejects.toMatchObject({
     parts: { code: "invalid-backup", detail: expect.stringContaining(why) },
   });
 });
 
-test("a folder takes the secrets of a backup, but keeps those of another coordinator", () => {
+test("an empty folder adopts the secrets of a backup, but another coordinator's secrets are not overwritten", () => {
   const [empty, used] = [folder(), folder()];
   for (const id of [1, 2]) seedFolder(empty, { ...SECRETS, standby: { id, other: at("mon1") } }, "https://mon2");
   expect(loadSecrets(empty, {}).secret).toBe(SECRETS.secret);
@@ -69,7 +69,7 @@ test.each([
   ["https://mon1", "on another host"],
   ["https://127.0.0.1", "give --host"],
   ["https://0.0.0.0", "give --host"],
-])("no standby of mon1 is set up at %s", (url, remedy) => {
+])("setting up a standby of mon1 at %s is refused", (url, remedy) => {
   expect(() => seedFolder(folder(), { ...SECRETS, standby: { id: 1, other: at("mon1") } }, url)).toThrow(remedy);
 });
 
@@ -85,16 +85,21 @@ const side = (role: Side["role"], pair: StandbyPair): Side => ({
 
 test.each([
   ["had another standby before", "deciding", { id: 4, other: at("mon3") }, { id: 5, isEnded: false }],
-  ["has removed this one", "deciding", { id: 6, isEnded: true }, { id: 6, isEnded: true }],
-  ["has another by now", "deciding", { id: 6, other: at("mon3") }, { id: 6, isEnded: true }],
+  ["has removed this standby", "deciding", { id: 6, isEnded: true }, { id: 6, isEnded: true }],
+  ["has another standby by now", "deciding", { id: 6, other: at("mon3") }, { id: 6, isEnded: true }],
   [
-    "has given the dataservice away",
+    "has handed the dataservice over",
     "superseded",
     { id: 6, other: at("mon3"), isEnded: true },
     { id: 6, isEnded: true },
   ],
-  ["keeps it after a move", "deciding", { id: 6, other: at("mon3"), isEnded: true }, { id: 7, isEnded: false }],
-] as const)("the pair, if the first coordinator %s", (_, role, stored, expected) => {
+  [
+    "keeps the dataservice after a move",
+    "deciding",
+    { id: 6, other: at("mon3"), isEnded: true },
+    { id: 7, isEnded: false },
+  ],
+] as const)("determines the current standby pairing if the first coordinator %s", (_, role, stored, expected) => {
   const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
   expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });
 });

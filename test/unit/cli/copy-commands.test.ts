@@ -95,7 +95,7 @@ async function typed({ url }: ApiServer, ...words: string[]): Promise<{ status: 
 
 const saying = (status: number, text: string) => ({ status, said: expect.stringContaining(text) });
 
-test("a backup replaces an empty file and an earlier backup, and nothing else", async () => {
+test("`coordinator backup` overwrites an empty file or an earlier backup, but no other file", async () => {
   const api = await coordinator();
   for (const path of [fileWith(""), backupAt(api)]) {
     expect(await typed(api, "coordinator", "backup", path)).toEqual(saying(0, "keep it like a password"));
@@ -146,7 +146,7 @@ test("no standby is set up from a backup that was made at a standby", async () =
   expect(await seed(first)).toMatchObject({ standby: { other: { url: first.url } } });
 });
 
-test("a move that the old coordinator takes back names the members that did not follow", async () => {
+test("a move that the old coordinator rolls back names the members that did not reach the new one", async () => {
   const [old, here] = [await coordinator(), await coordinator()];
   [old.side, here.side] = [side("superseded"), side("taking-over")];
   here.statuses = [standing("taking-over", ["db2", "db3"]), standing("taking-over", ["db3"]), standing("standby")];
@@ -165,10 +165,16 @@ describe("takeover", () => {
   const WAITING = standing("taking-over", ["db2", "db3"]);
 
   test.each<[string, Status[], string[], number, string]>([
-    ["ends when the coordinator decides", [WAITING, RECOVERED], [], 0, "is now active"],
-    ["fails in time", [WAITING], ["--wait", "1"], 1, "not confirmed by db2 and db3 within 1 s"],
-    ["fails when it is taken back", [WAITING, standing("standby")], [], 1, "db2 and db3, and another coordinator"],
-    ["can be left to itself", [WAITING], ["--detach"], 0, "this coordinator takes over"],
+    ["succeeds when the coordinator becomes active", [WAITING, RECOVERED], [], 0, "is now active"],
+    ["fails when --wait expires", [WAITING], ["--wait", "1"], 1, "not confirmed by db2 and db3 within 1 s"],
+    [
+      "fails when the coordinator returns to standby",
+      [WAITING, standing("standby")],
+      [],
+      1,
+      "db2 and db3, and another coordinator",
+    ],
+    ["returns at once with --detach", [WAITING], ["--detach"], 0, "this coordinator takes over"],
   ])("%s", async (_, statuses, words, status, text) => {
     const api = await coordinator();
     api.statuses = statuses;

@@ -18,7 +18,7 @@ async function listRequests(kept: string): Promise<string[]> {
   return requests;
 }
 
-test("a standby of a newer version, which needs whole copies, waits for a change before the next", async () => {
+test("a newer standby that needs full copies waits for a change before it requests the next copy", async () => {
   expect(await listRequests("")).toEqual(["since '' within 3000", "since 'newest' within 3000"]);
   expect(await listRequests("newest")).toEqual(["since '' within 3000"]);
 });

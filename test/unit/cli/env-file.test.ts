@@ -12,14 +12,17 @@ test.each([
   'ADMIN_TOKEN="a#b=c" # "quoted"',
   "ADMIN_TOKEN='a#b=c'#comment",
   "ADMIN_TOKEN=\nOTHER_ADMIN_TOKEN=other\nADMIN_TOKEN=a#b=c\n",
-])("%j has the token", (text) => {
+])("reads the token from the env file %j", (text) => {
   expect([parseEnvFile(text)["ADMIN_TOKEN"], readToken(text)]).toEqual(["a#b=c", "a#b=c"]);
 });
 
-test.each(["SECRET=never-sent", "ADMIN_TOKEN= # to do\nSECRET=s"])("%j is refused for its missing token", (text) => {
-  expect(() => readToken(text)).toThrow("has no ADMIN_TOKEN");
-});
+test.each(["SECRET=never-sent", "ADMIN_TOKEN= # to do\nSECRET=s"])(
+  "rejects the env file %j, which has no token",
+  (text) => {
+    expect(() => readToken(text)).toThrow("has no ADMIN_TOKEN");
+  },
+);
 
-test("a token that ends in an equals sign is not taken for such a file", () => {
+test("a token that ends in an equals sign is not mistaken for an env file", () => {
   expect(readToken("c2VzYW1lIHNlc2FtZQ==")).toBe("c2VzYW1lIHNlc2FtZQ==");
 });

@@ -19,7 +19,7 @@ function reason({ kind, ...data }: LogEvent): [string, Record<string, unknown>] 
   return [kind, data];
 }
 
-describe("an event is one readable line", () => {
+describe("an event is formatted as one readable line", () => {
   it.each<[LogEvent, string]>([
     [
       { kind: "operator-command", command: "failover", member: null, by: "operator:k1:anna", force: true },
@@ -145,7 +145,7 @@ describe("`events`", () => {
     expect(await printed(line, true)).toEqual(lines);
   });
 
-  it("prints all of them as key=value into a pipe", async () => {
+  it("prints every event as key=value when the output is a pipe", async () => {
     expect((await printed("events", false)).slice(0, 2)).toEqual([
       "agent-started host=db1",
       "command-issued member=db2",

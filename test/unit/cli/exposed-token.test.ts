@@ -30,7 +30,7 @@ function configure(token: string, mode: number): string {
   return path;
 }
 
-test("one that others can read works on, with one warning on the side", async () => {
+test("a token file that others can read still works, with one warning on stderr", async () => {
   const config = configure(`token = "${TOKEN}"`, 0o644);
   const warning = `WARNING: ${config} holds a token and is readable by others: chmod 600 it\n`;
   expect(await rex(["-e", "ls; ls"], { home })).toMatchObject({ status: 0, err: warning });
@@ -44,13 +44,13 @@ test("one that others can read works on, with one warning on the side", async ()
   expect(await rex(["ls"], { home })).toMatchObject({ status: 0, err: warning.replace(config, file) });
 });
 
-test("white space around a token is no part of it, wherever it comes from", async () => {
+test("white space around a token is trimmed, in the configuration file and in the environment", async () => {
   configure(`token = " ${TOKEN}\\n"`, 0o600);
   expect(await rex(["ls"], { home })).toMatchObject({ status: 0, err: "" });
   expect(await rex(["ls"], { home, environment: { REX_TOKEN: `${TOKEN}\r\n` } })).toMatchObject({ status: 0, err: "" });
 });
 
-test("the administrator's is taken out of the file that the coordinator keeps it in", async () => {
+test("the admin token is extracted from the coordinator's secrets.json", async () => {
   const file = join(home, "secrets.json");
   const secrets = { adminToken: TOKEN, secret: "hush", secretFingerprint: "0123" };
   const text = JSON.stringify(secrets, null, 2);
@@ -65,7 +65,7 @@ test("the administrator's is taken out of the file that the coordinator keeps it
   expect(err).not.toContain("hush");
 });
 
-test("the administrator's token is repeated by no message, either", async () => {
+test("an error message masks the admin token", async () => {
   const token = "0123456789ab".repeat(4);
   const { status, err } = await rex(["ls", "--service", token], { home });
   expect(status).toBe(1);

@@ -36,7 +36,7 @@ test.each([
   ["sam", true],
   ["afr", true],
   ["me", true],
-])("%s is sent, and warned of: %s", async (place, isWarned) => {
+])("create sends --location %s, with a warning: %s", async (place, isWarned) => {
   const { said, asked } = await typed("create", "alpha", "--members", "a,b", "--primary", "a", "--location", place);
   expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ location: place });
   expect(said.includes(`WARNING: --location ${place}`)).toBe(isWarned);
@@ -54,23 +54,33 @@ test.each([
   ["a,b,c", [], { k: 1, onLoss: "block" }],
   ["a,b", ["--sync", "1"], { k: 1, onLoss: "block" }],
   ["a,b", ["--loss", "block"], { k: 1, onLoss: "block" }],
-])("create --production with %s and %j keeps the timing, and waits for %j", async (members, flags, sync) => {
-  const options = ["--members", members, "--primary", "a", "--production", "--timing", "economy", ...flags];
-  const { asked } = await typed("create", "alpha", ...options);
-  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({
-    durability: "sync",
-    sync,
-    settings: { autoRebuild: true, verifyBackupEveryMs: 604_800_000, pollMs: expect.any(Number) },
-  });
-});
+])(
+  "create --production with members %s and flags %j keeps the timing, and sets the sync policy %j",
+  async (members, flags, sync) => {
+    const options = ["--members", members, "--primary", "a", "--production", "--timing", "economy", ...flags];
+    const { asked } = await typed("create", "alpha", ...options);
+    expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({
+      durability: "sync",
+      sync,
+      settings: { autoRebuild: true, verifyBackupEveryMs: 604_800_000, pollMs: expect.any(Number) },
+    });
+  },
+);
 
-test.each([[["--move"]], [["--force"]], [[]]])("restore %j gives it in the first request for a name", async (flags) => {
-  const directory = mkdtempSync(join(tmpdir(), "rex-location-"));
-  onTestFinished(() => rmSync(directory, { recursive: true }));
-  const file = join(directory, "backup.json");
-  const copy = { dataservice: "alpha", creation: "c", mac: "m", migration: 8, since: "", cursor: "", tables: {} };
-  const head = { interrexBackup: 1, madeAt: "2026-01-01T00:00:00.000Z", coordinator: { url: OLD, ca: null } } as const;
-  writeFileSync(file, serializeBackup({ ...head, adminToken: "token", ...SECRETS, dataservices: [copy] }));
-  const { asked } = await typed("coordinator", "restore", file, ...flags, "--location", "oc");
-  expect(asked.find(({ url }) => url.startsWith(NEW) && url.includes("alpha"))?.url).toMatch(/[?&]location=oc$/);
-});
+test.each([[["--move"]], [["--force"]], [[]]])(
+  "restore %j sends --location in its first request for the dataservice",
+  async (flags) => {
+    const directory = mkdtempSync(join(tmpdir(), "rex-location-"));
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    const file = join(directory, "backup.json");
+    const copy = { dataservice: "alpha", creation: "c", mac: "m", migration: 8, since: "", cursor: "", tables: {} };
+    const head = {
+      interrexBackup: 1,
+      madeAt: "2026-01-01T00:00:00.000Z",
+      coordinator: { url: OLD, ca: null },
+    } as const;
+    writeFileSync(file, serializeBackup({ ...head, adminToken: "token", ...SECRETS, dataservices: [copy] }));
+    const { asked } = await typed("coordinator", "restore", file, ...flags, "--location", "oc");
+    expect(asked.find(({ url }) => url.startsWith(NEW) && url.includes("alpha"))?.url).toMatch(/[?&]location=oc$/);
+  },
+);

@@ -23,7 +23,7 @@ function unpadded(text: string): string {
   return text.replaceAll(/^\| +/gm, "|").replaceAll(/ +\|$/gm, "|");
 }
 
-describe("ls, byte for byte", () => {
+describe("the output of ls matches the reference screen", () => {
   it.each([
     ["81-failover-aborted", statuses.FAILOVER_ABORTED],
     ["81-recovered", statuses.RECOVERED],
@@ -43,11 +43,11 @@ describe("ls, byte for byte", () => {
   it.each([
     ["76-host-lost", statuses.HOST_LOST],
     ["76-host-returned", statuses.HOST_RETURNED],
-  ])("%s: narrow, boxes apart, London time", (name, status) => {
+  ])("%s in a narrow terminal, with separate boxes and London time", (name, status) => {
     expect(renderLs(status, NARROW)).toBe(screen(name));
   });
 
-  it("agrees with the screen that has lost its padding, once both are normalised", () => {
+  it("matches the unpadded reference screen when padding is ignored", () => {
     expect(unpadded(renderLs(statuses.AUTOMATIC_FAILOVER, PLAIN_LS))).toBe(unpadded(screen("unpadded-failed-over")));
   });
 });
@@ -68,7 +68,7 @@ describe("the rows of a datasource", () => {
     ]);
   });
 
-  it("says which component diminishes an online datasource", () => {
+  it("names the stopped component of a DIMINISHED datasource", () => {
     const stalled = statuses.datasource("db2", {
       status: "diminished",
       replicator: { role: "replica", state: "offline", upstream: null },
@@ -89,11 +89,11 @@ describe("the rows of a datasource", () => {
     [{ kind: "needs-provision" }, "db2(slave:SHUNNED(NEEDS-PROVISION))"],
     [{ kind: "diverged" }, "db2(slave:SHUNNED(DIVERGED FROM THE PRIMARY'S LOG))"],
     [{ kind: "none" }, "db2(slave:SHUNNED)"],
-  ])("puts %o into words", (reason, head) => {
+  ])("formats the reason %o", (reason, head) => {
     expect(headOf(statuses.datasource("db2", { state: "shunned", status: "shunned", reason }))[0]).toBe(head);
   });
 
-  it("names a cause that came after the first release, which `reason` gives by an older word", () => {
+  it("prefers the newer field `cause` to `reason`, and omits an unknown cause", () => {
     const failed = { state: "failed", status: "critical" } as const;
     const removed = { ...failed, reason: { kind: "needs-provision" }, cause: "log-removed" } as const;
     expect(headOf(statuses.datasource("db2", removed))).toEqual([
@@ -107,7 +107,7 @@ describe("the rows of a datasource", () => {
     expect(headOf(statuses.datasource("db2", { ...failed, cause: "of-a-later-version" }))[0]).toBe("db2(slave:FAILED)");
   });
 
-  it("shows in MAINTENANCE a server that is down while the STATUS stays OK", () => {
+  it("shows a stopped server with STATUS OK in MAINTENANCE", () => {
     const down = statuses.datasource("db2", {
       role: "primary",
       replicator: { role: "primary", state: "online", upstream: null },
@@ -123,7 +123,7 @@ describe("the rows of a datasource", () => {
     expect(renderDatasource(down, "alpha", PLAIN_LS)).toContain("|  DATASERVER(state=STOPPED) ");
   });
 
-  it("shows an offline datasource as a warning, and connectors that hold", () => {
+  it("shows an offline datasource as WARN, and a holding connector as ON HOLD", () => {
     const offline = statuses.datasource("db2", { state: "offline", status: "warn" });
     expect(headOf(offline)).toEqual(["db2(slave:OFFLINE)", "STATUS [WARN] [1970/01/01 12:00:00 AM UTC]"]);
     const holding = { ...statuses.router("app1", 7, 4), state: "on-hold" as const };
@@ -132,7 +132,7 @@ describe("the rows of a datasource", () => {
     expect(text).toMatch(/^COORDINATOR\[db3:MANUAL:ONLINE\]$/m);
   });
 
-  it("says that nobody can tell what a silent host's server does", () => {
+  it("shows STATUS NOT AVAILABLE for the server of a host that does not report", () => {
     const silent = statuses.datasource("db2", { dataserver: { state: "unknown", engine: "postgres", version: "" } });
     expect(renderDatasource(silent, "alpha", PLAIN_LS)).toContain("|  DATASERVER(state=STATUS NOT AVAILABLE) ");
   });
@@ -151,7 +151,7 @@ describe("the rows of a datasource", () => {
     expect(painted.replaceAll(/<<|>>/g, "")).toBe(screen("81-failover-aborted"));
   });
 
-  it("lets no foreign text move the cursor", () => {
+  it("escapes control characters in reported names", () => {
     const router = { ...statuses.router("db1", 1, 0), name: "connector@db1\u001b[2J\n" };
     const text = renderLs({ ...statuses.RECOVERED, routers: [router] }, PLAIN_LS);
     expect(text).toContain("|connector@db1\\u001b[2J\\u000a[1](ONLINE, created=0, active=0)");

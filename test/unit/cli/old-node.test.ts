@@ -28,7 +28,7 @@ test("a replica gets the same server id without zlib.crc32", () => {
   expect(stdout).toBe(`${replicaServerId(primaryServerId(2), "db1")}\n`);
 });
 
-test("the checksum without zlib is that of zlib", () => {
+test("the fallback CRC32 gives the same result as zlib", () => {
   const isTheSame = (bytes: Uint8Array) => crc32WithoutZlib(bytes) === crc32(bytes);
   expect(fc.check(fc.property(fc.uint8Array({ maxLength: 500 }), isTheSame), { seed: 1 }).counterexample).toBeNull();
 });

@@ -6,7 +6,7 @@ import { parseScript } from "../../../cli/script.ts";
 
 const MEMBERS = ["db1", "db2", "app1"];
 
-describe("completion", () => {
+describe("tab completion", () => {
   it.each<[string, string[]]>([
     ["fa", ["failover "]],
     ["swi", ["switch "]],
@@ -35,20 +35,20 @@ describe("completion", () => {
     ["events --fol", ["--follow "]],
     ["help wa", ["watch "]],
     ["nonsense ", []],
-  ])("of '%s'", (line, expected) => {
+  ])("completes '%s'", (line, expected) => {
     expect(complete(line, listCommands("session"), MEMBERS)[0]).toEqual(expected);
   });
 });
 
 describe("help", () => {
-  it.each(COMMANDS.map((spec) => [spec.name, spec] as const))("on %s shows how it is typed", (name, spec) => {
+  it.each(COMMANDS.map((spec) => [spec.name, spec] as const))("for %s shows an example", (name, spec) => {
     const example = spec.availability === "command-line" ? `rex ${name}` : name;
     expect(renderCommandHelp(spec)).toMatch(new RegExp(`^Example:\\n  ${example}`, "m"));
   });
 });
 
 describe("a script", () => {
-  it("is commands between lines and semicolons, without comments", () => {
+  it("is split into commands at line breaks and semicolons, and comments are dropped", () => {
     expect(parseScript("ls;  failover to db2 ;\n# ls; ls\n\nevents # --follow\n")).toEqual([
       ["ls"],
       ["failover", "to", "db2"],

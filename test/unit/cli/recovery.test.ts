@@ -24,7 +24,7 @@ test.each([
   ["2025/03/14 01:26:53 PM UTC", "2025-03-14 13:26:53 UTC"],
   ["2025-03-14 08:26:53.042", "2025-03-14 08:26:53.042 UTC"],
   ["2025-03-14 09:26:53.042117+01", "2025-03-14 08:26:53.042117 UTC"],
-])("'%s' is said back as %s", async (typed, understood) => {
+])("the restore time '%s' is echoed as %s", async (typed, understood) => {
   const { said } = await restore(typed);
   expect(said).toContain(`COMMITTED BEFORE ${understood}\n`);
   expect(said).toContain("give --stanza");
@@ -41,6 +41,6 @@ test.each([
   expect(await restore(to, ...more)).toMatchObject({ status: 1, said: expect.stringContaining(why) });
 });
 
-test("an option of a restore makes no backup", async () => {
+test("`backup` rejects an option that belongs to restore", async () => {
   expect(await backup("--to", "latest")).toMatchObject({ status: 1, said: expect.stringContaining("belongs to") });
 });

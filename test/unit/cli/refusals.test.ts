@@ -22,7 +22,7 @@ function scriptedConsole(said: { out: string; err: string }): ConsoleContext {
   };
 }
 
-describe("what is typed wrongly", () => {
+describe("a mistyped or unsupported command", () => {
   it.each<[string[], string, RegExp]>([
     [["swich"], "unknown-command", /did you mean 'switch'/],
     [["failovr"], "unknown-command", /did you mean 'failover'/],
@@ -82,7 +82,7 @@ describe("what is typed wrongly", () => {
     [["webhook", "create", "https://example.com", "--template", "pigeon"], "usage", /slack/],
     [["webhook", "retry", "w1", "first"], "usage", /whole number/],
     [["webhook", "frobnicate", "w1"], "usage", /usage: webhook/],
-  ])("refuses %j", async (args, code, remedy) => {
+  ])("%j is rejected with a hint", async (args, code, remedy) => {
     const said = { out: "", err: "" };
     const status = await runArgs(scriptedConsole(said), args, {
       input: "command-line",
@@ -145,11 +145,11 @@ describe("an operation that failed", () => {
   };
   const unknown = operationRemedy("a-newer-word", 7);
 
-  it.each(Object.keys(CODES))("with %s has a remedy of its own", (code) => {
+  it.each(Object.keys(CODES))("with the code %s has a specific remedy", (code) => {
     expect(operationRemedy(code, 7)).not.toBe(unknown);
   });
 
-  it("with a word that is newer than the console says where to look", () => {
+  it("with an unknown code points to `rex operations`", () => {
     expect(unknown).toContain("`rex operations 7`");
     expect(operationRemedy("toString", 7)).toBe(unknown);
   });

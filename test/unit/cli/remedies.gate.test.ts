@@ -731,7 +731,7 @@ const CASES: Case[] = [
   },
 ];
 
-test.each(CASES)("$code: $typed", async (one) => {
+test.each(CASES)("the problem $code is resolved by its printed remedy $typed", async (one) => {
   const { typed, provoke, first, last, member = "", withinMs = 2_000 } = one;
   const scene: Scene = { cluster: runningCluster(), fault: {}, failures: [] };
   for (const host of [...MEMBERS, ROUTER]) say(scene.cluster, host, { protocol: 2 });

@@ -58,7 +58,7 @@ function firstError(err: string): { code: string; detail: string; remedy: string
 }
 
 describe("ls", () => {
-  it("writes the known bytes into a pipe, for the dataservice that the token names", async () => {
+  it("prints the reference screen to a pipe, for the token's dataservice", async () => {
     expect(await run(["ls"])).toEqual({ status: 0, out: SCREEN, err: "" });
     expect(api.requests).toEqual(["GET /v1/dataservices/alpha"]);
     expect([...api.userAgents]).toEqual([USER_AGENT.console]);
@@ -71,7 +71,7 @@ describe("ls", () => {
     expect(after.out.split("\n")).toHaveLength(2);
   });
 
-  it("shows one member, and what is wrong with it and with the dataservice", async () => {
+  it("for one member shows its problems and those of the dataservice", async () => {
     const wrong = { code: "(unknown)" as const, remedy: "" };
     api.status.problems = [
       { ...wrong, member: null, detail: "Of all." },
@@ -90,7 +90,7 @@ describe("ls", () => {
     expect((await run(["ls", "db1", "db2"])).err).toContain("usage: ls [MEMBER]");
   });
 
-  it("tells that the dataservice is not bootstrapped yet, beside the screen", async () => {
+  it("notes on stderr that the dataservice is not bootstrapped yet", async () => {
     api.status.founded = false;
     const detail = "waiting for reports of db2";
     api.status.founding = { waitsFor: ["db2"], obstacle: null, members: [], detail };
@@ -99,7 +99,7 @@ describe("ls", () => {
     expect(err).toContain("Not founded yet: waiting for reports of db2.");
   });
 
-  it("reads a newer coordinator's status and refuses one that is wrong", async () => {
+  it("accepts unknown fields in the status, and rejects a malformed status", async () => {
     api.override = () => ({ status: 200, body: { ...RECOVERED, novelty: 1 } });
     expect((await run(["ls"])).out).toBe(SCREEN);
     api.override = () => ({ status: 200, body: { ...RECOVERED, epoch: "three" } });
@@ -110,8 +110,8 @@ describe("ls", () => {
   });
 });
 
-describe("words", () => {
-  it("are understood in either case, and names and values stay as they were typed", async () => {
+describe("command words", () => {
+  it("are case-insensitive, and so are member names", async () => {
     for (const name of ["LS", "Ls"]) expect((await run([name, "DB2"])).out).toBe((await run(["ls", "db2"])).out);
     expect((await run(["LS", "-l"])).out).toBe(SCREEN);
     serveNobody();
@@ -134,7 +134,7 @@ describe("failures", () => {
     expect(err).not.toContain("wrong");
   });
 
-  it("tells an unreachable coordinator from a slow one and from something else", async () => {
+  it("distinguishes an unreachable coordinator, a timeout and an unexpected response", async () => {
     const closed = await startApi(RECOVERED);
     await closed.close();
     expect((await run(["--url", closed.url, "ls"])).err).toContain("cannot be reached (ECONNREFUSED)");
@@ -145,7 +145,7 @@ describe("failures", () => {
     expect(firstError((await run(["ls", "--json"])).err)).toMatchObject({ code: "unexpected-answer", retryable: true });
   });
 
-  it("names the limit of a Cloudflare account", async () => {
+  it("explains Cloudflare's error for an exceeded request limit", async () => {
     api.override = () => ({ status: 429, body: "error code: 1027" });
     const { err } = await run(["ls", "--json"]);
     expect(firstError(err)).toMatchObject({ code: "coordinator-unavailable", retryable: true });
@@ -159,8 +159,8 @@ describe("failures", () => {
   });
 });
 
-describe("settings", () => {
-  it("come from the configuration file, after the environment, after the flags", async () => {
+describe("the console's connection settings", () => {
+  it("are taken from flags first, then the environment, then the configuration file", async () => {
     mkdirSync(join(home, ".config"));
     writeFileSync(join(home, "token"), `${TOKEN}\n`);
     writeFileSync(
@@ -174,7 +174,7 @@ describe("settings", () => {
     expect((await bare(["ls", "--token", "x"])).err).toContain("unauthorized");
   });
 
-  it("are refused by key and value, never by quoting a line that may hold the token", async () => {
+  it("are rejected without quoting a line of the file, which may hold the token", async () => {
     const config = join(home, "rex.toml");
     writeFileSync(config, 'urls = "x"\n');
     expect((await run(["ls", "--config", config])).err).toContain("unknown key 'urls'");
@@ -185,7 +185,7 @@ describe("settings", () => {
     expect((await run(["ls", "--config", join(home, "none.toml")])).err).toContain("ENOENT");
   });
 
-  it("never quote a token: neither one that is malformed, nor one that was typed in the wrong place", async () => {
+  it("never print a token in an error, even if it is malformed or typed in the wrong place", async () => {
     const file = join(home, "both-lines");
     writeFileSync(file, `Token k2 created. It is shown this once:\n${TOKEN}\n`);
     for (const flags of [[], ["--json"]]) {
@@ -211,7 +211,7 @@ describe("settings", () => {
 });
 
 describe("failover", () => {
-  it("gives the command and prints the transcript as it grows", async () => {
+  it("sends the command and prints the transcript as it grows", async () => {
     api.operation = [
       operation("running", ["SELECTED SLAVE: db3@alpha"]),
       operation("running", ["SELECTED SLAVE: db3@alpha"]),
@@ -226,7 +226,7 @@ describe("failover", () => {
     expect(api.requests.slice(1)).toEqual(Array(2).fill("GET /v1/dataservices/alpha/operations/7?waitMs=250"));
   });
 
-  it("asks nobody without a terminal: it refuses, and sends nothing", async () => {
+  it("without a terminal or --yes refuses, and sends no request", async () => {
     const { status, err } = await run(["failover"], { input: "y\n" });
     expect(status).toBe(1);
     expect(err).toContain("add --yes");
@@ -243,7 +243,7 @@ describe("failover", () => {
     expect(err).toContain("operation 7 (failover) failed: no-candidate");
   });
 
-  it("writes the ended operation as the one document with --json", async () => {
+  it("with --json prints only the finished operation", async () => {
     const ended = operation("failed", ["A"], { code: "no-candidate" });
     api.operation = [operation("running", []), ended];
     const { status, out, err } = await run(["failover", "--yes", "--json"]);
@@ -252,7 +252,7 @@ describe("failover", () => {
     expect(firstError(err).code).toBe("operation-failed");
   });
 
-  it("continues following while the coordinator is away for a moment", async () => {
+  it("keeps following the operation through a short coordinator outage", async () => {
     api.operation = [operation("running", []), operation("succeeded", ["DONE"])];
     let absences = 2;
     api.override = (request) =>
@@ -260,7 +260,7 @@ describe("failover", () => {
     expect(await run(["failover", "--yes"])).toMatchObject({ status: 0, out: "DONE\n" });
   });
 
-  it("stops following at the deadline and says where to look", async () => {
+  it("stops following when --wait expires, and says how to see the operation", async () => {
     api.operation = [operation("running", [])];
     api.override = (request) =>
       request.startsWith("GET") ? { status: 200, body: operation("running", []) } : undefined;
@@ -271,7 +271,7 @@ describe("failover", () => {
     );
   });
 
-  it("asks less and less often while the coordinator fails, with requests that wait longer", async () => {
+  it("backs off while the coordinator returns errors", async () => {
     api.operation = [operation("running", [])];
     api.override = (request) => (request.startsWith("GET") ? refuse("coordinator-unavailable", "down") : undefined);
     expect((await run(["failover", "--yes", "--wait", "8"])).err).toContain("operation-still-running");
@@ -280,7 +280,7 @@ describe("failover", () => {
     expect(Math.max(...waits)).toBeGreaterThan(400);
   });
 
-  it("leaves the operation to the coordinator when it is interrupted", async () => {
+  it("leaves the operation running when the console is interrupted", async () => {
     api.operation = [operation("running", ["STARTED"])];
     api.override = (request) =>
       request.startsWith("GET") ? { status: 200, body: operation("running", ["STARTED"]) } : undefined;
@@ -298,7 +298,7 @@ describe("datasource", () => {
     ["online", "DataSource 'db2@alpha' is now ONLINE"],
     ["offline", "DataSource 'db2@alpha' is now OFFLINE"],
     ["recover", "RECOVERY OF 'db2@alpha' WAS SUCCESSFUL"],
-  ] as const)("%s says what its operation told", async (action, line) => {
+  ] as const)("%s prints the transcript of its operation", async (action, line) => {
     api.operation = [operation("succeeded", [line], { kind: `datasource-${action}` })];
     expect(await run(["datasource", "db2", action, "--yes"])).toEqual({ status: 0, out: `${line}\n`, err: "" });
     expect(api.requests).toEqual([
@@ -306,7 +306,7 @@ describe("datasource", () => {
     ]);
   });
 
-  it("asks before failing and welcoming, and not before the others", async () => {
+  it("asks for confirmation of `fail` and `welcome`, but not of `shun`", async () => {
     for (const action of ["fail", "welcome"])
       expect((await run(["datasource", "db2", action])).err).toContain(`'datasource db2 ${action}' is an expert-level`);
     expect(api.requests).toEqual([]);
@@ -314,7 +314,7 @@ describe("datasource", () => {
     expect(await run(["datasource", "db2", "shun"])).toMatchObject({ status: 0 });
   });
 
-  it("passes the coordinator's refusal on", async () => {
+  it("prints the coordinator's refusal", async () => {
     api.override = () => refuse("unknown-member", "member is 'db9'; the members are db1, db2, db3");
     const { status, err } = await run(["datasource", "db9", "fail", "--yes"]);
     expect(status).toBe(1);
@@ -323,7 +323,7 @@ describe("datasource", () => {
 });
 
 describe("switch and recover", () => {
-  it("follow their operation by requests that wait for its end", async () => {
+  it("follow their operation by long polling", async () => {
     const lines = ["SET POLICY: AUTOMATIC => MAINTENANCE", "SWITCH TO 'db3@alpha' WAS SUCCESSFUL"];
     const running = operation("running", lines.slice(0, 1), { kind: "switch" });
     api.operation = [running, running, operation("succeeded", lines, { kind: "switch" })];
@@ -335,7 +335,7 @@ describe("switch and recover", () => {
     ]);
   });
 
-  it("end with the failure's code and what to do", async () => {
+  it("print the error code and a remedy when they fail", async () => {
     api.operation = [
       operation("failed", ["DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY"], {
         kind: "recover",
@@ -352,7 +352,7 @@ describe("switch and recover", () => {
 describe("set", () => {
   const POLICY = operation("succeeded", [], { kind: "set-policy" });
 
-  it("policy says which it is now, in either case of the word", async () => {
+  it("policy accepts upper or lower case, and prints the new policy", async () => {
     api.operation = [POLICY, POLICY];
     const done = { status: 0, out: "policy mode is now MAINTENANCE\n", err: "" };
     expect(await run(["set", "policy", "maintenance"])).toEqual(done);
@@ -363,7 +363,7 @@ describe("set", () => {
     expect(JSON.parse((await run(["set", "policy", "manual", "--json"])).out)).toEqual(POLICY);
   });
 
-  it("durability sends how many are to acknowledge, and tells what became of it", async () => {
+  it("durability sends the number of acknowledgements, and prints the result", async () => {
     const DURABILITY = operation("succeeded", ["'alpha' IS ASYNCHRONOUS"], { kind: "set-durability" });
     api.operation = [DURABILITY, DURABILITY, DURABILITY];
     expect(await run(["set", "durability", "async"])).toEqual({
@@ -385,7 +385,7 @@ describe("set", () => {
     expect(api.requests).toHaveLength(sent);
   });
 
-  it("force lasts for the session and travels with the commands that take it", async () => {
+  it("force lasts for the session, and is sent with the commands that accept it", async () => {
     const done = (kind: OperationStatus["kind"]) => operation("succeeded", [], { kind });
     api.operation = [done("datasource-welcome"), done("datasource-recover"), done("datasource-shun")];
     const script = [
@@ -407,7 +407,7 @@ describe("set", () => {
     expect(api.requests).toEqual([]);
   });
 
-  it("--force does the same for one command, and asks too", async () => {
+  it("--force applies to one command, and needs confirmation", async () => {
     expect((await run(["datasource", "db1", "shun", "--force"])).err).toContain("add --yes");
     expect(api.requests).toEqual([]);
     api.operation = [operation("succeeded", [], { kind: "failover" })];
@@ -425,7 +425,7 @@ describe("members and ping", () => {
     second.endpoint = null;
   });
 
-  it("and `ls` name the versions beside their screens: when asked, and when they differ", async () => {
+  it("`members` and `ls` print the versions with -l, or when they differ", async () => {
     const screens = async (...words: string[]) => [await run(["ls", ...words]), await run(["members", ...words])];
     const before = await screens();
     const withNote = (note: string) => before.map((each) => ({ ...each, err: each.err + note }));
@@ -437,14 +437,14 @@ describe("members and ping", () => {
     expect(await screens()).toEqual(withNote("Versions: coordinator 9.3.0; agents 9.3.0 on db1, db3; 0.2.0 on db2.\n"));
   });
 
-  it("and `ls` names an older coordinator as a reason why an agent does not report", async () => {
+  it("`ls` names an older coordinator as a possible reason why an agent does not report", async () => {
     api.status.coordinator.version = "0.6.0";
     expect((await run(["ls"])).err).toMatch(/runs 0\.6\.0.*If db2 has been upgraded.*rex coordinator setup --apply/);
     api.status.datasources[1]!.manager = { state: "online" };
     expect((await run(["ls"])).err).not.toContain("upgraded");
   });
 
-  it("show who is there", async () => {
+  it("list each host and whether it is reachable", async () => {
     expect((await run(["members"])).out).toBe(
       "alpha/db1(ONLINE)/10.0.0.11:5432\nalpha/db2(STOPPED)\nalpha/db3(ONLINE)/127.0.0.1:5432\n",
     );
@@ -477,7 +477,7 @@ describe("events and operations", () => {
     ];
   });
 
-  it("prints a line each, over all pages", async () => {
+  it("prints one line per event, across all pages", async () => {
     expect((await run(["events"])).out.split("\n")).toEqual([
       "1 2026-01-01 13:00:00.005 UTC founded how=adopt primary=db1",
       "2 2026-01-01 13:00:01.000 UTC datasource-changed member=db1 reason=failed-over-to(to=db3) to=shunned",
@@ -487,7 +487,7 @@ describe("events and operations", () => {
     expect((await run(["events", "--after", "2"])).out).toMatch(/^3 /);
   });
 
-  it("writes one JSON line an event and follows until interrupted", async () => {
+  it("prints one JSON line per event, and follows until interrupted", async () => {
     let asked = 0;
     api.override = (request) => {
       if (request.includes("after=3") && ++asked === 1) api.events.push({ id: 4, wallMs: 0, kind: "late", data: {} });
@@ -527,7 +527,7 @@ describe("events and operations", () => {
 });
 
 describe("watch", () => {
-  it("writes each changed screen once into a pipe, through an absence, until interrupted", async () => {
+  it("prints each changed screen once to a pipe, survives a coordinator outage, and runs until interrupted", async () => {
     let asked = 0;
     api.override = () => {
       asked += 1;
@@ -541,7 +541,7 @@ describe("watch", () => {
     expect(err).toContain("coordinator-unavailable");
   });
 
-  it("ends at a failure that waiting cannot cure", async () => {
+  it("exits on an error that is not retryable", async () => {
     api.override = () => refuse("forbidden", "this token is another dataservice's");
     expect(await run(["watch"])).toMatchObject({ status: 1, out: "" });
   });
@@ -563,14 +563,14 @@ describe("create", () => {
 });
 
 describe("settings", () => {
-  it("shows what is in force, and what each is for", async () => {
+  it("shows the current value and the meaning of each setting", async () => {
     const { out } = await run(["settings"]);
     expect(out).toMatch(/^`set NAME VALUE` changes these:\n {2}auto_rejoin +false {2}whether failed members/);
     expect(out).toMatch(/\n {2}ttl_ms +12000 {2}how long a lease runs/);
     expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual(api.settings);
   });
 
-  it("says which settings contradict others, though the dataservice was created with them", async () => {
+  it("warns of conflicting settings, even if the dataservice was created with them", async () => {
     api.settings = { ...api.settings, silentMs: 1_500 };
     expect((await run(["settings"])).err).toBe(
       "WARNING: silent_ms is 1500: use at least 3000: two polls and their timeouts must fit, or members fail between two polls\n",
@@ -578,12 +578,15 @@ describe("settings", () => {
     expect((await run(["settings", "--json"])).err).toBe("");
   });
 
-  it.each([["auto_rejoin"], ["autoRejoin"], ["AUTO-REJOIN"]])("is changed as %s", async (name) => {
-    expect(await run(["set", name, "True"])).toEqual({ status: 0, out: "auto_rejoin is now true\n", err: "" });
-    expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
-  });
+  it.each([["auto_rejoin"], ["autoRejoin"], ["AUTO-REJOIN"]])(
+    "accepts the spelling %s for a setting's name",
+    async (name) => {
+      expect(await run(["set", name, "True"])).toEqual({ status: 0, out: "auto_rejoin is now true\n", err: "" });
+      expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
+    },
+  );
 
-  it("tells an old dataservice of the new timing, which also raises its timeouts", async () => {
+  it("recommends the new default timing to an older dataservice, and `set timing default` raises its timeouts", async () => {
     api.settings = MEDIUM_SETTINGS;
     const tolerance = evaluateTolerance(MEDIUM_SETTINGS, "async", []);
     api.override = (request) => (request.includes("/tolerance") ? { status: 200, body: tolerance } : undefined);
@@ -592,7 +595,7 @@ describe("settings", () => {
     expect((await run(["set", "timing", "default"])).out).toContain("promote_ms is now 20000\n");
   });
 
-  it("sets a timing in one change, and names it", async () => {
+  it("`set timing` applies a named timing, which `settings` then shows", async () => {
     const { out, err } = await run(["set", "timing", "FAST"]);
     expect(out).toContain("ttl_ms is now 1800\n");
     expect(err).toMatch(/tolerates 0\.65 s[^]*can lose 1\.8 s of commits/);
@@ -606,7 +609,7 @@ describe("settings", () => {
     expect((await run(["set", "suspicion_ms", "20000"])).err).toBe("");
   });
 
-  it("changes a number, and refuses what is none before anybody is asked", async () => {
+  it("changes a numeric setting, and rejects invalid input without a request", async () => {
     expect((await run(["set", "stall_ms", "20000"])).out).toBe("stall_ms is now 20000\n");
     expect(JSON.parse((await run(["set", "budget", "9", "--json"])).out)).toMatchObject({ budget: 9, stallMs: 20_000 });
     api.requests = [];
@@ -619,7 +622,7 @@ describe("settings", () => {
     expect(api.requests).toEqual([]);
   });
 
-  it("changes several at once, and names them as they are typed when they contradict each other", async () => {
+  it("changes several settings in one request, and reports conflicts with snake_case names", async () => {
     expect((await run(["set", "ttl_ms", "20000", "poll_ms", "6000"])).out).toBe(
       "ttl_ms is now 20000\npoll_ms is now 6000\n",
     );
@@ -630,7 +633,7 @@ describe("settings", () => {
 });
 
 describe("token", () => {
-  it("writes a new one's text alone to the output, once", async () => {
+  it("create prints only the new token on stdout", async () => {
     expect(await run(["token", "create", "viewer", "--label", "grafana"])).toEqual({
       status: 0,
       out: "rex_viewer_alpha_k2_s3cret\n",
@@ -643,7 +646,7 @@ describe("token", () => {
     ]);
   });
 
-  it("lists and revokes", async () => {
+  it("ls lists the tokens, and revoke revokes one", async () => {
     api.tokens = [
       { id: "k1", kind: "agent", host: "db1", label: null, createdWallMs: Date.UTC(2026, 0, 1) },
       { id: "k2", kind: "operator", host: null, label: null, createdWallMs: Date.UTC(2026, 0, 2) },
@@ -662,7 +665,7 @@ describe("token", () => {
 });
 
 describe("webhook", () => {
-  it("writes a new one's secret alone to the output, once", async () => {
+  it("create prints only the new secret on stdout", async () => {
     const args = ["webhook", "create", "https://example.com/hook", "--events", "failover-completed, failover-aborted"];
     expect(await run(args)).toEqual({
       status: 0,
@@ -674,7 +677,7 @@ describe("webhook", () => {
     ]);
   });
 
-  it("lists and deletes", async () => {
+  it("ls lists the webhooks, and delete deletes one", async () => {
     api.webhooks = [
       { id: "w1", url: "https://example.com/hook", events: null, createdWallMs: Date.UTC(2026, 0, 1) },
       { id: "w2", url: "https://example.com/b", events: ["founded", "late"], createdWallMs: Date.UTC(2026, 0, 1) },
@@ -690,7 +693,7 @@ describe("webhook", () => {
     expect(api.requests.at(-1)).toBe("DELETE /v1/dataservices/alpha/webhooks/w1");
   });
 
-  it("shows which are disabled, and which speak to Slack", async () => {
+  it("ls marks disabled webhooks and Slack webhooks", async () => {
     const createdWallMs = Date.UTC(2026, 0, 1);
     const slack = {
       id: "w1",
@@ -706,7 +709,7 @@ describe("webhook", () => {
     expect((await run(["webhook", "enable", "w1"])).out).toBe("Webhook w1 enabled\n");
   });
 
-  it("lists deliveries, and sends dead ones again", async () => {
+  it("lists deliveries, and retries those that failed for good", async () => {
     const delivery = {
       n: 17,
       eventId: 9,
@@ -732,7 +735,7 @@ describe("webhook", () => {
     expect(JSON.parse((await run(["webhook", "retry", "w1", "--json"])).out)).toEqual({ retried: 2 });
   });
 
-  it("creates one for PagerDuty, which needs no secret", async () => {
+  it("creates a PagerDuty webhook, which needs no secret", async () => {
     const url = "https://events.pagerduty.com/v2/enqueue";
     expect(await run(["webhook", "create", url, "--routing-key", "0123456789abcdef"])).toEqual({
       status: 0,
@@ -769,7 +772,7 @@ describe("scripts", () => {
     expect(api.requests).toEqual(["GET /v1/dataservices/alpha"]);
   });
 
-  it("stop at a word that is no command there", async () => {
+  it("stop at a command that is not available in scripts", async () => {
     expect(await run([], { input: "agent\nls\n" })).toMatchObject({ status: 1, out: "" });
   });
 });
@@ -785,14 +788,14 @@ const oldNode = (process.env["PATH"] ?? "")
   );
 
 describe.skipIf(oldNode === undefined)("under an old Node", () => {
-  it("runs by tsx, with its status, signals and streams", async () => {
+  it("rex runs through tsx, and passes on exit status, signals and streams", async () => {
     const node = oldNode as string;
     expect(await run(["ls"], { node })).toEqual({ status: 0, out: SCREEN, err: "" });
     expect((await run([], { node, input: "ls\nphysical\n" })).status).toBe(1);
     expect(await run(["watch"], { node, interruptAt: "CONNECTIONS" })).toMatchObject({ status: 0 });
   });
 
-  it("says the remedy where there is none", () => {
+  it("rex says what to install if tsx is missing", () => {
     const entry = join(home, "rex.mjs");
     writeFileSync(entry, readFileSync(new URL("../../../cli/rex.mjs", import.meta.url)));
     writeFileSync(join(home, "main.ts"), "");
@@ -830,7 +833,7 @@ describe("why and validate", () => {
       line === "GET /v1/dataservices/alpha/readiness" ? { status: 200, body: readiness } : undefined;
   }
 
-  it("say what a failover would do with all members, or with one", async () => {
+  it("`why` explains what a failover would do, for all members or for one", async () => {
     answer(READINESS);
     const all = await run(["why"]);
     expect(all).toMatchObject({ status: 0, err: "" });
@@ -843,19 +846,19 @@ describe("why and validate", () => {
     expect(firstError(unknown.err).remedy).toBe("its members are db1, db2, db3");
   });
 
-  it("advise a timing without failing", async () => {
+  it("`validate` recommends a timing, and still exits with 0", async () => {
     answer({ ...READINESS, tolerance: evaluateTolerance(MEDIUM_SETTINGS, "sync", []) });
     expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing default`") });
   });
 
-  it("say that the paid plan is needed without failing", async () => {
+  it("`validate` says that the paid plan is needed, and still exits with 0", async () => {
     const usage = forecastUsage(TIMINGS.default, { agents: 2, heartbeats: 0, hasStandby: false });
     answer({ ...READINESS, tolerance: { ...evaluateTolerance(TIMINGS.default, "async", []), usage } });
     expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing economy`") });
     expect(JSON.parse((await run(["validate", "--json"])).out)).toMatchObject({ tolerance: { usage } });
   });
 
-  it("end with status 0 only if nothing would stop or hurt a failover", async () => {
+  it("`validate` exits with 0 only if nothing would block or harm a failover", async () => {
     answer(READINESS);
     expect(await run(["validate"])).toEqual({
       status: 0,
@@ -872,7 +875,7 @@ describe("why and validate", () => {
     expect([status, JSON.parse(out)]).toMatchObject([1, { ready: false, findings: [FINDING] }]);
   });
 
-  it("say that an older coordinator knows nothing of the hosts' checks", async () => {
+  it("`validate` warns that no host was checked if the coordinator is too old", async () => {
     answer({ ...READINESS, warnings: undefined });
     expect(await run(["validate"])).toMatchObject({
       status: 0,
@@ -891,14 +894,14 @@ describe("connections and routers", () => {
     }
   }
 
-  it("are counted for a member, also by connector", async () => {
+  it("`datasource connections` counts a member's sessions, with -l per connector", async () => {
     serve(10);
     expect((await run(["datasource", "db2", "connections"])).out).toBe("10\n");
     expect((await run(["datasource", "db2", "connections", "-l"])).out).toBe("10\nconnector@app1[16305] (10)\n");
     expect((await run(["datasource", "db9", "connections"])).err).toContain("its members are");
   });
 
-  it("are drained: the command returns when the last session has ended", async () => {
+  it("`datasource drain` returns when the last session has ended", async () => {
     serve(1);
     api.operation = [operation("succeeded", ["DataSource 'db2@alpha' set to SHUNNED"], { kind: "datasource-shun" })];
     let asked = 0;
@@ -912,20 +915,23 @@ describe("connections and routers", () => {
     expect(asked).toBe(2);
   });
 
-  it.each([["app1"], ["connector@app1"], ["connector@app1[16305]"], ["*"]])("router %s offline", async (typed) => {
-    serve(1);
-    let asked = 0;
-    api.override = (line) => {
-      if (line.startsWith("PATCH")) return { status: 200, body: { order: "offline" } };
-      // The connector has heard of the order when it reports so.
-      if ((asked += 1) > 2) api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
-      return undefined;
-    };
-    const { status, out } = await run(["router", typed, "offline"]);
-    expect([status, out]).toEqual([0, "Router 'connector@app1' is now OFFLINE\n"]);
-    expect(api.requests).toContain('PATCH /v1/dataservices/alpha/routers/app1 {"order":"offline"}');
-    expect(api.requests.at(-1)).toBe("GET /v1/dataservices/alpha");
-  });
+  it.each([["app1"], ["connector@app1"], ["connector@app1[16305]"], ["*"]])(
+    "`router %s offline` waits until the connector reports that it is offline",
+    async (typed) => {
+      serve(1);
+      let asked = 0;
+      api.override = (line) => {
+        if (line.startsWith("PATCH")) return { status: 200, body: { order: "offline" } };
+        // The connector has heard of the order when it reports so.
+        if ((asked += 1) > 2) api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+        return undefined;
+      };
+      const { status, out } = await run(["router", typed, "offline"]);
+      expect([status, out]).toEqual([0, "Router 'connector@app1' is now OFFLINE\n"]);
+      expect(api.requests).toContain('PATCH /v1/dataservices/alpha/routers/app1 {"order":"offline"}');
+      expect(api.requests.at(-1)).toBe("GET /v1/dataservices/alpha");
+    },
+  );
 
   it.each([["router app1"], ["datasource db2"]])("%s drain says that sessions remain", async (target) => {
     serve(3);
@@ -942,7 +948,7 @@ describe("connections and routers", () => {
     expect(await drain("--strict")).toMatchObject({ status: 0, err: "" });
   });
 
-  it("router app1 drain does not take a silent connector for a drained one", async () => {
+  it("`router app1 drain` does not report an unresponsive connector as drained", async () => {
     serve(1);
     api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
     const answer = { status: 200, body: { order: "drain" }, headers: { "Interrex-Unconfirmed": "app1" } };

@@ -20,7 +20,7 @@ test.each<[string, Buffer | string]>([
   ["UTF-16 of PowerShell", Buffer.from(`\ufeff${LINES.join("\r\n")}\r\n`, "utf16le")],
   ["UTF-16 without a mark", Buffer.from(LINES.join("\n"), "utf16le")],
   ["UTF-16, big-endian", Buffer.from(`\ufeff${LINES.join("\n")}`, "utf16le").swap16()],
-])("%s", async (_, bytes) => {
+])("reads a rules file saved with: %s", async (_, bytes) => {
   expect(await read(bytes)).toEqual(LINES);
 });
 
@@ -31,6 +31,6 @@ test.each<[string, Buffer | string]>([
   ["is larger than", "x".repeat(200_000)],
   ["has more than 500 lines", "x\n".repeat(501)],
   ["characters in line 2", `x\n${"x".repeat(1_001)}`],
-])("a file that %s is refused", async (why, bytes) => {
+])("rejects an invalid rules file with the message '%s'", async (why, bytes) => {
   await expect(read(bytes)).rejects.toThrow(why);
 });

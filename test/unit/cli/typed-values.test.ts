@@ -15,7 +15,7 @@ test.each([
   ["a 1 b=2 c = 3 d= 4 e =5", "a:1 b:2 c:3 d:4 e:5"],
   ["ttl 5 s poll 1s", "ttl:5 s poll:1s"],
   ["a 1 c", undefined],
-])("`%s` has the pairs %s", (line, pairs) => {
+])("`%s` is parsed into the pairs %s", (line, pairs) => {
   expect(
     parsePairs(line.split(" "))
       ?.map((pair) => pair.join(":"))
@@ -44,7 +44,7 @@ test.each([
   expect(said).not.toMatch(leftOut);
 });
 
-test("quotes keep a label together, and an apostrophe is a letter", () => {
+test("quotes group words into one argument, and an apostrophe inside a word is literal", () => {
   const script = `token create viewer --label "Anna B; #1" # hers\r\nx --label='a+b@c.de';y o'brien o'neil`;
   expect(parseScript(script)).toEqual([
     ["token", "create", "viewer", "--label", "Anna B; #1"],
@@ -54,7 +54,7 @@ test("quotes keep a label together, and an apostrophe is a letter", () => {
   expect(zTokenSpec.safeParse({ kind: "viewer", label: "anna+db@example.com" }).success).toBe(true);
 });
 
-test("a flag counts seconds, unless it has a unit", () => {
+test("a duration flag is in seconds, unless it has a unit", () => {
   expect(["0.5", "2min", "250MS"].map((text) => parseSeconds("--wait", text, 1))).toEqual([500, 120_000, 250]);
 });
 
@@ -75,7 +75,7 @@ function configWith(top: string, server: string, connector: string) {
   return readConfig(join(directory, "agent.toml"));
 }
 
-test("agent.toml takes units and truths in any case, with or without quotes", () => {
+test("agent.toml accepts units and booleans in any letter case, with or without quotes", () => {
   const config = configWith(
     'fence_ms = 2s # slow disk\nlog_level = "WARN"',
     'member_slots = false\nprobe_timeout_ms = "1.5 s"\nengine = "Postgres"',

@@ -14,7 +14,7 @@ const NODE = process.env["npm_node_execpath"] ?? process.execPath;
 
 afterAll(removeCache);
 
-test("a coordinator that closes each connection at once is unreachable", async () => {
+test("a coordinator that closes each connection at once is reported as unreachable", async () => {
   const server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
   onTestFinished(() => void server.close());
   await once(server, "listening");
@@ -26,7 +26,7 @@ test("a coordinator that closes each connection at once is unreachable", async (
   });
 });
 
-test("a command that waits for what can no longer happen says so, and fails", () => {
+test("a command whose promise never settles prints an error and exits with 1", () => {
   const root = mkdtempSync(join(tmpdir(), "rex-unfinished-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
   for (const folder of ["cli", "dist/cli"]) mkdirSync(join(root, folder), { recursive: true });

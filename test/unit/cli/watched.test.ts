@@ -14,14 +14,14 @@ const WATCH: NonNullable<Status["watch"]> = {
 };
 const WATCHED: Status = { ...RECOVERED, founded: false, primary: "db1", watch: WATCH };
 
-it("`ls` names no policy, and says beside whom it watches", () => {
+it("in watch mode, `ls` shows WATCHING instead of a policy, and names the other manager", () => {
   expect(renderLs(WATCHED, PLAIN_LS)).toMatch(/^COORDINATOR\[[^:]+:WATCHING:ONLINE\]/);
   expect(renderStatusNotes(WATCHED, Infinity).trim()).toBe(
     `Interrex only watches ${WATCHED.dataservice}, beside Patroni (acting): nothing fails over, and connectors are shut. The primary was lost or moved 2 times: \`events --kind watch\`. \`validate\` lists what \`adopt\` still lacks.`,
   );
 });
 
-it("the page is never green", () => {
+it("in watch mode, the status page is never green", () => {
   expect(computeWriteVerdict(WATCHED)).toEqual({ tone: "busy", headline: "Only watching: db1 is the primary" });
   const problems = [
     { member: null, code: "several-writable" as const, severity: "critical" as const, detail: "", remedy: "" },

@@ -16,13 +16,13 @@ describe("elapsed time", () => {
     ["a wall clock stepped forward", after(100, 100, 60_000), 60_000, 100],
     ["a wall clock stepped back", after(100, 100, -60_000), 100, 0],
     ["no time at all", START, 0, 0],
-  ])("of %s", (_, now, largest, smallest) => {
+  ])("is computed as a lower and an upper bound for %s", (_, now, largest, smallest) => {
     expect(largestElapsedMs(START, now)).toBe(largest);
     expect(smallestElapsedMs(START, now)).toBe(smallest);
   });
 
   // Spec: LEASE-4
-  test("the smallest is never negative and never above the largest, while one clock runs forward", () => {
+  test("has a lower bound that is never negative or above the upper bound, while one clock runs forward", () => {
     const step = fc.integer({ min: -100_000, max: 100_000 });
     fc.assert(
       fc.property(fc.nat({ max: 100_000 }), step, step, (mono, boot, wall) => {

@@ -17,7 +17,7 @@ test.each<[EngineName, string, string, Record<string, string>]>([
   ["mariadb", "Max-Allowed-Packet", "64MB", { max_allowed_packet: "64M" }],
   ["mysql", "require_secure_transport", "ON", { require_secure_transport: "ON" }],
   ["mysql", "skip-name-resolve", "ON", { skip_name_resolve: "ON" }],
-])("%s takes %s = %s", (engine, name, value, settings) => {
+])("%s accepts %s = %s", (engine, name, value, settings) => {
   expect(applyConfigEdit(engine, NO_CONFIG, { settings: { [name]: value } })).toEqual({ settings, hba: [] });
 });
 

@@ -36,7 +36,7 @@ test.each([
   ["host shop all all md5; host all bob all reject", "host all bob all reject; host shop all all md5", true],
   ["host all bob all reject; host shop all all md5", "host shop all all md5", false],
   ["host all all all md5; host shop app all trust", "host all all all md5", false],
-])("what '%s' admits, '%s' turns away: %s", (before, after, isSo) => {
+])("whether a login that the rule '%s' admits is rejected by '%s' is %s", (before, after, isSo) => {
   expect(findRejectedLogins(rulesOf(before), rulesOf(after), true).length > 0).toBe(isSo);
 });
 
@@ -74,12 +74,15 @@ test.each([
   ["mariadb", "tls_version", "TLSv1.2,TLSv1.3", "TLSv1.3", "logins"],
   ["mysql", "plugin:audit_log", "loaded", null, "results"],
   ["mysql", "audit_log_policy", "ALL", null, ""],
-] as const)("%s: %s is %s on the primary and %s on a member: '%s'", (engine, name, first, second, effect) => {
-  const having = (value: string | null) => ({ values: value === null ? {} : { [name]: value } });
-  expect(effects(engine, having(first), having(second))).toBe(effect);
-});
+] as const)(
+  "on %s, %s = %s on the primary and %s on a member is classed as '%s'",
+  (engine, name, first, second, effect) => {
+    const having = (value: string | null) => ({ values: value === null ? {} : { [name]: value } });
+    expect(effects(engine, having(first), having(second))).toBe(effect);
+  },
+);
 
-test("another version's defaults and plugins fail nothing, unless somebody has chosen or needs them", () => {
+test("another version's defaults and plugins are minor differences, unless they were chosen or are needed", () => {
   const plugin = "plugin:mysql_native_password";
   const old = { values: { sql_mode: "A", removed: "1", [plugin]: "loaded" } };
   const upgraded = { version: "2", values: { sql_mode: "B", added: "1" } };
@@ -87,7 +90,7 @@ test("another version's defaults and plugins fail nothing, unless somebody has c
   expect(effects("mysql", { ...old, chosen: ["sql_mode"], needed: [plugin] }, upgraded)).toBe("logins,results");
 });
 
-test("a missing line of an ident map turns logins away if a rule for the network uses the map", () => {
+test("a missing ident map line counts as rejecting logins if a network rule uses the map", () => {
   const values = { "ident:people CN=anna app": "" };
   const rules = rulesOf("hostssl all all all cert map=people");
   expect([effects("postgres", { values, rules }, { rules }), effects("postgres", { values }, {})]).toEqual([
@@ -96,7 +99,7 @@ test("a missing line of an ident map turns logins away if a rule for the network
   ]);
 });
 
-test("rules for the socket and for streams only warn", () => {
+test("missing rules for the Unix socket or for replication are only minor differences", () => {
   const rules = rulesOf("local all app  md5; host replication barman 10.0.0.9/32 md5");
   expect(effects("postgres", { rules }, {})).toBe("minor,minor");
 });

@@ -18,6 +18,6 @@ test.each([
   ["db1..example", false, false],
   ["db_1", false, false],
   ["", false, false],
-])("%s", (name, isValid, isFirst) => {
+])("checks whether '%s' is a valid name, now and in protocol 1", (name, isValid, isFirst) => {
   expect([isValidName(name), isValid && isProtocol1Name(name)]).toEqual([isValid, isFirst]);
 });

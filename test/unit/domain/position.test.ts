@@ -108,11 +108,11 @@ describe("the order of positions", () => {
     expect(always((a) => comparePositions(a, a) === "equal")).not.toThrow();
   });
 
-  test("is turned round by swapping: covers and behind, and diverged stays", () => {
+  test("swaps `covers` and `behind` when the arguments are swapped, and keeps `diverged`", () => {
     expect(always((a, b) => comparePositions(b, a) === swapped[comparePositions(a, b)])).not.toThrow();
   });
 
-  test("is antisymmetric: two that cover each other are the same place", () => {
+  test("is antisymmetric: two positions that cover each other are the same", () => {
     const law: Law = (a, b) => !coversPosition(a, b) || !coversPosition(b, a) || isSamePlace(a, b);
     expect(always(law)).not.toThrow();
   });
@@ -147,8 +147,8 @@ describe("forked timelines", () => {
     ],
     ["two forks of one timeline have diverged", at(2, "0/4000000", fork), at(3, "0/4000000", fork), "diverged"],
     ["another system shares no history", at(1, "0/3000000"), at(1, "0/3000000", [], "2"), "diverged"],
-    ["the halves are numbers and not text", at(1, "1/0"), at(1, "0/FFFFFFFF"), "covers"],
-    ["and have no fixed width", at(1, "0/A000000"), at(1, "0/10000000"), "behind"],
+    ["the halves of an LSN are compared as numbers, not as text", at(1, "1/0"), at(1, "0/FFFFFFFF"), "covers"],
+    ["the halves of an LSN have no fixed width", at(1, "0/A000000"), at(1, "0/10000000"), "behind"],
   ];
 
   test.each(cases)("%s", (_, a, b, expected) => {
@@ -165,12 +165,12 @@ describe("an LSN", () => {
     expect(positionNumber(at(1, "0/3000060"))).toBe(50_331_744);
   });
 
-  test.each(["", "0", "0/", "/0", "0/3000060/1", "0/123456789", "x/1", " 0/1"])("is not %j", (text) => {
+  test.each(["", "0", "0/", "/0", "0/3000060/1", "0/123456789", "x/1", " 0/1"])("cannot be parsed from %j", (text) => {
     expect(() => parseLsn(text)).toThrow("not an LSN");
   });
 });
 
-test("the same timeline number, come to by different ways, is a divergence", () => {
+test("positions with the same timeline number but different histories have diverged", () => {
   const byTwo = {
     engine: "postgres",
     systemId: "1",
@@ -195,18 +195,18 @@ describe("a log that is counted in transactions", () => {
     ...more,
   });
 
-  test("has no pages: each of its numbers is a place", () => {
+  test("has no page boundaries: every number is a valid position", () => {
     expect(recordsEnd(log(1_024))).toBe(1_024);
     expect(furtherPosition(log(1_023), log(1_024))).toEqual(log(1_024));
   });
 
-  test("is near when a thousand transactions are missing, and not a million", () => {
+  test("counts as nearly caught up with at most a thousand transactions missing", () => {
     expect(isNearlyCaughtUp(log(5_000), 4_000)).toBe(true);
     expect(isNearlyCaughtUp(log(5_000), 3_999)).toBe(false);
     expect(isNearlyCaughtUp(at(1, "0/3000000"), Number(parseLsn("0/3000000")) - 1_048_576)).toBe(true);
   });
 
-  test("has diverged when somebody wrote on the replica, and has lost nothing by that", () => {
+  test("has diverged after a write on the replica, but still counts as having reached the primary's position", () => {
     const written = log(200, { own: "0-3-201" });
     expect(comparePositions(written, log(200))).toBe("diverged");
     expect(comparePositions(log(150), written)).toBe("diverged");
@@ -215,7 +215,7 @@ describe("a log that is counted in transactions", () => {
     expect(hasReached(log(200), written)).toBe(true);
   });
 
-  test("outlives a crash of its host as far as it is applied", () => {
+  test("is durable across a host crash only as far as it is applied", () => {
     expect(syncedPosition(log(200), 200)).toEqual(log(200));
     expect(syncedPosition(log(200), 150)).toEqual(log(150));
     expect(syncedPosition(log(200), 100)).toBeNull();

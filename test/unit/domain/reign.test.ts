@@ -38,13 +38,13 @@ describe("two promotions from one position", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK)];
   const position = at(2, "0/3000100", AFTER);
 
-  test("the one that reigns is on the line", () => {
+  test("the current primary is in the lineage", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 3, position })).toBe(true);
   });
-  test("the other one is not, though its position looks the same", () => {
+  test("the other promoted member is not in the lineage, though its position looks the same", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position })).toBe(false);
   });
-  test("a replica that never opened is told by its timeline", () => {
+  test("a replica that was never promoted is judged by its timeline", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position })).toBe(false);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(3, "0/3000100", AFTER) })).toBe(true);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000000") })).toBe(true);
@@ -52,7 +52,7 @@ describe("two promotions from one position", () => {
   });
 });
 
-test("a replica that somebody wrote on is on no line but its own", () => {
+test("a replica with writes of its own is in the lineage only if it is that epoch's primary", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK)];
   const position: Position = { ...at(2, "0/3000100", AFTER), engine: "mariadb", own: "0-3-9" };
   expect(belongsToLineage(reigns, 2, { ownEpoch: 0, position })).toBe(false);
@@ -67,73 +67,73 @@ describe("a former primary", () => {
     ["stopped before the fork", at(1, "0/2000000"), true],
     ["wrote past the fork", at(1, "0/3000001"), false],
     ["has followed its successor since", at(2, "0/3000100", AFTER), true],
-  ])("that %s", (_, position, expected) => {
+  ])("is checked against the lineage if it %s", (_, position, expected) => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position })).toBe(expected);
   });
 
-  test("of an epoch that nobody remembers is on no line", () => {
+  test("of an unknown epoch is not in the lineage", () => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
   });
-  test("whose successor was adopted has no fork to be measured against", () => {
+  test("whose successor was adopted is in the lineage, because there is no fork point", () => {
     expect(
       belongsToLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK }),
     ).toBe(true);
   });
 });
 
-describe("a server that somebody opened by hand", () => {
+describe("a server that was promoted by hand", () => {
   const founded = [reign(1, "db1", 0, null)];
   const second = [...founded, reign(2, "db2", 1, FORK)];
   const own = { ownEpoch: 0 };
 
-  test("has left the line when it wrote", () => {
+  test("has left the lineage if it wrote", () => {
     expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000001", AFTER) })).toBe(false);
     const position = at(3, "0/4000001", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(second, 2, { ...own, position })).toBe(false);
   });
-  test("is on the line when it wrote nothing there", () => {
+  test("is in the lineage if it wrote nothing on its new timeline", () => {
     expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000000", AFTER) })).toBe(true);
     const position = at(3, "0/4000000", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(second, 2, { ...own, position })).toBe(true);
     // It had left before the newest reign began.
     expect(belongsToLineage(second, 2, { ...own, position: at(3, "0/2000000", [[1, "0/2000000"]]) })).toBe(true);
   });
-  test("is the line where it is the last primary's own", () => {
+  test("is in the lineage if it is the last primary", () => {
     expect(belongsToLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
   });
-  test("has not left it where the primary went the same way, and has where that went another", () => {
+  test("is in the lineage only if the primary's timeline forked at the same position", () => {
     const position = at(2, "0/3000100", AFTER);
     expect(belongsToLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", [[1, "0/2FFFF00"]]))).toBe(false);
   });
-  test("follows a later reign that nobody saw open", () => {
+  test("is in the lineage if it follows a later epoch whose promotion was never reported", () => {
     const unseen = [...second, reign(3, "db3", 2, at(2, "0/4000000", AFTER), false)];
     const position = at(3, "0/4000100", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(unseen, 2, { ...own, position })).toBe(true);
   });
 });
 
-describe("a member that was to reign and never opened", () => {
+describe("a member that was elected but never promoted", () => {
   // db2 was given epoch 2 and failed; db3 reigns in epoch 3.
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK)];
 
-  test("is judged by its log: it holds nothing of that epoch", () => {
+  test("is judged by its log position", () => {
     const member = { ownEpoch: 2, position: FORK, isWhole: true };
     expect(belongsToLineage(reigns, 3, member)).toBe(true);
     expect(belongsToLineage(reigns, 3, { ...member, position: at(1, "0/3000001") })).toBe(false);
   });
-  test("may hold something of it where its log was not read to the end", () => {
+  test("is not in the lineage until its log has been read to the end", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: FORK, isWhole: false })).toBe(false);
   });
-  test("has written when its log is of that epoch's timeline", () => {
+  test("is not in the lineage if its log is on that epoch's timeline", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: at(2, "0/3000100", AFTER), isWhole: true })).toBe(
       false,
     );
   });
 });
 
-describe("the epoch whose log continues", () => {
+describe("the last opened epoch", () => {
   const reigns = [
     reign(1, "db1", 0, null),
     reign(2, "db2", 1, FORK, false),
@@ -147,10 +147,10 @@ describe("the epoch whose log continues", () => {
     [3, 1],
     [4, 4],
     [9, 9],
-  ])("of %i is that of %i", (epoch, expected) => {
+  ])("for epoch %i is %i", (epoch, expected) => {
     expect(lastOpenedEpoch(reigns, epoch)).toBe(expected);
   });
-  test("of a bootstrap that was never opened is its own: there is none before", () => {
+  test("for a bootstrap that was never opened is that epoch itself", () => {
     expect(lastOpenedEpoch([reign(1, "db1", 0, null, false)], 1)).toBe(1);
   });
 });
@@ -158,61 +158,61 @@ describe("the epoch whose log continues", () => {
 describe("ancestry", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK), reign(3, "db3", 1, FORK)];
 
-  test("runs back to the bootstrap and leaves out whoever was passed over", () => {
+  test("runs back to the bootstrap, and leaves out abandoned epochs", () => {
     expect(listAncestry(reigns, 3).map(({ epoch }) => epoch)).toEqual([3, 1]);
   });
   test("of no epoch is empty", () => {
     expect(listAncestry(reigns, 0)).toEqual([]);
   });
-  test("ends at a gap and at a circle", () => {
+  test("ends at a missing epoch or a cycle", () => {
     expect(listAncestry([reign(3, "db3", 2, FORK)], 3).map(({ epoch }) => epoch)).toEqual([3]);
     const circle = [reign(1, "db1", 2, null), reign(2, "db2", 1, FORK)];
     expect(listAncestry(circle, 2).map(({ epoch }) => epoch)).toEqual([2, 1]);
   });
 });
 
-describe("epochs in which somebody may have opened unseen", () => {
+describe("the epochs whose promotion was never reported", () => {
   const founded = reign(1, "db1", 0, null);
 
   test("are those since the last opened one, newest first", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db2", 2, FORK, false)];
     expect(listUnopenedEpochs(reigns, 3)).toEqual([3, 2]);
   });
-  test("are none where the newest was seen open", () => {
+  test("are empty if the newest epoch was seen writable", () => {
     expect(listUnopenedEpochs([founded, reign(2, "db2", 1, FORK)], 2)).toEqual([]);
   });
-  test("are only those of the line itself", () => {
+  test("include only ancestors of the given epoch", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK, false)];
     expect(listUnopenedEpochs(reigns, 3)).toEqual([3]);
   });
-  test("reach back to a bootstrap that nobody saw open", () => {
+  test("include a bootstrap that was never seen writable", () => {
     expect(listUnopenedEpochs([reign(1, "db1", 0, null, false)], 1)).toEqual([1]);
   });
 });
 
-describe("the exact fork", () => {
-  test("is where the new primary's own history says that it left", () => {
+describe("the exact fork point", () => {
+  test("is taken from the new primary's timeline history", () => {
     const primary = at(2, "0/3000100", [[1, "0/2FFFFA0"]]);
     expect(exactFork(at(1, "0/3000000"), primary)).toEqual(at(1, "0/2FFFFA0"));
     const follower = at(2, "0/3000080", [[1, "0/2FFFFA0"]]);
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, exactFork(at(1, "0/3000000"), primary))];
     expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position: follower })).toBe(true);
   });
-  test("stays as reported while that history is not known", () => {
+  test("stays as reported while the new primary's history is unknown", () => {
     expect(exactFork(FORK, at(2, "0/3000100"))).toEqual(FORK);
   });
 });
 
 describe("the number of the next timeline", () => {
   // Spec: OPEN-9
-  test("is above every one given out, also to an epoch that nobody saw", () => {
+  test("is above every assigned timeline, even that of an epoch that never opened", () => {
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false)];
     expect(nextTimeline(reigns, at(1, "0/3000000"))).toBe(3);
   });
-  test("and above the winner's own", () => {
+  test("is above the winner's own timeline", () => {
     expect(nextTimeline([], at(7, "0/3000000"))).toBe(8);
   });
-  test("and above what was told of, as far as that can be", () => {
+  test("is above the highest reported timeline, up to a plausibility limit", () => {
     expect(nextTimeline([], at(7, "0/3000000"), 9)).toBe(10);
     expect(nextTimeline([], at(7, "0/3000000"), 4_000_000_000)).toBe(7 + TIMELINE_LEEWAY + 1);
   });

@@ -12,11 +12,11 @@ it.each(["alpha", "shop-1", "shop.example.com"])("the token of %s is removed, an
   );
 });
 
-it("a token is removed whose dataservice was mistyped", () => {
+it("a token is removed even if its dataservice name is mistyped", () => {
   expect(redactSecrets(tokenOf("shop..example.com"))).toBe("rex_operator_...");
 });
 
-it("so are the administrator's token and the secrets of webhooks", () => {
+it("the admin token and webhook secrets are removed", () => {
   expect(redactSecrets(`${"0123abcd".repeat(6)} and whsec_${btoa("a secret of a webhook")}`)).toBe("... and whsec_...");
 });
 
@@ -33,7 +33,7 @@ it.each([
   "curl -u me:X https://store",
   "Authorization: Bearer X",
   "https://me:X@store/a",
-])("a tool's `%s` is masked", (line) => {
+])("the password in a tool's output `%s` is masked", (line) => {
   expect(redactPasswords(line.replace("X", "s3@cr/et"))).toBe(line.replace("X", "***"));
 });
 
@@ -48,6 +48,6 @@ it.each([
   'FATAL: password authentication failed for user "a"',
   "pg_basebackup -h db1 -p 5432 --no-password --progress",
   "fe_sendauth: no password supplied",
-])("a tool's `%s` is left", (line) => {
+])("a tool's output `%s`, which has no password, is unchanged", (line) => {
   expect(redactPasswords(line)).toBe(line);
 });

@@ -9,7 +9,7 @@ function problemsOf(patch: Partial<Settings>): string[] {
 
 // Spec: LEASE-9
 describe("settings", () => {
-  test("as shipped can stand", () => {
+  test("are valid by default", () => {
     expect(checkSettings(DEFAULT_SETTINGS)).toEqual([]);
   });
 
@@ -18,21 +18,21 @@ describe("settings", () => {
       expect(problemsOf({ [key]: value })).toContain(key);
   });
 
-  test("polls in an operation come no closer than 50 ms", () => {
+  test("pollInOperationMs is at least 10", () => {
     expect(problemsOf({ pollInOperationMs: 9 })).toEqual(["pollInOperationMs"]);
     expect(problemsOf({ pollInOperationMs: 10 })).toEqual([]);
   });
 
-  test("polls at rest are no closer than those in an operation", () => {
+  test("pollMs is at least pollInOperationMs", () => {
     expect(problemsOf({ pollMs: 60, pollInOperationMs: 70 })).toEqual(["pollMs"]);
   });
 
-  test("a lease survives one lost renewal: exactly at the bound it does not", () => {
+  test("a lease must be long enough to survive one lost renewal", () => {
     expect(problemsOf({ ttlMs: 3_000 })).toEqual(["ttlMs"]);
     expect(problemsOf({ ttlMs: 3_001 })).toEqual([]);
   });
 
-  test("a lease is no longer than members can be bound by a promise, and the remedy is one that can stand", () => {
+  test("a lease may not exceed the longest promise, and the remedy names a valid maximum", () => {
     const [problem] = checkSettings({ ...DEFAULT_SETTINGS, ttlMs: 3_600_000 });
     expect(problem).toMatchObject({ key: "ttlMs", value: 3_600_000 });
     const most = Number(/at most (\d+):/.exec(problem?.remedy ?? "")?.[1]);
@@ -40,7 +40,7 @@ describe("settings", () => {
     expect(problemsOf({ ttlMs: most + 1 })).toEqual(["ttlMs"]);
   });
 
-  test("the remedy for a short lease is one that can stand", () => {
+  test("the remedy for a short lease names a valid minimum", () => {
     fc.assert(
       fc.property(fc.integer({ min: 50, max: 5_000 }), fc.integer({ min: 50, max: 5_000 }), (pollMs, pollTimeoutMs) => {
         const [problem] = checkSettings({ ...DEFAULT_SETTINGS, ttlMs: 1_000, pollMs, pollTimeoutMs });
@@ -53,7 +53,7 @@ describe("settings", () => {
 
 describe("the wait for an expired lease", () => {
   // Spec: LEASE-4
-  test("is the largest lease, the largest fence and the margin", () => {
+  test("is the longest lease plus the longest fence time plus the margin", () => {
     expect(expiryWaitMs({ ttlMs: 5_000, fenceMs: 1_500 }, DEFAULT_SETTINGS)).toBe(14_000);
     expect(expiryWaitMs({ ttlMs: 19_000, fenceMs: 100 }, DEFAULT_SETTINGS)).toBe(21_000);
     expect(expiryWaitMs({ ttlMs: 100, fenceMs: 4_000 }, DEFAULT_SETTINGS)).toBe(16_500);

@@ -77,7 +77,7 @@ test.each([
   ["2026-03-29 03:00 Europe/Berlin", "2026-03-29T01:00"],
   ["2026-10-25 02:30 CEST", "2026-10-25T00:30"],
   ["2026-10-25 02:30 CET", "2026-10-25T01:30"],
-])("%s is %s", (text, instant) => {
+])("'%s' is parsed as %s", (text, instant) => {
   expect(read(text)).toBe(instant);
 });
 

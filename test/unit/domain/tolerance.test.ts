@@ -18,16 +18,19 @@ test.each([
   ["medium", "async", 0, 0, "default", ["default"]],
   ["medium", "async", 8, 0, "medium", ["default"]],
   ["fast", "sync", 1, 3_000, "default", ["default"]],
-] as const)("%s, %s, after %i days with %i ms: %s", (timing, durability, days, ms, affordable, offered) => {
-  const router = { ...member(0, 25_000), host: "app1", isMember: false };
-  const commands = offered.map((name) => `set timing ${name}`);
-  expect(evaluateTolerance(TIMINGS[timing], durability, [member(days, ms), router])).toMatchObject({
-    affordable,
-    commands,
-  });
-});
+] as const)(
+  "with timing %s, durability %s and, over %i days, a longest silence of %i ms, the affordable timing is %s",
+  (timing, durability, days, ms, affordable, offered) => {
+    const router = { ...member(0, 25_000), host: "app1", isMember: false };
+    const commands = offered.map((name) => `set timing ${name}`);
+    expect(evaluateTolerance(TIMINGS[timing], durability, [member(days, ms), router])).toMatchObject({
+      affordable,
+      commands,
+    });
+  },
+);
 
-test("the sentences name the host, the time, the period and the price", () => {
+test("the advice names the host, the time of the silence, the period observed and the longer failover", () => {
   expect(evaluateTolerance(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
     detail:
       "The timing is medium: it tolerates a silence of 1.3 s. In the last 12 days, restarts and outages aside, the longest was 4.2 s, of db2 at 1970-01-01 00:00:00 UTC: 2.9 s too long.",
@@ -36,7 +39,7 @@ test("the sentences name the host, the time, the period and the price", () => {
   });
 });
 
-test("`set timing default` makes an old dataservice like a new one, and lowers no other timeout", () => {
+test("`set timing default` gives an old dataservice the current defaults, and lowers no other timeout", () => {
   expect({ ...MEDIUM_SETTINGS, ...computeTimingChange("default", MEDIUM_SETTINGS) }).toEqual(DEFAULT_SETTINGS);
   expect(computeTimingChange("default", { ...MEDIUM_SETTINGS, promoteMs: 60_000 })).not.toHaveProperty("promoteMs");
   expect(computeTimingChange("medium", MEDIUM_SETTINGS)).toEqual(TIMINGS.medium);

@@ -32,6 +32,6 @@ test.each<[ValueType, string, Value | null]>([
   ["string", "Anna B", "Anna B"],
   ["list", "a, b,", ["a", "b"]],
   ["list", "", []],
-])("the %s '%s' is %j", (type, text, value) => {
+])("the %s '%s' is parsed as %j", (type, text, value) => {
   expect(VALUE_TYPES[type].parse(text)).toEqual(value);
 });

@@ -20,6 +20,6 @@ test.each<[EventFilter, number[]]>([
   [{ sinceWallMs: 2, untilWallMs: 3 }, [2, 3]],
   [{ by: "anna b" }, [5]],
   [{ by: "anna" }, []],
-])("%j lets the events %j pass", (filter, ids) => {
+])("the filter %j matches the events %j", (filter, ids) => {
   expect(EVENTS.filter((event) => matchesEventFilter(event, filter)).map(({ id }) => id)).toEqual(ids);
 });

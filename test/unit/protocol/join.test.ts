@@ -13,20 +13,20 @@ const JOIN: Join = {
 const LINE = formatJoinLine(JOIN);
 
 test.each([LINE, `db1  ${LINE}\r\n`, `\uFEFF"${LINE}",`, `${LINE}\n${LINE}\n`])(
-  "is found in pasted text %#",
+  "a join line is found in pasted text (case %#)",
   (text) => {
     expect(parseJoin(text)).toEqual(JOIN);
   },
 );
 
-test("is one word, needs no fingerprint, and is masked like a token", () => {
+test("a join line is one word, needs no fingerprint, and is masked like a token", () => {
   const plain = { ...JOIN, coordinator: "http://10.0.0.1:8787", fingerprint: null };
   expect(parseJoin(formatJoinLine(plain))).toEqual(plain);
   expect(LINE).toMatch(/^rex_join_[\w-]+$/);
   expect(redactSecrets(`got ${LINE} here`)).toBe("got rex_join_... here");
 });
 
-test("is refused wherever it is cut off, wrapped or changed", () => {
+test("a join line is refused if it is truncated, wrapped or changed at any position", () => {
   for (let at = "rex_join_".length; at < LINE.length - 1; at += 1) {
     const [head, tail] = [LINE.slice(0, at), LINE.slice(at + 1)];
     for (const text of [head, `${head}\n${LINE.slice(at)}`, `${head}${LINE[at] === "A" ? "B" : "A"}${tail}`]) {
@@ -41,6 +41,6 @@ test.each([
   [`db1 ${LINE}\ndb2 ${formatJoinLine({ ...JOIN, host: "db2" })}`, "there are 2 join lines"],
   [formatJoinLine({ ...JOIN, host: "../db1" }), "not made by `rex`"],
   [formatJoinLine({ ...JOIN, coordinator: "http://10.0.0.1" }), "not made by `rex`"],
-])("other text is refused with its reason %#", (text, why) => {
+])("text that is not one valid join line is refused with the reason (case %#)", (text, why) => {
   expect(parseJoin(text)).toEqual({ refusal: expect.stringContaining(why) });
 });

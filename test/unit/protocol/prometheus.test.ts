@@ -9,7 +9,7 @@ const SIZE: Metric<{ of: string; size: number | null }> = {
   readSamples: ({ of, size }) => [{ labels: { of }, value: size }],
 };
 
-test("every metric comes once, with the samples of all, and without those that are not known", () => {
+test("each metric is rendered once with all its samples, omitting unknown values", () => {
   const views = [
     { of: "a", size: 1.5 },
     { of: "b", size: null },
@@ -26,12 +26,12 @@ test("every metric comes once, with the samples of all, and without those that a
   expect(renderMetrics([SIZE], [])).toBe("");
 });
 
-test("a label holds any text as text", () => {
+test("quotes, backslashes and line breaks in a label value are escaped", () => {
   const [, , line] = renderMetrics([SIZE], [{ of: 'a "b"\\\nc{}', size: 1 }]).split("\n");
   expect(line).toBe('size_bytes{of="a \\"b\\"\\\\\\nc{}"} 1');
 });
 
-test("a state is one of several", () => {
+test("an enum metric has one sample per state, with 1 for the current state", () => {
   expect(buildEnumSamples("state", ["up", "down"], "down", { host: "db1" })).toEqual([
     { labels: { host: "db1", state: "up" }, value: 0 },
     { labels: { host: "db1", state: "down" }, value: 1 },

@@ -35,13 +35,13 @@ const without = (patterns: RegExp[], forms: string[]): string[] =>
 describe.each(RELEASED)("version %s", (version) => {
   const { responses, requests } = JSON.parse(readFileSync(releasedPath(version, "shapes.json"), "utf8")) as ApiShapes;
 
-  test("its console accepts every response", async () => {
+  test("its console accepts every current response", async () => {
     const handled = LEFT_OUT.filter((each) => Number(version) <= each.version).map(({ form }) => form);
     const known = version === "1" ? [...handled, ...UNKNOWN_TO_THE_FIRST] : handled;
     expect(without(known, refusedBy(responses, await todays(responses), false))).toEqual([]);
   });
 
-  test("every request that it took is still taken", async () => {
+  test("every request that it accepted is still accepted", async () => {
     expect(without(WIDENED, refusedBy(await todays(requests), requests, true))).toEqual([]);
   });
 });
@@ -52,7 +52,7 @@ test.each<[string, Shapes, string[]]>([
   ["a field that has gone", {}, ["z.a absent"]],
   ["a longer text", { "z.a": ["=on"], "z.b": ["string maxLength=11"] }, ["z.b string maxLength=11"]],
   ["a shorter text and a new field", { "z.a": ["=on"], "z.b": ["string maxLength=9"], "z.c": ["number"] }, []],
-])("the comparison judges %s", (_, fields, refused) => {
+])("the schema comparison classifies %s", (_, fields, refused) => {
   const released = { z: ["object"], "z.a": ["=on"], "z.b": ["string maxLength=10", "absent"] };
   expect(refusedBy(released, { z: ["object"], ...fields }, false)).toEqual(refused);
 });

@@ -6,7 +6,7 @@ import { readExchanges, RELEASED, replySchema } from "../../fixtures/released/re
 describe.each(RELEASED)("version %s", (version) => {
   const exchanges = readExchanges(version);
 
-  test("every recorded poll is parsed with all that it says", () => {
+  test("every recorded poll is parsed without losing a field", () => {
     for (const { poll } of exchanges) expect(zPoll.parse(poll)).toMatchObject(poll);
   });
 

@@ -149,7 +149,7 @@ function leaves(value: unknown, at: string[] = []): string[] {
 }
 
 describe("a poll", () => {
-  it("of every shape that the types allow is accepted and comes out as it went in", () => {
+  it("of every allowed shape is accepted unchanged", () => {
     const { server } = POLL;
     const servers = [
       server,
@@ -186,18 +186,18 @@ describe("a poll", () => {
     expect(complaints(zPoll, rest)).toEqual([key]);
   });
 
-  it("with a field that nobody knows is refused", () => {
+  it("with an unknown field is refused", () => {
     expect(zPoll.safeParse({ ...POLL, mood: "good" }).error?.issues).toMatchObject([
       { code: "unrecognized_keys", keys: ["mood"] },
     ]);
   });
 
-  test("of an agent of an earlier version does not say where its state is located", () => {
+  test("from an older agent without `place` is parsed with null", () => {
     const { place: _, ...poll } = POLL;
     expect(zPoll.parse(poll)).toEqual({ ...POLL, place: null });
   });
 
-  test("of protocol version 1 says nothing of its server's health", () => {
+  test("of protocol version 1 is parsed with unknown server health", () => {
     const { health: _, wroteOutsideReign, ...server } = POLL.server as NonNullable<Poll["server"]>;
     expect(wroteOutsideReign).toBe(true);
     const heard = zPoll.parse({ ...POLL, protocol: 1, server }).server;
@@ -221,7 +221,7 @@ describe("a poll", () => {
 });
 
 describe("a reply", () => {
-  it("of every shape that the types allow is accepted and comes out as it went in", () => {
+  it("of every allowed shape is accepted unchanged", () => {
     expect(zReply.parse(REPLY)).toEqual(REPLY);
     const empty = { ...REPLY, lease: null, leaseEnded: null, routes: [], peers: [] };
     expect(zReply.parse(empty)).toEqual(empty);
@@ -238,15 +238,15 @@ describe("a reply", () => {
     },
   );
 
-  it("with a command that no member knows is refused", () => {
+  it("with an unknown or malformed command is refused", () => {
     expect(complaints(zCommand, { ...HEAD, kind: "reboot" })).toEqual(["kind"]);
     expect(complaints(zCommand, { ...COMMANDS.promote, proof: "hearsay" })).toEqual(["proof"]);
     expect(complaints(zCommand, { ...COMMANDS.fence, upstream: {} })).toEqual([""]);
   });
 });
 
-describe("what operators send", () => {
-  it("fills in what a creation leaves out", () => {
+describe("the schemas of operator requests", () => {
+  it("fill in defaults when a dataservice is created", () => {
     expect(zCreate.parse({ name: "alpha", members: [{ name: "db1" }], primary: "db1" })).toEqual({
       name: "alpha",
       members: [{ name: "db1", priority: 100 }],
@@ -260,7 +260,7 @@ describe("what operators send", () => {
     });
   });
 
-  it("names the field that is wrong", () => {
+  it("name the invalid field", () => {
     const valid = { name: "alpha", members: [{ name: "db1" }], primary: "db1" };
     expect(complaints(zCreate, { ...valid, members: [{ name: "db1", priority: -1 }] })).toEqual(["members.0.priority"]);
     expect(complaints(zCreate, { ...valid, settings: { ttlMs: "5s" } })).toEqual(["settings.ttlMs"]);
@@ -268,7 +268,7 @@ describe("what operators send", () => {
     expect(complaints(zOperatorCommand, { command: "explode" })).toEqual(["command"]);
   });
 
-  it("are described by schemas that JSON Schema can express", () => {
+  it("can be converted to JSON Schema", () => {
     for (const schema of [zPoll, zReply, zCreate, zOperatorCommand, zStatus]) {
       expect(z.toJSONSchema(schema, { io: "input" })).toMatchObject({
         $schema: expect.stringContaining("json-schema"),

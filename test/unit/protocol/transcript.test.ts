@@ -81,12 +81,12 @@ function recovered(op: number, member: string, primary: string): LogEvent[] {
 }
 
 describe("a transcript", () => {
-  it("words the machine's own reasons, and all that belong to an operation", () => {
+  it("covers every event of the state machine that belongs to an operation", () => {
     expect([sameReasons, allReasons]).toEqual([true, true]);
     for (const kind of Object.keys(UNTOLD)) expect(renderTranscript([{ kind }], CONTEXT)).toEqual([]);
   });
 
-  it("grows at its end only, so that a reader may follow it", () => {
+  it("is only ever appended to, so that a console can follow it", () => {
     for (const events of [FAILOVER, switchTo("db3", { op: 2, wallMs: 0, evaluations: [] })]) {
       const atOnce = told(events);
       // The opening and the completion are stored together: nobody ever reads between the two.
@@ -98,15 +98,15 @@ describe("a transcript", () => {
     }
   });
 
-  it("leaves to the event log what it has no words for", () => {
+  it("omits events for which it has no text", () => {
     expect(renderTranscript([{ kind: "coordinator-started" }, { kind: "toString" }], CONTEXT)).toEqual([]);
   });
 });
 
 const CONTEXT: TranscriptContext = { dataservice: "alpha", coordinator: "rome", operation: "failover" };
 
-describe("a switch, letter for letter but for the coordinator's name", () => {
-  it("to whoever is most caught up", () => {
+describe("the transcript of a switch matches the reference text", () => {
+  it("without a named target", () => {
     const evaluations = [evaluated(2, "db3", 14, 682), evaluated(2, "db2", 14, 686)];
     const wallMs = Date.UTC(2025, 0, 27, 13, 54, 48, 999);
     expect(told(switchTo("db3", { op: 2, wallMs, evaluations }), { operation: "switch" })).toEqual(
@@ -144,7 +144,7 @@ SWITCH TO 'db2@alpha' WAS SUCCESSFUL`),
   });
 });
 
-describe("a switch that is rolled back", () => {
+describe("the transcript of a rolled-back switch", () => {
   /** Every reason there is, complete by type. */
   const CODES: Record<SwitchFailure, true> = {
     "catch-up-timed-out": true,
@@ -166,13 +166,13 @@ describe("a switch that is rolled back", () => {
     cancelled: true,
   };
 
-  it.each(Object.keys(CODES) as SwitchFailure[])("says the step, that it was %s, and who is the master", (code) => {
+  it.each(Object.keys(CODES) as SwitchFailure[])("names the step, the code %s and the master", (code) => {
     const [line] = told([{ kind: "switch-rolled-back", op: 2, member: "db1", step: "draining", code }]);
     expect(line).toContain(`WHILE DRAINING: ${code.replaceAll("-", " ").toUpperCase()}. `);
     expect(line).toContain("'db1@alpha'");
   });
 
-  it("before the stop has never had another master", () => {
+  it("says that the master is unchanged if it was never stopped", () => {
     const events: LogEvent[] = [
       { kind: "switch-rolled-back", op: 2, member: "db1", step: "flushing", code: "flush-timed-out" },
       { kind: "operation-unlocked", op: 2, policy: "manual" },
@@ -184,7 +184,7 @@ describe("a switch that is rolled back", () => {
   });
 
   // Spec: SWITCH-9
-  it("does not call a primary the master that has died meanwhile, not even for a moment", () => {
+  it("never calls a primary the master that has died meanwhile", () => {
     const failed: LogEvent = {
       kind: "switch-rolled-back",
       op: 2,
@@ -199,7 +199,7 @@ describe("a switch that is rolled back", () => {
     ]);
   });
 
-  it("after the stop opens the prior master again", () => {
+  it("says that the old master is reopened if it was already stopped", () => {
     const events: LogEvent[] = [
       { kind: "failover-started", op: 2, epoch: 1, deposed: "db1", cause: "switch" },
       { kind: "switch-rolled-back", op: 2, member: "db1", step: "stopping", code: "stop-not-clean" },
@@ -218,11 +218,11 @@ describe("a switch that is rolled back", () => {
     ["db1", "THE MASTER 'db1@alpha' SERVES AS BEFORE"],
     ["db3", "THE MASTER 'db3@alpha' SERVES INSTEAD OF 'db1@alpha'"],
     [null, "NO MASTER OF 'alpha' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY"],
-  ])("ends with who was seen to serve: %s", (serving, line) => {
+  ])("ends with the member that was seen serving: %s", (serving, line) => {
     expect(told([{ kind: "switch-undone", op: 2, member: "db1", serving }])).toEqual([line]);
   });
 
-  it("because the master itself has failed claims nothing about it", () => {
+  it("does not say that the master serves if the master itself has failed", () => {
     const lost: LogEvent = {
       kind: "switch-rolled-back",
       op: 2,
@@ -236,8 +236,8 @@ describe("a switch that is rolled back", () => {
   });
 });
 
-describe("a failover", () => {
-  it("by itself says of whom and why", () => {
+describe("the transcript of a failover", () => {
+  it("names the failed master and the cause if it is automatic", () => {
     expect(told(FAILOVER)).toEqual([
       "FAILOVER OF MASTER 'db2@alpha': SERVER DIED",
       "PASSED OVER: db1(NOT ON LINEAGE)",
@@ -249,7 +249,7 @@ describe("a failover", () => {
     ]);
   });
 
-  it("by hand, letter for letter but for the coordinator's name", () => {
+  it("matches the reference text if it is manual", () => {
     const op = 3;
     const block = [evaluated(op, "db1", 51, 355), evaluated(op, "db3", 51, 358), chosen(op, "db3")];
     const events: LogEvent[] = [
@@ -289,7 +289,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     );
   });
 
-  it("by the operator's assertion says that nothing else proves it", () => {
+  it("says that no proof is waited for if it is forced", () => {
     const events: LogEvent[] = [
       { kind: "operation-locked", op: 3, policy: "automatic" },
       { kind: "failover-started", op: 3, epoch: 1, deposed: "db2", cause: "operator-asserted" },
@@ -301,13 +301,13 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("that waits for silent connectors names them", () => {
+  it("names the silent connectors that it waits for", () => {
     expect(told([{ kind: "connectors-awaited", epoch: 2, member: "db1", hosts: ["app1"] }])).toEqual([
       "WAITING UNTIL THE ROUTES TO 'db1@alpha' HAVE EXPIRED ON SILENT CONNECTORS: app1",
     ]);
   });
 
-  it("that lacks a read quorum says whom it waits for, and what an operator continued without", () => {
+  it("names the members missing from the read quorum, and warns if an operator overrides it", () => {
     const events: LogEvent[] = [
       { kind: "read-quorum-awaited", op: 2, sets: [4], missing: ["db3"] },
       { kind: "read-quorum-overridden", op: 2, member: "db2", missing: ["db3"] },
@@ -318,7 +318,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("that is given up says why, and of whom", () => {
+  it("gives the reason and the members if it is aborted", () => {
     const events: LogEvent[] = [
       { kind: "upstream-asked", op: 2, member: "db2", answer: "writable" },
       { kind: "upstream-asked", op: 2, member: "db3", answer: "no-answer" },
@@ -331,7 +331,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("with no completion after it tells the opening, also of who was there before", () => {
+  it("reports a promotion or a reopening even without a completion event", () => {
     const opened: LogEvent = { kind: "primary-opened", epoch: 1, member: "db1", op: 1 };
     expect(told([opened])).toEqual(["PUT THE NEW MASTER 'db1@alpha' ONLINE"]);
     const restarted: LogEvent = {
@@ -348,8 +348,8 @@ FAILOVER TO 'db3' WAS COMPLETED`),
   });
 });
 
-describe("a recovery", () => {
-  it("of one former master, letter for letter", () => {
+describe("the transcript of a recovery", () => {
+  it("of a former master matches the reference text", () => {
     const events: LogEvent[] = [{ kind: "recovery-started", op: 5, member: "db1" }, ...recovered(5, "db1", "db3")];
     expect(told(events, { operation: "datasource-recover" })).toEqual(
       lines(`
@@ -363,7 +363,7 @@ RECOVERY OF 'db1@alpha' WAS SUCCESSFUL`),
     );
   });
 
-  it("of the whole dataservice", () => {
+  it("of the whole dataservice matches the reference text", () => {
     const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
@@ -389,7 +389,7 @@ REVERT POLICY: MAINTENANCE => AUTOMATIC`),
     );
   });
 
-  it("without a primary, but for the apostrophe that was always missing", () => {
+  it("without a primary matches the reference text, with its missing apostrophe added", () => {
     const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
@@ -405,7 +405,7 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
     );
   });
 
-  it("by a rebuild says what is given up, and how much", () => {
+  it("with a rebuild says where the log diverged, and by how many bytes", () => {
     const fork = { timeline: 1, lsn: "0/3000000" };
     const events: LogEvent[] = [
       { kind: "recovery-rebuilding", op: 5, member: "db1", fork, end: "0/3002000", bytes: 8_192 },
@@ -434,7 +434,7 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
     "not-in-time": true,
   };
 
-  it.each(Object.entries(FAILURES) as [RecoverFailure, boolean][])("that failed: %s", (code, hasRemedy) => {
+  it.each(Object.entries(FAILURES) as [RecoverFailure, boolean][])("reports the failure %s", (code, hasRemedy) => {
     const [line, remedy] = told([{ kind: "recovery-failed", op: 5, member: "db1", code, detail: "as the agent says" }]);
     const words = code.replaceAll("-", " ").toUpperCase();
     expect(line).toBe(`RECOVERY OF 'db1@alpha' FAILED: ${words}, as the agent says`);
@@ -442,10 +442,10 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
   });
 });
 
-describe("a provision", () => {
+describe("the transcript of a provision or restart", () => {
   const done: LogEvent = { kind: "recovery-completed", op: 5, member: "db4" };
 
-  it("names the copied member, and what only the old data directory holds", () => {
+  it("names the source, and the writes that only the old data directory holds", () => {
     const own = { fork: { timeline: 1, lsn: "0/3000000" }, end: "0/3002000", bytes: 8_192 };
     const events: LogEvent[] = [
       { kind: "provision-started", op: 5, member: "db4", source: "db2", own },
@@ -460,7 +460,7 @@ describe("a provision", () => {
     ]);
   });
 
-  it("is not a restart, which names who is left out", () => {
+  it("names the members that a restart leaves out", () => {
     const events: LogEvent[] = [
       { kind: "restart-left-out", op: 5, member: "db3", state: "shunned" },
       { kind: "server-restarting", op: 5, member: "db4" },
@@ -474,7 +474,7 @@ describe("a provision", () => {
   });
 });
 
-describe("a datasource command", () => {
+describe("the transcript of a datasource command", () => {
   it.each<[TranscriptContext["operation"], string, "failed" | "shunned" | "offline" | "online", string]>([
     ["datasource-fail", "db2", "failed", "DataSource 'db2@alpha' set to FAILED"],
     ["datasource-shun", "host3", "shunned", "DataSource 'host3' set to SHUNNED"],
@@ -482,11 +482,11 @@ describe("a datasource command", () => {
     ["datasource-recover", "host3", "offline", "DataSource 'host3' is now OFFLINE"],
     ["datasource-offline", "db3", "offline", "DataSource 'db3@alpha' is now OFFLINE"],
     ["datasource-online", "db3", "online", "DataSource 'db3@alpha' is now ONLINE"],
-  ])("%s of %s", (operation, member, to, line) => {
+  ])("reports %s of %s", (operation, member, to, line) => {
     expect(told([{ kind: "datasource-set", op: 4, member, to }], { operation })).toEqual([line]);
   });
 
-  it("that ends the primary's reign says no more than that", () => {
+  it("does not mention the fence when an operator fails the primary", () => {
     const events: LogEvent[] = [
       { kind: "datasource-set", op: 4, member: "db1", to: "failed" },
       { kind: "primary-fencing", op: 4, epoch: 1, member: "db1", cause: "operator-failed" },
@@ -497,7 +497,7 @@ describe("a datasource command", () => {
   });
 });
 
-describe("the unusual turns of an operation", () => {
+describe("the transcript of an unusual event", () => {
   it.each<[LogEvent, string]>([
     [
       { kind: "catching-up", op: 3, member: "db2", upstream: "db3" },
