@@ -3,7 +3,7 @@
  * operator's decision (Spec: G4).
  */
 import { DEFAULT_SETTINGS } from "../../domain/settings.ts";
-import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
+import { isInRecovery, type MemberServerReport, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { parseLsn, formatLsn, type Position } from "../../domain/position.ts";
@@ -406,4 +406,12 @@ export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch,
   // exception, because its log defines that history.
   if (wroteOutsideReign && ownEpoch !== epoch) return false;
   return belongsToLineage(reigns, epoch, { ownEpoch, position, isWhole }, primary);
+}
+
+/** A stopped server's log can become unreadable, as `pg_upgrade --link` makes it. Where it had ended is then still known. */
+export function lastReadReport({ live }: ClusterState, name: MemberName): MemberServerReport | null | undefined {
+  const { poll, downtime } = live.hosts[name] ?? {};
+  const isUnreadable =
+    poll?.server?.engine === "postgres" && poll.server.report.state === "stopped" && !poll.server.position;
+  return isUnreadable && downtime?.isRead ? { ...downtime.server, isWhole: true } : poll?.server;
 }

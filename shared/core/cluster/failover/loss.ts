@@ -8,6 +8,7 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { isLackingUnlogged, countUnlogged } from "../unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
+import { lastReadReport } from "../datasources.ts";
 
 /**
  * Whether this coordinator took over from another by force, so that its state may be outdated. The other coordinator
@@ -15,14 +16,6 @@ import { whyLogIsIncomplete } from "./incomplete-log.ts";
  */
 export function mayBeOutdated({ durable }: ClusterState): boolean {
   return durable.installation.standing === "forced";
-}
-
-/** A stopped server's log can become unreadable, as `pg_upgrade --link` makes it. Where it had ended is then still known. */
-export function lastReadReport({ live }: ClusterState, name: MemberName): MemberServerReport | null | undefined {
-  const { poll, downtime } = live.hosts[name] ?? {};
-  const isUnreadable =
-    poll?.server?.engine === "postgres" && poll.server.report.state === "stopped" && !poll.server.position;
-  return isUnreadable && downtime?.isRead ? { ...downtime.server, isWhole: true } : poll?.server;
 }
 
 /**

@@ -30,8 +30,9 @@ import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { listDefects } from "../defects.ts";
 import { isIntactSince, isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isInActiveSite } from "../sites.ts";
-import { isBeyondLimit, lastReadReport, measureLostLog, possibleLoss } from "./loss.ts";
+import { isBeyondLimit, measureLostLog, possibleLoss } from "./loss.ts";
 import { exceedsAcceptedLoss } from "./consent.ts";
+import { lastReadReport } from "../datasources.ts";
 
 type Collecting = PhaseOf<"collecting">;
 

@@ -2,7 +2,6 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
 import { identity, setHost, setIdentity, type StepContext } from "../context.ts";
-import { getBackups, storeBackups } from "../jobs/records.ts";
 import type { DurableState } from "../state.ts";
 import { hideOtherVersion } from "../upgrade/state.ts";
 import { isVoucherAhead } from "../voucher.ts";
@@ -20,7 +19,9 @@ export function adoptSystem(ctx: StepContext, systemId: string): void {
       setHost(ctx, name, { poll: hideOtherVersion(ctx.durable, poll), furthest: null, replay: null, downtime: null });
   }
   if (ctx.lease) ctx.lease = { ...ctx.lease, position: null };
-  if (getBackups(ctx).records.length > 0) storeBackups(ctx, { upgradedWallMs: ctx.live.wallMs });
+  const { backups } = ctx.durable;
+  if (backups?.records.length)
+    ctx.durable = { ...ctx.durable, backups: { ...backups, upgradedWallMs: ctx.live.wallMs } };
 }
 
 /** Returns the system identifier of an upgrade that this coordinator has forgotten, because its storage was restored. */

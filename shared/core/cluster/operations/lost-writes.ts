@@ -17,13 +17,12 @@ import {
 } from "../../../domain/position.ts";
 import { listAncestry } from "../../../domain/reign.ts";
 import { emit, identity, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
+import { hasDiverged, isReporting, activePrimary, lastReadReport } from "../datasources.ts";
 import { findErrantTransactions } from "../errant.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
 import type { MemberRecord } from "../state.ts";
 import { findOwnEpoch } from "../voucher.ts";
-import { lastReadReport } from "../failover/loss.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The
