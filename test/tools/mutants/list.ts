@@ -116,7 +116,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "ID-4",
     what: "a server with another system identifier is a member",
     file: ADMISSION,
-    search: "systemId !== null && systemId !== identity.systemId",
+    search: "systemId !== null && !known.includes(systemId)",
     replace: "systemId === identity.systemId && systemId === null",
   },
   {

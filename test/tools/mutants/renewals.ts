@@ -91,9 +91,9 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     id: "old-cluster-stays",
     rule: "UPGRADE-1",
     what: "after an upgrade the other members' old servers still belong to the dataservice",
-    file: "shared/core/cluster/requests/upgraded-command.ts",
-    search: "if (identities[host]?.systemId !== null) setIdentity",
-    replace: "if (host === name) setIdentity",
+    file: "shared/core/cluster/identity/system.ts",
+    search: "for (const name of Object.keys(ctx.durable.members)) {",
+    replace: "for (const name of Object.keys(ctx.durable.members).slice(0, 1)) {",
     tests,
   },
 ];
