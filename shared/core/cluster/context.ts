@@ -71,6 +71,11 @@ export function setPhase(ctx: StepContext, phase: Phase): void {
   ctx.live = { ...live, phaseAt: live.at, endNonce };
 }
 
+/** Starts the phase's timeouts anew, because what it waits for is making progress or cannot be judged yet. */
+export function restartPhaseTimer(ctx: StepContext): void {
+  ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+}
+
 function hasReignEnded({ kind }: Phase): boolean {
   return kind === "collecting" || kind === "vacant";
 }

@@ -3,7 +3,7 @@
  * operator's decision (Spec: G4).
  */
 import { DEFAULT_SETTINGS } from "../../domain/settings.ts";
-import { isInRecovery, type MemberServerReport, type MemberServerReport } from "../../domain/messages.ts";
+import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { parseLsn, formatLsn, type Position } from "../../domain/position.ts";

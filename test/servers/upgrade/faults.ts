@@ -51,10 +51,7 @@ export function testFault(
     await running.writer.more(10, LIMITS.deadlineMs);
     const major = await majorOf(cluster.connectorPort);
     expect(major).toBe(mustEndOn ?? major);
-    expect(
-      major === OLD.major ? ["upgrade-refused", "upgrade-undone", "cancelled"] : [""],
-      transcript.join("\n"),
-    ).toContain(code);
+    expect(major === OLD.major ? ["upgrade-refused", "upgrade-undone", "cancelled"] : [""]).toContain(code);
     await expectWhole(running, major);
     expect(await rex("events")).not.toMatch(/\blost\b.*writes|writes.*\blost\b/i);
     if (major === NEW.major || step !== "converting") return;

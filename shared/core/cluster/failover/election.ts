@@ -7,7 +7,7 @@
  *
  * `advanceCollecting` runs again at every poll and deadline, so to wait is simply to return. A function named
  * `mustWaitFor…` may also log why it waits. All timeouts count from `live.phaseAt`, and a wait that is making progress
- * restarts them by moving that time.
+ * restarts them with `restartPhaseTimer`.
  */
 import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -29,12 +29,12 @@ import { hasReleased } from "../identity/duplicate-agents.ts";
 import { suspendForBootingMembers, suspendForMoreLog, isOldPrimaryAwaited } from "./outage.ts";
 import { advanceInquiry } from "./inquiry.ts";
 import { whyPolicyForbidsElection } from "./policy.ts";
-import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead } from "./salvage.ts";
+import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead, isTailAdvancing } from "./salvage.ts";
 import type { PhaseOf } from "../state.ts";
 import { emitStartProgress } from "../operations/recovery.ts";
 import { findCommandResult } from "../operations/switchover.ts";
 import { mustWaitForForgottenReign, mustWaitForPromises, isProofByTimeout, effectiveProof } from "../lease/promises.ts";
-import { type StepContext, emit, emitOnce, member, setPhase } from "../context.ts";
+import { type StepContext, emit, emitOnce, member, setPhase, restartPhaseTimer } from "../context.ts";
 import { type MissingQuorum, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { mayWin } from "../sites.ts";
@@ -70,19 +70,21 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
   if (phase.cause === "switch") return advanceHandover(ctx, phase);
   // When a switch is undone, the stopped primary is healthy and has every commit. A short silence of its agent must not
   // lead to the election of another member.
-  if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return;
+  if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return restartPhaseTimer(ctx);
   // An election can be for one named member, its `target`. If that member's agent has refused to start its server, give
   // up at once. Otherwise the operator would wait for `failoverMs`, and would not learn why the server does not start.
   if (abortIfStartRefused(ctx, phase)) return;
   // An operator has asked to reopen the old primary, whose crash recovery can take minutes. That must not time out.
   if (startingOldPrimary(ctx) !== null) {
-    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+    restartPhaseTimer(ctx);
     return emitStartProgress(ctx, phase.op, phase.deposed);
   }
 
   // The likely winner may be fetching the tail: log that only the old primary's disk holds (salvage.ts). If that member
   // fails, the next best one fetches. A promotion before the fetch has ended would lose those commits.
   if (hasLostFetcher(ctx, phase)) return setPhase(ctx, { ...phase, salvage: { kind: "none" } });
+  // Progress restarts the timeout. In a switch it does not, because the old primary can simply be reopened.
+  if (isTailAdvancing(ctx, phase)) restartPhaseTimer(ctx);
   if (mustWaitForTail(ctx, phase)) return;
   electWhenReady(ctx, phase);
 }
@@ -113,8 +115,9 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   // site then first copies the missing log from it.
   if (mayDecide && lacksWinnerInSite(ctx, phase, ready)) return waitForWinnerInSite(ctx, phase);
   // Likewise, a target that an operator has named must first have all the log that the other candidates have.
+  if (phase.target !== null && ready.includes(phase.target)) emitCatchingUp(ctx, phase, phase.target);
   const isTargetPending =
-    phase.target !== null && (!ready.includes(phase.target) || mustWaitForCatchUp(ctx, phase, phase.target));
+    phase.target !== null && (!ready.includes(phase.target) || findCatchUpSource(ctx, phase, phase.target) !== null);
   // With synchronous replication, an acknowledged commit may be only on replicas that are not ready, and would be
   // lost. A read quorum is so many ready replicas that one of them must have every acknowledged commit.
   const unmetQuorums = missingQuorums(ctx, ready);
@@ -223,12 +226,10 @@ function mustWaitForReadQuorums(ctx: StepContext, phase: Collecting, unmetQuorum
   return true;
 }
 
-/** Whether this member must first replicate from the most advanced candidate. Spec: CHOOSE-5 */
-function mustWaitForCatchUp(ctx: StepContext, phase: Collecting, name: MemberName): boolean {
+/** Logs it if this member must first replicate from the most advanced candidate. Spec: CHOOSE-5 */
+function emitCatchingUp(ctx: StepContext, phase: Collecting, name: MemberName): void {
   const upstream = findCatchUpSource(ctx, phase, name);
-  if (upstream === null) return false;
-  emitOnce(ctx, { kind: "catching-up", op: phase.op, member: name, upstream }, phase.op);
-  return true;
+  if (upstream !== null) emitOnce(ctx, { kind: "catching-up", op: phase.op, member: name, upstream }, phase.op);
 }
 
 /** Whether no candidate in a site that may have the primary has as much log as the best candidate. */
@@ -248,8 +249,7 @@ function waitForWinnerInSite(ctx: StepContext, phase: Collecting): void {
     ({ name, neverPrimary, reason }) =>
       mayWin(ctx, name, phase) && isReporting(ctx, name) && !neverPrimary && !isSetByOperator(reason),
   );
-  // The result does not matter here. The call logs who is catching up.
-  for (const { name } of awaited) mustWaitForCatchUp(ctx, phase, name);
+  for (const { name } of awaited) emitCatchingUp(ctx, phase, name);
   if (awaited.length === 0 || ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.failoverMs)
     abortElection(ctx, phase, "no-candidate-in-site", []);
 }

@@ -1,5 +1,5 @@
 /** Measures how much of the old primary's log a successor lacks. */
-import { type MemberServerReport, type Padding, pickPadding } from "../../../domain/messages.ts";
+import { type Padding, pickPadding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } from "../../../domain/position.ts";
 import { getLossLimit } from "../../../domain/settings.ts";

@@ -18,7 +18,7 @@ import { isStartAdvancing } from "./more-log.ts";
 import { listAwaitedMembers } from "./outage.ts";
 import { isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
-import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from "../context.ts";
+import { type StepContext, emit, beginOperation, member, nextOp, setPhase, restartPhaseTimer } from "../context.ts";
 import { isBeyondLimit, measureLostLog } from "./loss.ts";
 import { mayWin } from "../sites.ts";
 import { findBlockedWinner } from "./unpromotable.ts";
@@ -30,7 +30,7 @@ export function advanceVacant(ctx: StepContext, phase: PhaseOf<"vacant">): void 
   if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
   // A crash recovery can take longer than any fixed wait, so its progress restarts the wait. Spec: CHOOSE-13
   if (phase.code === "members-awaited" && listAwaitedMembers(ctx, phase).some((name) => isStartAdvancing(ctx, name)))
-    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+    restartPhaseTimer(ctx);
   const next = nextAttempt(ctx, phase);
   if (next) retryElection(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
 }

@@ -13,7 +13,17 @@ import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { awaitFailoverMoves } from "../operations/moving-sessions.ts";
 import { findCommandResult } from "../operations/switchover.ts";
-import { type StepContext, emit, endOperation, member, setMember, setPhase, setState, setStep } from "../context.ts";
+import {
+  type StepContext,
+  emit,
+  endOperation,
+  member,
+  setMember,
+  setPhase,
+  setState,
+  setStep,
+  restartPhaseTimer,
+} from "../context.ts";
 
 /** Completes the failover once the new primary is writable. Fences it if its promotion fails or takes too long. Spec: OPEN-8 */
 export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
@@ -38,10 +48,7 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
   if (phase.how === "adopt" && isReadOnly) return promoteInsteadOfAdopting(ctx, phase);
   // The promotion's timeout starts only when all received log is applied. If the server were fenced now, it would have
   // to apply that log again. Nor does it start while the command to promote is held back.
-  if (isApplying(ctx, phase) || mustWaitForOldRoutes(ctx, phase)) {
-    ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
-    return;
-  }
+  if (isApplying(ctx, phase) || mustWaitForOldRoutes(ctx, phase)) return restartPhaseTimer(ctx);
   // A timeout must not fence a healthy new primary whose report merely cannot reach the coordinator.
   if (mayBeOpenUnreported(ctx, phase)) return;
   // The command to promote and its lease are sent in the reply to a poll. Time in which no poll could reach the

@@ -35,12 +35,14 @@ export function beginSalvage(ctx: StepContext, phase: Collecting, ready: readonl
   return true;
 }
 
+export function isTailAdvancing(ctx: StepContext, phase: Collecting): boolean {
+  return isFetchPending(ctx, phase) && isFetcherActive(ctx, phase);
+}
+
 /** Whether the fetch of the old primary's remaining log has no result yet, and has not timed out. */
 export function mustWaitForTail(ctx: StepContext, phase: Collecting): boolean {
   if (!isFetchPending(ctx, phase) || hasLostFetcher(ctx, phase)) return false;
   const isActive = isFetcherActive(ctx, phase);
-  // Progress restarts the timeout, except in a switch: there the old primary has the tail, and can simply be reopened.
-  if (isActive && phase.cause !== "switch") ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
   return ctx.live.at - ctx.live.phaseAt < (isActive ? TAIL_TIMEOUT_FACTOR : 1) * ctx.durable.settings.salvageMs;
 }
 

@@ -7,7 +7,7 @@ import { lastPollAt } from "../silence.ts";
 import { mustWaitForTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
 import type { PhaseOf } from "../state.ts";
 import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
-import { type StepContext, emit, setPhase, setStep } from "../context.ts";
+import { type StepContext, emit, setPhase, setStep, restartPhaseTimer } from "../context.ts";
 import { beginReign } from "./winner.ts";
 import { beginConversion } from "../upgrade/conversion.ts";
 import { isConverting } from "../upgrade/state.ts";
@@ -35,7 +35,7 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   // If the target's stream has ended before the end of the log, it fetches the rest from the old primary's disk.
   const mayFetch = verdict === "waiting" && isFinal;
   if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
-  if (mustWaitForStoppedPrimary(ctx)) return;
+  if (mustWaitForStoppedPrimary(ctx)) return restartPhaseTimer(ctx);
   const isLost = !isReporting(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";
   // Undoing the switch means starting the old primary again, which takes longer than waiting for a busy host's report.
@@ -53,14 +53,12 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
 
 /**
  * Whether the primary that a switch has stopped is silent, but not for as long as a lease takes to expire. Its host may
- * only be paused, or the coordinator cut off. The election's timeouts do not run meanwhile. Time in which no member is
- * heard does not count. Spec: SWITCH-6
+ * only be paused, or the coordinator cut off. Time in which no member is heard does not count.
+ * Spec: SWITCH-6
  */
 export function mustWaitForStoppedPrimary(ctx: StepContext): boolean {
   const { plan, settings } = ctx.durable;
   if (plan?.kind !== "switch" || isReporting(ctx, plan.primary)) return false;
   const silentMs = Math.min(ctx.live.at - lastPollAt(ctx, plan.primary), reachableForMs(ctx));
-  if (silentMs >= expiryWaitMs(settings, settings)) return false;
-  ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
-  return true;
+  return silentMs < expiryWaitMs(settings, settings);
 }

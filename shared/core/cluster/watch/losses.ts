@@ -14,7 +14,7 @@ import {
   type WatchState,
   type WatchedLoss,
 } from "../../../domain/watch.ts";
-import { emit, newContext, setHost, setMember, setPhase, type StepContext } from "../context.ts";
+import { emit, newContext, setHost, setMember, setPhase, type StepContext, restartPhaseTimer } from "../context.ts";
 import { isReporting, activePrimary, recordReports } from "../datasources.ts";
 import {
   buildCandidates,
@@ -103,8 +103,8 @@ function trackLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null)
     loss = { ...loss, isAnnounced: true };
   }
   if (loss !== known) setWatch(ctx, { loss });
-  // Resetting `phaseAt` makes the agents poll faster for a while, so that the end of the loss is timed accurately.
-  if (known === null) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
+  // This makes the agents poll faster for a while, so that the end of the loss is timed accurately.
+  if (known === null) restartPhaseTimer(ctx);
 }
 
 function newLoss(state: ClusterState, member: MemberName, how: PrimaryLossKind): OpenLoss {
