@@ -8,6 +8,7 @@ import { type Host, agentFile, proxyFile } from "./host.ts";
 import { AGENT_UNIT } from "../../member/service/control-groups.ts";
 import { quoted, text } from "./unit-syntax.ts";
 import type { Software } from "./server.ts";
+import { formatMountUnits } from "../../os/mount-units.ts";
 
 export { AGENT_UNIT };
 
@@ -139,12 +140,7 @@ export function backupUnit(dueFile: string): string {
  * would do that, but only since systemd 256.
  */
 function formatRequiredMounts({ stateDirectory, dataDirectory }: UnitFacts): string {
-  const escape = (name: string) =>
-    Buffer.from(name)
-      .toString("latin1")
-      .replaceAll(/[^\w:.]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16)}`);
-  const names = (dataDirectory ?? "").split("/").filter(Boolean).map(escape);
-  const units = names.map((_, index) => `${names.slice(0, index + 1).join("-")}.mount`).join(" ");
+  const units = formatMountUnits(dataDirectory ?? "");
   const required = `RequiresMountsFor="${stateDirectory.replaceAll("%", "%%")}"`;
   return units === "" ? required : `${required}\nWants=${units}\nAfter=${units}`;
 }

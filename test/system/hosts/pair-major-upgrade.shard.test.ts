@@ -65,7 +65,8 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
       expect(await psql(host, "SHOW work_mem; SHOW server_version")).toMatch(/^13MB\n18\./);
       expect(await host.type("systemctl is-active postgresql@18-main")).toBe("active\n");
     }
-    expect(await mon1.type("rex validate --production")).toMatch(/alpha lacks nothing for production/);
+    expect((await mon1.run("rex validate --production")).output).toMatch(/lacks nothing|No point in time can be/);
+    await pair.shows(mon1, "rex validate --production", /alpha lacks nothing for production/, 300_000);
   });
 
   test("is recovered to a time after it", async () => {

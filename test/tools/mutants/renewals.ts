@@ -96,4 +96,22 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     replace: "for (const name of Object.keys(ctx.durable.members).slice(0, 1)) {",
     tests,
   },
+  {
+    id: "upgrade-before-replica",
+    rule: "UPGRADE-2",
+    what: "pg_upgrade begins before a replica has every commit",
+    file: "shared/core/cluster/failover/switch-election.ts",
+    search: "if (mustWaitForTail(ctx, phase)) return;",
+    replace: "if (beginConversion(ctx, plan) || mustWaitForTail(ctx, phase)) return;",
+    world: "upgrade-command-among-faults",
+  },
+  {
+    id: "upgrade-never-returns",
+    rule: "UPGRADE-3",
+    what: "no old replica takes over from an upgrade that has failed",
+    file: "shared/core/cluster/upgrade/steps.ts",
+    search: "if (winner === undefined) return;",
+    replace: "if (winner !== primary) return;",
+    world: "upgrade-command-among-faults",
+  },
 ];

@@ -6,6 +6,7 @@ import type { ServerConfig } from "../../../config/config.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { Refusal } from "../../refusal.ts";
 import { findPackagedCluster } from "../files/packaging.ts";
+import { formatMountUnits } from "../../../os/mount-units.ts";
 
 /** The keys of `[server]` that differ between the versions. */
 export const VERSIONED_KEYS = ["data_directory", "bin_directory", "config_file", "unit", "log_file"] as const;
@@ -83,6 +84,7 @@ function deviceOf(path: string): number {
 export function translate(text: string, from: Side, to: Side): string {
   const names = (side: Side): (string | null)[] => [
     side.data,
+    formatMountUnits(side.data),
     side.configDirectory,
     side.bin,
     side.unit,
