@@ -95,7 +95,9 @@ export async function crashHost(cluster: RealCluster, name: string): Promise<voi
 /** Returns the options for such a dataservice. Must be called before the stage has made any server. */
 export async function prepareUpgrade(stage: Stage): Promise<Required<Pick<StartOptions, "binDirectoryOf" | "server">>> {
   if (NEW.major === OLD.major)
-    throw new Error("two major versions of PostgreSQL are needed: add the directory of the other's programs to the PATH");
+    throw new Error(
+      "two major versions of PostgreSQL are needed: add the directory of the other's programs to the PATH",
+    );
   process.env[POSTGRES_VARIABLE] = OLD.binDirectory;
   const { account } = await stage.pristine();
   // The agent looks for the new programs beside the old ones.

@@ -3,10 +3,12 @@
  * replica gives its own files the same ones. That is right only if it has replayed all of the old primary's WAL, so in any
  * doubt the job fails, and the replica is cloned. Spec: UPGRADE-4
  */
-import { createWriteStream, existsSync, readFileSync, rmSync } from "node:fs";
-import { link, open, readdir, rm, stat } from "node:fs/promises";
+import { closeSync, createWriteStream, existsSync, openSync, readFileSync, readSync, rmSync, statSync } from "node:fs";
+import { link, readdir, rm, stat } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { finished } from "node:stream/promises";
+import { setImmediate } from "node:timers/promises";
+import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { giveToServer, killProcessesIn, makeOwnDirectory, runTool, type UpgradeHost } from "./host.ts";
@@ -15,6 +17,8 @@ import { disableCluster, placeCluster } from "./sides.ts";
 
 export const LINKS_FILE = "interrex-links.json";
 const PAGE_BYTES = 8_192;
+const EMPTY_PAGE = Buffer.alloc(PAGE_BYTES);
+const TURN_MS = 20;
 const RELATION_FILE = /^base\/\d+\/\d+(?:_fsm|_vm|_init)?(?:\.\d+)?$/;
 /** The replica has a configuration of its own, and the primary's slots are not its own. */
 const NOT_SENT = /^(?:[^/]+\.conf|postmaster\.opts|pg_replslot\/.*)$/;
@@ -42,28 +46,38 @@ async function listPaths(directory: string): Promise<string[]> {
 /** Divides the primary's new cluster into the links to its old one, and everything else. */
 export async function listFiles(old: string, fresh: string): Promise<{ links: Link[]; others: string[] }> {
   const byInode = new Map<bigint, string>();
-  for (const path of await listPaths(old))
-    if (RELATION_FILE.test(path)) byInode.set((await stat(join(old, path), { bigint: true })).ino, path);
+  await visit(await listPaths(old), (path) => {
+    if (RELATION_FILE.test(path)) byInode.set(statSync(join(old, path), { bigint: true }).ino, path);
+  });
   const [links, others]: [Link[], string[]] = [[], []];
-  for (const to of await listPaths(fresh)) {
-    const { ino, size } = await stat(join(fresh, to), { bigint: true });
+  await visit(await listPaths(fresh), (to) => {
+    const { ino, size } = statSync(join(fresh, to), { bigint: true });
     const [from, bytes] = [byInode.get(ino), Number(size)];
-    if (from !== undefined) links.push({ from, to, bytes, usedBytes: await findUsedBytes(join(fresh, to), bytes) });
+    if (from !== undefined) links.push({ from, to, bytes, usedBytes: findUsedBytes(join(fresh, to), bytes) });
     else if (!NOT_SENT.test(to)) others.push(to);
-  }
+  });
   return { links, others };
 }
 
-async function findUsedBytes(path: string, bytes: number): Promise<number> {
-  const [file, page] = [await open(path, "r"), Buffer.alloc(PAGE_BYTES)];
+/** Clients are waiting, and synchronous calls are several times faster. The agent still gets turns for its polls. */
+async function visit(paths: string[], inspect: (path: string) => void): Promise<void> {
+  const turn = new Deadline(TURN_MS);
+  for (const path of paths) {
+    inspect(path);
+    if (turn.isExpired) await setImmediate().then(() => turn.restart());
+  }
+}
+
+function findUsedBytes(path: string, bytes: number): number {
+  const [file, page] = [openSync(path, "r"), Buffer.alloc(PAGE_BYTES)];
   try {
     for (let end = bytes; end > 0; end -= PAGE_BYTES) {
-      const { bytesRead } = await file.read(page, 0, PAGE_BYTES, Math.max(0, end - PAGE_BYTES));
-      if (page.subarray(0, bytesRead).some((byte) => byte !== 0)) return end;
+      const bytesRead = readSync(file, page, 0, PAGE_BYTES, Math.max(0, end - PAGE_BYTES));
+      if (page.compare(EMPTY_PAGE, 0, bytesRead, 0, bytesRead) !== 0) return end;
     }
     return 0;
   } finally {
-    await file.close();
+    closeSync(file);
   }
 }
 
