@@ -51,7 +51,7 @@ const problems = ({ state }: Cluster, prefix = "archive-") =>
     .filter(({ code }) => code.startsWith(prefix))
     .map(({ code, member }) => [code, member].join(" ").trim());
 
-test("the recovery windows come from the primary's report, and never extend into the future", () => {
+test("the time ranges for point-in-time recovery come from the primary's report, and never extend into the future", () => {
   const cluster = equipped(true);
   observe(cluster, "db2", { windows: [{ fromWallMs: 1, toWallMs: 3_000 }], gap: GAP });
   live(cluster, 21_000);
@@ -64,7 +64,7 @@ test("the recovery windows come from the primary's report, and never extend into
   expect(shown(cluster)?.windows).toEqual([{ fromWallMs: 100, toWallMs: cluster.state.live.wallMs }]);
 });
 
-test("the old primary's recovery windows are shown until the new primary has read the archive", () => {
+test("the old primary's point-in-time recovery ranges are shown until the new primary has read the log archive", () => {
   const cluster = equipped(true);
   observe(cluster, "db2", { windows: [], epoch: undefined });
   killServer(cluster, "db1");
@@ -104,7 +104,7 @@ test("the archive counts as failing if the primary has not read it for long, or 
   expect(shown(cluster)?.failingOn).toEqual(["db1"]);
 });
 
-test("the delay before a gap is reported restarts with each primary, and only reading the archive clears the gap", () => {
+test("the grace period for a gap in the log archive restarts with each primary, and only reading the archive clears the gap", () => {
   const cluster = equipped(false);
   observe(cluster, "db1", { gap: GAP });
   live(cluster, 15_000);
@@ -124,7 +124,7 @@ test("the delay before a gap is reported restarts with each primary, and only re
   expect(problems(cluster)).toEqual([]);
 });
 
-test("a gap triggers one backup once the primary can archive, and a coordinator restart triggers no second", () => {
+test("a gap in the log archive triggers one backup once the primary can archive, and no second after a coordinator restart", () => {
   const cluster = equipped(true);
   observe(cluster, "db1", { gap: GAP, failing: FAILING });
   live(cluster, 81_000);
@@ -139,7 +139,7 @@ test("a gap triggers one backup once the primary can archive, and a coordinator 
   expect(backups(cluster)).toBe(1);
 });
 
-test("repeated gaps trigger at most three backups a day, and scheduled backups still run", () => {
+test("repeated gaps in the log archive trigger at most three backups a day, and scheduled backups still run", () => {
   const cluster = equipped(true);
   for (let gaps = 1; gaps <= 4; gaps += 1) {
     observe(cluster, "db1", { gap: GAP });

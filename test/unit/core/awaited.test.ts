@@ -24,7 +24,7 @@ function expectForceToDecide(cluster: Cluster): void {
   expect(activePrimary(cluster.state)).toBe("db2");
 }
 
-test("the wait for a lease to expire ends at the announced time", () => {
+test("a failover's wait for the old primary's lease to expire ends at the time that the status announced", () => {
   const cluster = runningCluster();
   passWithout(cluster, 4_000, ["db1"]);
   const { detail, facts } = findShown(cluster) ?? {};
@@ -43,7 +43,7 @@ test("the status names a long promise that delays the failover, with its remaini
   expectForceToDecide(cluster);
 });
 
-test("a primary that is silent but needs no promises is waited for without a time limit, and no recovery is announced", () => {
+test("if a silent primary can write without promises, the status shows a wait without a time limit, and announces no recovery", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   passWithout(cluster, 12_000, REPLICAS);

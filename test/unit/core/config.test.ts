@@ -123,7 +123,7 @@ describe("a successful configuration change", () => {
     expect(configView(rig.cluster.state)).toMatchObject({ number: 1, settings: { work_mem: "64MB" } });
   });
 
-  test("changes nothing if it needs a restart that the operator has not allowed", () => {
+  test("changes nothing if the setting needs a server restart that the operator has not allowed", () => {
     const rig = new Rig();
     expect(rig.set({ shared_buffers: "1GB" })).toMatchObject({ state: "failed", code: "restart-needed" });
     expect(changes(rig)).toEqual([]);
@@ -140,7 +140,7 @@ describe("a successful configuration change", () => {
     expect(rig.cluster.state.durable.epoch).toBe(2);
   });
 
-  test("switches although the restarted replicas differ from the primary in that very setting", () => {
+  test("still switches the primary although the restarted replicas now differ from it in the changed setting", () => {
     const rig = new Rig();
     for (const host of MEMBERS) {
       const values = { skip_name_resolve: host === "db1" ? "OFF" : "ON" };
@@ -202,7 +202,7 @@ describe("a failed configuration change", () => {
     expect(rig.deeds).not.toContain("db1 apply 1");
   });
 
-  test("that is cancelled restarts the replicas that were already restarted for it", () => {
+  test("that was cancelled is rolled back with a second restart of the replicas that already had it", () => {
     const rig = new Rig();
     const op = rig.begin({ settings: { shared_buffers: "1GB" } }, true);
     rig.until(() => rig.change?.proved.length === 1);
@@ -213,7 +213,7 @@ describe("a failed configuration change", () => {
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
 
-  test("does not delay the failover that interrupts it, and the replica that is trying it loses a tie", () => {
+  test("does not delay a failover that interrupts it, and the election prefers a replica without the new setting", () => {
     const failOver = (prepare: (rig: Rig) => void) => {
       const rig = new Rig();
       prepare(rig);
@@ -233,7 +233,7 @@ describe("a failed configuration change", () => {
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
 
-  test("does not block the switch for a reboot of the primary's host, which avoids the replica that is trying it", () => {
+  test("does not block the switch before the primary's host reboots, and that switch avoids the replica with the new setting", () => {
     const rig = new Rig();
     for (const host of ["db2", "db3"]) say(rig.cluster, host, { server: { applied: 1, latencyMs: 10 } });
     rig.begin({ settings: { work_mem: "1MB" } });
@@ -329,13 +329,16 @@ test("MySQL's secrets stay masked while only a host without a server has reporte
 test.each([
   [2_000, "succeeded"],
   [61_000, "failed"],
-])("after a primary has missed its probes for %i ms, the change has %s", (ms, state) => {
-  const rig = new Rig();
-  const op = rig.begin({ settings: { work_mem: "64MB" } });
-  const { report } = rig.cluster.polls["db1"]!.server!;
-  rig.until(() => rig.held["db1"] !== undefined);
-  say(rig.cluster, "db1", { server: { report: { state: "unresponsive" } } });
-  rig.run(ms);
-  say(rig.cluster, "db1", { server: { report } });
-  expect(rig.end(op).state).toBe(state);
-});
+])(
+  "if the primary's server is unresponsive for %i ms during a configuration change, the change ends as %s",
+  (ms, state) => {
+    const rig = new Rig();
+    const op = rig.begin({ settings: { work_mem: "64MB" } });
+    const { report } = rig.cluster.polls["db1"]!.server!;
+    rig.until(() => rig.held["db1"] !== undefined);
+    say(rig.cluster, "db1", { server: { report: { state: "unresponsive" } } });
+    rig.run(ms);
+    say(rig.cluster, "db1", { server: { report } });
+    expect(rig.end(op).state).toBe(state);
+  },
+);

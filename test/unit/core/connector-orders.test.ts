@@ -86,7 +86,7 @@ describe("a replica that is drained", () => {
     expect([later.connector, readersOf(later.routes)]).toEqual([undefined, ["db3", "db4"]]);
   });
 
-  test("loses its route at once if the connector is too old to drain, or if it is then shunned", () => {
+  test("is removed from the read route at once if the connector is too old to drain, or if the replica is then shunned", () => {
     const old = healthy(1);
     ask(old, DRAIN);
     const { connector, routes } = replyTo(old);

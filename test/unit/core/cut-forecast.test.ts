@@ -42,7 +42,7 @@ test("there is no forecast of cut sessions for an agent that sends none, or for 
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
 });
 
-test("connectors without keep_sessions are mentioned only if another connector has it", () => {
+test("the forecast of cut sessions mentions connectors without keep_sessions only if another connector has that setting", () => {
   const cluster = runningCluster();
   const said = (targets?: string[]) =>
     describeCutForecast(statusIn(cluster).routers, (member) => targets?.includes(member) ?? true);
@@ -63,7 +63,7 @@ test("connectors without keep_sessions are mentioned only if another connector h
   expect(said(["db2"])).toHaveLength(3);
 });
 
-test("the remedy for sessions that are older than keep_sessions is to reconnect", () => {
+test("for sessions opened before keep_sessions was turned on, the forecast of cut sessions advises reconnecting once", () => {
   const cluster = runningCluster();
   report(cluster, "db1", NOT_KEEPING);
   report(cluster, ROUTER, keeping({ reason: "not-kept", count: 3 }));

@@ -82,7 +82,7 @@ describe("a failover", () => {
     ["has indexes that another version of a collation has built", { collations: [MISMATCH] }],
     ["would refuse writes", { troubles: [trouble("read-only-default")] }],
     ["has replicated with a filter", { troubles: [trouble("was-filtered")] }],
-  ])("skips an equally advanced replica that %s, as forecast", (why, db2) => {
+  ])("skips an equally advanced replica that %s, as the readiness report predicted", (why, db2) => {
     const cluster = having({ db2 });
     const { successor, members } = evaluateReadiness(cluster.state);
     expect(members[1]?.detail).toBe(`db2 can take over. db3 comes first: db2 ${why}.`);
@@ -95,7 +95,7 @@ describe("a failover", () => {
     expect(elect(having(everyReplica({ collations: [MISMATCH] })))).toBe("db2");
   });
 
-  test("forecast mentions a serious defect of the successor", () => {
+  test("is predicted with a mention of the successor's serious defect, such as a full disk", () => {
     expect(evaluateReadiness(having(everyReplica({ troubles: [trouble("disk-full")] })).state).detail).toBe(
       "If db1 fails now, db2 takes over, although it has a full disk.",
     );
@@ -222,7 +222,7 @@ describe("a switch", () => {
     expect(switched(servers).end).toBe("db2");
   });
 
-  test("needs force for a third collation version, unless the primary's host is stopping", () => {
+  test("needs force if the target's collation version matches neither the primary's nor the indexes', unless the primary's host stops", () => {
     const servers = {
       db1: { collations: [MISMATCH] },
       ...everyReplica({ collations: [{ ...MISMATCH, actual: "9" }] }),
@@ -233,7 +233,7 @@ describe("a switch", () => {
 });
 
 // Spec: DEFECT-4, DEFECT-5
-describe("readers", () => {
+describe("read-only connections", () => {
   /** The replicas on the router's list, those that it tries last, and those that a load balancer may use. */
   function routed(cluster: Cluster) {
     const replyTo = (host: string) => {

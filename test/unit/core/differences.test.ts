@@ -135,7 +135,7 @@ describe("a configuration difference between members", () => {
     expect(listed()).toEqual([]);
   });
 
-  test("is not reported while only one agent has seen a change that all servers got", () => {
+  test("is not reported if all servers got the same change and only one agent has noticed it so far", () => {
     const cluster = compared();
     answer(cluster, { db1: ABROAD, db2: null, db3: null, db4: null });
     expect(said(cluster)).toEqual(NOTHING);
@@ -157,7 +157,7 @@ describe("a configuration difference between members", () => {
     expect(poll(cluster, "db2").answer).not.toHaveProperty("reply.profile");
   });
 
-  test("is checked again for `validate`, which waits for the result", () => {
+  test("is looked for again when `validate` runs, which waits for the result", () => {
     const cluster = compared();
     const pending = () =>
       evaluateReadiness(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);
@@ -220,7 +220,7 @@ describe("a switch", () => {
     expect(switched({ db2: CLOSED }, begin)).toMatchObject({ to: "db2", named: [] });
   });
 
-  test("continues if the differing setting only awaits a restart on the primary, as in a rolling restart", () => {
+  test("continues if a setting differs only because the primary has not been restarted yet, as in a rolling restart", () => {
     const servers = { db1: having({ skip_name_resolve: "OFF" }), db2: having({ skip_name_resolve: "ON" }) };
     const awaiting = (host: string) => (cluster: Cluster) => {
       const troubles = [

@@ -68,7 +68,7 @@ test.each([
   expect(named(clusterWith(clients, connectors))).toEqual([]);
 });
 
-test("does not rely on a connector's session count that is outdated or missing", () => {
+test("sessions are not reported as bypassing the connectors on the basis of an outdated or missing connector report", () => {
   const connectors = { [ROUTER]: connector(0, [APP]), db1: connector(0, [DB1]) };
   const cluster = clusterWith([from(SOCKET, 1), from(OTHER, 2)], connectors);
   expect(named(cluster)).toHaveLength(2);
@@ -88,7 +88,7 @@ test("a switch warns once of sessions that bypass the connectors, and continues"
   expect(endOf(told, "switch")).toBe("succeeded");
 });
 
-test("control characters in a user name are replaced", () => {
+test("the warning about sessions that bypass the connectors replaces control characters in user names", () => {
   const directSessions = [{ address: "", users: "a\u001B[2J\n", count: 1, total: 1 }];
   expect(describeDirectSessions({ primary: "db1", directSessions })[0]?.detail).toContain("(user=a?[2J?)");
 });

@@ -47,7 +47,7 @@ function lossAfterFailover({ isInFiles }: { isInFiles: boolean }) {
   return listProblems(cluster.state).find(({ code }) => code === "writes-lost");
 }
 
-test("a commit that waited for disk space is reported as lost only if it reached the log files", () => {
+test("after a failover, a commit that waited for disk space is reported as lost only if it reached the old primary's log files", () => {
   expect(lossAfterFailover({ isInFiles: false })).toBeUndefined();
   expect(lossAfterFailover({ isInFiles: true })).toMatchObject({ severity: "critical" });
 });

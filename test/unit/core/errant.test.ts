@@ -36,17 +36,20 @@ const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
   return poll && buildDivergence(state, { ...poll, protocol })?.diverged;
 };
 
-test("only a diverged member is told of its divergence, and only if its protocol version supports that", () => {
+test("only a diverged member's agent is told of the divergence, and only if its protocol version supports that", () => {
   const cluster = withErrant(FLUSHED);
   expect(divergence(cluster, "db2")).toMatchObject({ primary: { member: "db1" }, mayRepair: true });
   expect([divergence(cluster, "db2", 2), divergence(cluster, "db3")]).toEqual([undefined, undefined]);
 });
 
-test.each([{ wroteOutsideReign: true }, { isDamaged: true }])("a member with %j is not repaired", (more) => {
-  expect(divergence(withErrant(FLUSHED, more), "db2")?.mayRepair).toBe(false);
-});
+test.each([{ wroteOutsideReign: true }, { isDamaged: true }])(
+  "a member with errant transactions and %j may not be repaired without a clone",
+  (more) => {
+    expect(divergence(withErrant(FLUSHED, more), "db2")?.mayRepair).toBe(false);
+  },
+);
 
-test("a member that needs a binary log which the primary has purged is not repaired", () => {
+test("a member with errant transactions is not repaired without a clone if it needs a binary log that the primary has purged", () => {
   const cluster = withErrant(FLUSHED, { applied: 10 });
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, logStart: "0/B" } } });
   live(cluster, 2_000);
@@ -58,20 +61,23 @@ test.each([
   ["changed no data", FLUSHED, undefined],
   ["changed data", { ...FLUSHED, isHarmless: false }, [{ amount: { bytes: 1 } }]],
   ["are never named", undefined, [{}]],
-])("an automatic rebuild waits for the report on errant transactions that %s", (_, errant, lostWrites) => {
-  const cluster = withErrant(undefined);
-  say(cluster, "db2", { rebuild: { method: "clone", hasData: true } });
-  setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
-  live(cluster, 2_000);
-  expect(cluster.state.durable.plan).toMatchObject({ member: "db2", step: { kind: "verifying" } });
-  say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
-  // A repair of harmless statements first lets their script end.
-  live(cluster, 5_000);
-  expect(cluster.state.durable.plan?.step).not.toEqual({ kind: "verifying", isRebuilt: false });
-  expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
-});
+])(
+  "an automatic rebuild first waits for the member to describe its errant transactions, which here %s",
+  (_, errant, lostWrites) => {
+    const cluster = withErrant(undefined);
+    say(cluster, "db2", { rebuild: { method: "clone", hasData: true } });
+    setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
+    live(cluster, 2_000);
+    expect(cluster.state.durable.plan).toMatchObject({ member: "db2", step: { kind: "verifying" } });
+    say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
+    // A repair of harmless statements first lets their script end.
+    live(cluster, 5_000);
+    expect(cluster.state.durable.plan?.step).not.toEqual({ kind: "verifying", isRebuilt: false });
+    expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
+  },
+);
 
-test("the remedy for a repairable member does not suggest a clone", () => {
+test("the remedy for errant transactions suggests a clone only if they changed data", () => {
   const remedies = (errant: Errant) => listProblems(withErrant(errant).state).map(({ remedy }) => remedy);
   expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
   expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
@@ -88,7 +94,7 @@ test("the remedy for missing rows of a MEMORY table is InnoDB and a provision, n
   ]);
 });
 
-test("a write on a replica is reported while there is no primary, too", () => {
+test("a write on a replica is reported even while there is no primary", () => {
   const cluster = runningCluster();
   for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
   ask(cluster, { kind: "set-policy", policy: "manual" });

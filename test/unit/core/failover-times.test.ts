@@ -37,7 +37,7 @@ test("after a server crash, the step durations add up to the time without a prim
   expect(timesOf(cluster)).toMatchObject({ completed: 1, aborted: 0, totalMs: steps });
 });
 
-test("for a silent host, the wait for its lease is counted from its last poll", () => {
+test("in the timings of a failover from a silent host, the wait for its lease is counted from its last poll", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const { atMs } = cluster;
@@ -46,7 +46,7 @@ test("for a silent host, the wait for its lease is counted from its last poll", 
   expect(sumOf(steps)).toBeLessThanOrEqual(cluster.atMs - atMs + 1_000);
 });
 
-test("time spent waiting for an operator is not counted as election time", () => {
+test("in the timings of a failover, time spent waiting for an operator is not counted as election time", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   ask(cluster, { kind: "set-policy", policy: "manual" });

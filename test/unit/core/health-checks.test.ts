@@ -133,7 +133,7 @@ describe("the replica health check", () => {
   });
 });
 
-test("the sync health check follows the coordinator's last reply", () => {
+test("the health check for a synchronous replica answers from the coordinator's last reply", () => {
   const codeOf = (known: CoordinatorView, isWanted: boolean) =>
     checkAcknowledging(replica().state, known, isWanted).code;
   expect(codeOf(heard({ isSync: true }, 60_000), true)).toBe("ok");

@@ -119,7 +119,7 @@ describe("a host check", () => {
     expect(it.poll(1_000)).toEqual(["db1"]);
   });
 
-  test("runs again after a change, and until then the last result is reported as outdated", () => {
+  test("runs again after the agent restarts, and until then the last result is reported as outdated", () => {
     const it = new Checked();
     expect(it.validate()).toMatchObject({ ready: true, warnings: [] });
     it.change("db2", (poll) => ({ ...poll, startCount: poll.startCount + 1 }));
@@ -128,7 +128,7 @@ describe("a host check", () => {
     expect(it.poll(CHECK_SETTLE_MS)).toEqual(["db2"]);
   });
 
-  test("that began before a request does not satisfy that request", () => {
+  test("that began before a check was requested does not count as the requested one", () => {
     const it = new Checked();
     it.poll(CHECK_SETTLE_MS);
     it.request();
@@ -167,7 +167,7 @@ describe("a host check", () => {
 });
 
 // Spec: VALIDATE-2
-describe("readiness", () => {
+describe("the readiness report", () => {
   test("fails on a failed check but not on a warning, and merges identical findings of several hosts", () => {
     const it = new Checked();
     expect(it.validate({ db1: [UNLOGGED], db2: [FSYNC, UNLOGGED] })).toMatchObject({
@@ -180,7 +180,7 @@ describe("readiness", () => {
     expect(it.validate({ db1: [UNLOGGED] })).toMatchObject({ ready: true, warnings: [{ member: "db1" }] });
   });
 
-  test("omits a finding that repeats a listed problem, or that both ends of a connection report", () => {
+  test("omits a host check's finding that repeats a listed problem, or that the other end of the connection reports too", () => {
     const it = new Checked();
     const troubles = [{ code: "login-refused" as const, detail: "no entry" }];
     it.change("db2", (poll) => ({

@@ -40,7 +40,7 @@ describe("a member that is added", () => {
     ]);
   });
 
-  test("follows the primary, is ONLINE, and is electable once the primary has confirmed the new electorate", () => {
+  test("follows the primary, is ONLINE, and can be elected once the primary has confirmed the new list of electable members", () => {
     const cluster = healthy();
     change(cluster, ADD_DB5);
     join(cluster, "db5");
@@ -65,7 +65,7 @@ describe("a member that is added", () => {
     expect(step(cluster.state, event).answer).toMatchObject({ refusal: { code: "wrong-system" } });
   });
 
-  test("before the bootstrap takes part in it", () => {
+  test("before the bootstrap delays the bootstrap until its agent reports, and then becomes ONLINE", () => {
     const cluster = createdCluster();
     change(cluster, ADD_DB5);
     live(cluster, 2_000);
@@ -77,7 +77,7 @@ describe("a member that is added", () => {
 });
 
 describe("a member that is removed", () => {
-  test("is forgotten, its agent refused, and the others continue, also after a restart of the coordinator", () => {
+  test("is forgotten by the coordinator, and the others can still fail over after a coordinator restart", () => {
     const cluster = healthy();
     expect(change(cluster, { kind: "remove-member", name: "db4" })).toEqual(DONE);
     const { durable, live: now } = cluster.state;
@@ -138,7 +138,7 @@ describe("a member that is removed", () => {
     expect(change(cluster, { ...remove, force: true })).toEqual(DONE);
   });
 
-  test("is not removed in the middle of an operation", () => {
+  test("stays a member if an operation is under way: the removal is refused", () => {
     const cluster = healthy();
     ask(cluster, { kind: "switch", to: "db2" });
     expect(change(cluster, { kind: "remove-member", name: "db3" })).toMatchObject({
@@ -148,7 +148,7 @@ describe("a member that is removed", () => {
 });
 
 describe("a member that is never to be the primary", () => {
-  test("is left out of the sync sets of all other members", () => {
+  test("is never among the replicas that must acknowledge another member's commits", () => {
     const cluster = synchronous({ k: 1 });
     round(cluster);
     expect(change(cluster, { kind: "set-member", name: "db3", neverPrimary: true })).toEqual(DONE);

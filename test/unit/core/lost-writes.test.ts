@@ -80,7 +80,7 @@ test.each([true, false])(
   },
 );
 
-test("a possible loss that was acknowledged is raised once more when it is confirmed", () => {
+test("an acknowledged warning of possibly lost writes is raised again when the old primary returns and confirms the loss", () => {
   const cluster = hostLost();
   acknowledge(cluster);
   writeUnsent(cluster);
@@ -129,7 +129,7 @@ test("the lost writes of a removed member are listed under the primary", () => {
 });
 
 // Spec: LOSS-3
-describe("a log that may lack commits", () => {
+describe("a failed primary whose log may lack commits", () => {
   const OFF: ProblemReport = { code: "commits-do-not-wait", detail: "", names: ["off"], breaks: ["G2"] };
 
   function reporting(...troubles: ProblemReport[]): Cluster {
@@ -145,7 +145,7 @@ describe("a log that may lack commits", () => {
     ["an older agent's synchronous_commit", { ...OFF, names: undefined }, /synchronous_commit/],
     ["sync_binlog = 0", { code: "sync-binlog", detail: "", breaks: ["G2", "G5"] }, /sync_binlog/],
     ["a stopped binary log", { code: "log-stopped", detail: "" }, /stopped writing/],
-  ])("because of %s is reported as a loss, even after its member returns", (_, problem, cause) => {
+  ])("because of %s is reported as having lost writes, even after it has rejoined", (_, problem, cause) => {
     const cluster = reporting(problem);
     killServer(cluster, "db1");
     restartCoordinator(cluster);
@@ -156,7 +156,7 @@ describe("a log that may lack commits", () => {
     expect(lossOf(cluster)?.remedy).toMatch(/^No log lists them/);
   });
 
-  test("is not reported if commits are flushed, the setting was corrected, or the shutdown was clean", () => {
+  test("causes no report of lost writes if commits are flushed, the setting was corrected, or the shutdown was clean", () => {
     const [local, corrected, clean] = [reporting({ ...OFF, names: [] }), reporting(OFF), reporting(OFF)];
     live(corrected, 2_000);
     for (const cluster of [local, corrected, clean]) killServer(cluster, "db1");
@@ -169,7 +169,7 @@ describe("a log that may lack commits", () => {
 });
 
 test.each([NO_COMMIT, "1 commit"])(
-  "a rebuild that finds '%s' beyond the fork decides whether the loss stays listed",
+  "lost writes stay listed only if the old primary's rebuild finds a commit that the new primary lacks (it finds '%s')",
   (found) => {
     const cluster = hostLost();
     writeUnsent(cluster);

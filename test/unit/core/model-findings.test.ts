@@ -27,25 +27,28 @@ import { killServer, live, restartCoordinator, say } from "./living.ts";
 import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
 // Spec: SYNC-1
-describe("a poll that the elected member sent before its promotion, and that arrives after its epoch has ended,", () => {
-  test.for([false, true])("drops none of its sync sets (the coordinator has restarted: %s)", (hasRestarted) => {
-    const cluster = synchronous();
-    round(cluster);
-    talk(cluster, "db1", releasedPatch(1));
-    endStreams(cluster);
-    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
-    const late = { ...nextPoll(cluster, "db2"), seq: 1_000 };
-    // db2 gets its lease, and may open and commit with db3 before it is cut off.
-    talk(cluster, "db2");
-    expect(cluster.state.lease?.epoch).toBe(2);
-    passWithout(cluster, WAIT_MS + 2_000, ["db2", "db3"]);
-    expect(phaseOf(cluster)).toMatchObject({ epoch: 2, deposed: "db2" });
+describe("a delayed poll that a former primary sent before its promotion", () => {
+  test.for([false, true])(
+    "does not make the coordinator forget which replicas may have acknowledged its commits (coordinator restarted: %s)",
+    (hasRestarted) => {
+      const cluster = synchronous();
+      round(cluster);
+      talk(cluster, "db1", releasedPatch(1));
+      endStreams(cluster);
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
+      const late = { ...nextPoll(cluster, "db2"), seq: 1_000 };
+      // db2 gets its lease, and may open and commit with db3 before it is cut off.
+      talk(cluster, "db2");
+      expect(cluster.state.lease?.epoch).toBe(2);
+      passWithout(cluster, WAIT_MS + 2_000, ["db2", "db3"]);
+      expect(phaseOf(cluster)).toMatchObject({ epoch: 2, deposed: "db2" });
 
-    if (hasRestarted) restartCoordinator(cluster);
-    expect(send(cluster, { kind: "poll", poll: late }).answer.kind).toBe("reply");
-    poll(cluster, "db1");
-    expect(missingQuorums(cluster.state, ["db1", "db4"])).not.toEqual([]);
-  });
+      if (hasRestarted) restartCoordinator(cluster);
+      expect(send(cluster, { kind: "poll", poll: late }).answer.kind).toBe("reply");
+      poll(cluster, "db1");
+      expect(missingQuorums(cluster.state, ["db1", "db4"])).not.toEqual([]);
+    },
+  );
 });
 
 // Spec: DOOR-1
@@ -63,7 +66,7 @@ test("after a delayed poll of the primary, a restarted coordinator grants no rou
 });
 
 // Spec: READ-5
-test("a stopped old primary may still have sessions if its agent is about to start it, so the promotion waits", () => {
+test("a promotion waits if the stopped old primary's agent is about to restart its server, which clients might still reach", () => {
   const cluster = runningCluster();
   live(cluster, WAIT_MS);
   ask(cluster, { kind: "datasource-fail", member: "db1" });
@@ -99,7 +102,7 @@ function splitCoordinators(): { first: Cluster; second: Cluster } {
 }
 
 // Spec: ONE-3
-test("a coordinator that takes over again waits for a member that it has removed, if the primary still lists it", () => {
+test("a coordinator that takes over again decides nothing until a member that it removed, but the primary still lists, has polled", () => {
   const { first, second } = splitCoordinators();
   // db4 is the last to confirm the second coordinator, so only db4 gets a voucher from it. It could be elected there.
   pollTwice(second, MEMBERS);
@@ -117,7 +120,7 @@ test("a coordinator that takes over again waits for a member that it has removed
 });
 
 // Spec: ALONE-6
-test("a coordinator that takes over again does not trust its own electorate, even if the primary's has the same version", () => {
+test("a coordinator that takes over again distrusts its old list of electable members, even if the primary's has the same version", () => {
   const { first, second } = splitCoordinators();
   // The second takes over and removes db3. From then on the primary writes without a promise of db3.
   pollTwice(second, MEMBERS);

@@ -33,7 +33,7 @@ function lastResult({ state }: Member) {
 }
 
 // Spec: CHOOSE-10
-test("a tail fetch is cancelled when a newer command is waiting", () => {
+test("an agent cancels fetching the rest of the old primary's log when a promote command is waiting", () => {
   const member = memberPhases["closed-idle"]();
   give(member, ordered(member, commandOf(member, "fetch-tail")));
   expect(give(member, ordered(member, commandOf(member, "promote"))).effects).toEqual([{ kind: "cancel-copy" }]);
@@ -70,9 +70,9 @@ describe("a server that was promoted by hand", () => {
   });
 });
 
-describe("a notice that a lease has ended", () => {
+describe("the coordinator's notice that a lease has ended", () => {
   // Spec: POLL-5
-  test("ends the epoch that it names, and no later one", () => {
+  test("makes the primary fence itself only if it names the primary's current epoch, not an earlier one", () => {
     const member = memberPhases.open();
     const epoch = member.state.durable.attempted;
     give(member, replyWith(member, { leaseEnded: { epoch: epoch - 1, mac: "" } }));
@@ -82,7 +82,7 @@ describe("a notice that a lease has ended", () => {
   });
 });
 
-describe("a clean shutdown", () => {
+describe("a clean shutdown of the primary's server during a fence", () => {
   // Spec: SWITCH-5
   test.each([
     ["its own timeout, if the lease is longer", 4_000, 3_000],
@@ -96,7 +96,7 @@ describe("a clean shutdown", () => {
   });
 });
 
-describe("a freeze", () => {
+describe("a freeze, which stops a replica from receiving log,", () => {
   // Spec: FREEZE-2
   test("is reported when it has been carried out, not when it is accepted", () => {
     const member = memberPhases["closed-idle"]();
@@ -117,7 +117,7 @@ describe("a freeze", () => {
 });
 
 // Spec: RECOVER-3
-test("a rebuilt member has no epoch of its own, and a new data incarnation", () => {
+test("a rebuild gives the member's data directory a new id, and clears the record of the epoch in which it was the primary", () => {
   const member = memberPhases["closed-rebuilding"]();
   expect(member.state.durable).toMatchObject({ ownEpoch: 1, incarnation: "incarnation-db1" });
   give(member, finished(member, true, { value: "another" }));
@@ -160,17 +160,20 @@ describe("a rebuild under way", () => {
 test.each([
   ["before", false],
   ["after", true],
-])("a copy in place that fails %s the old data was deleted leaves the member damaged: %s", (_, hasDeleted) => {
-  const member = memberPhases["closed-idle"]();
-  const command = commandOf(member, "provision");
-  const [task] = tasksIn(give(member, ordered(member, { ...command, inPlace: "always" } as typeof command)));
-  if (hasDeleted) give(member, { kind: "replacing", clocks: clocksAt(0), taskId: task?.id ?? 0 });
-  give(member, finished(member, false, { code: "clone-failed" }));
-  expect([task?.kind, member.state.durable.isDamaged]).toEqual(["provision", hasDeleted]);
-});
+])(
+  "a clone in place that fails %s the old data was deleted leaves the member marked as damaged: %s",
+  (_, hasDeleted) => {
+    const member = memberPhases["closed-idle"]();
+    const command = commandOf(member, "provision");
+    const [task] = tasksIn(give(member, ordered(member, { ...command, inPlace: "always" } as typeof command)));
+    if (hasDeleted) give(member, { kind: "replacing", clocks: clocksAt(0), taskId: task?.id ?? 0 });
+    give(member, finished(member, false, { code: "clone-failed" }));
+    expect([task?.kind, member.state.durable.isDamaged]).toEqual(["provision", hasDeleted]);
+  },
+);
 
 // Spec: SYNC-3
-describe("a sync set", () => {
+describe("a sync set (the replicas that acknowledge commits) sent to an agent", () => {
   const setOf = (version: number): SyncSet => ({ version, k: 1, members: ["db2", "db3"] });
 
   /** The set was told, and the engine was given the task to use it. */
@@ -203,7 +206,7 @@ describe("a sync set", () => {
     expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
-  test("bootstraps a replica that was down when the set arrived, as soon as it runs", () => {
+  test("is applied as soon as the replica's server runs, if that server was down when the set arrived", () => {
     const member = memberPhases.observing();
     give(member, observed(member, STOPPED));
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);
@@ -212,7 +215,7 @@ describe("a sync set", () => {
     expect(member.state.phase.kind).toBe("closed");
   });
 
-  test("does not bootstrap a writable server", () => {
+  test("does not make a new agent take control of a writable server", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     give(member, replyWith(member, { sync: setOf(1) }));

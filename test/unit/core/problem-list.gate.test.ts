@@ -92,7 +92,7 @@ class Watched implements ProblemContext {
   }
 }
 
-test("a healthy dataservice lists no risk, even during a switch or a failover", () => {
+test("a healthy dataservice lists no problem about its readiness for a failover, even during a switch or a failover", () => {
   const it = new Watched();
   expect(it.after(70_000)).toEqual([]);
   ask(it.cluster, { kind: "switch", to: "db2" });

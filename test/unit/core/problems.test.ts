@@ -128,7 +128,7 @@ describe("the problems of a primary", () => {
     });
   });
 
-  test("do not say that commits wait for streaming replicas that have several GTID domains", () => {
+  test("do not claim that commits are waiting if the synchronous replica streams but has several GTID domains", () => {
     const cluster = healthy();
     const health = {
       ...UNKNOWN_HEALTH,
@@ -171,7 +171,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     expect(first(cluster).remedy).toContain("`datasource MEMBER welcome --force`");
   });
 
-  test("and the suggested steps make a FAILED member the primary", () => {
+  test("and a refused `welcome` of a FAILED member suggests `shun`, after which `welcome` is accepted", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-fail", member });
     killServer(cluster, "db1");
@@ -194,7 +194,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     ["coordinator-restored", "`failover to MEMBER`"],
     ["operators-word", "`failover`"],
     ["of-a-later-version", "`failover`"],
-  ])("for the code %s", (code, remedy) => {
+  ])("if the failover was aborted with the code %s", (code, remedy) => {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     killServer(cluster, "db1");
@@ -363,10 +363,13 @@ test.each([
   ["replay-paused", "pg_wal_replay_pause() was called", []],
   ["slot-holds-log", "physical slot b holds back 7 MiB of the log: SELECT pg_drop_replication_slot('b')", ["b"]],
   ["own-standby-names", '"db2", *', ["db2", "*"]],
-] as const)("the names in an older agent's %s problem are parsed from its text", (code, detail, names) => {
-  expect(withNames({ code, detail }).names).toEqual(names);
-  expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
-});
+] as const)(
+  "for an older agent's %s problem, the names of settings, slots or replicas are parsed from the problem's text",
+  (code, detail, names) => {
+    expect(withNames({ code, detail }).names).toEqual(names);
+    expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
+  },
+);
 
 test("replicas that cannot stream for the same reason are listed as one problem of the primary", () => {
   const cluster = healthy();

@@ -300,7 +300,7 @@ describe("the coordinator's state machine", () => {
   });
 
   // Spec: POLL-4
-  test("confirms every reply that grants authority, and grants a lease only to the primary", () => {
+  test("has storage confirm every reply that carries a lease or a command, and grants a lease only to the primary", () => {
     expect(
       always((_, event, { state, answer, confirm }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};

@@ -71,7 +71,7 @@ describe("a replica's address", () => {
     expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 3, 3, 3]);
   });
 
-  test("that no member can reach is listed as one problem, and `validate` names another successor", () => {
+  test("that no member can reach is listed as one problem, and `validate` names another replica as the successor", () => {
     const cluster = probed(allBut("db2"));
     expect(codesOf(cluster)).toEqual(["db2 unreachable"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -96,7 +96,7 @@ describe("a replica's address", () => {
 });
 
 // Spec: REACH-2
-describe("a candidate that no member can reach", () => {
+describe("in a failover, a replica that no other member can reach", () => {
   /** db1 dies when db2 has its log up to `ahead`, and the others up to where they were. */
   function elect(cluster: Cluster, { ahead = serverOf(cluster, "db2").position, hasTail = false } = {}) {
     const told = listen(cluster);
@@ -115,7 +115,7 @@ describe("a candidate that no member can reach", () => {
     expect(elect(probed(allBut("db2")))).toEqual({ winner: "db3", lost: [] });
   });
 
-  test("wins if the others are unreachable too, as forecast", () => {
+  test("wins if the other replicas are unreachable too, as predicted", () => {
     const cluster = probed(allBut(...REPLICAS));
     const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server.";
     expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
@@ -141,7 +141,7 @@ describe("a candidate that no member can reach", () => {
     expect(elect(probed(allBut("db2"), cluster), { ahead: AHEAD })).toEqual({ winner: "db2", lost: [] });
   });
 
-  test("counts for the read quorum if the winner has all its log", () => {
+  test("still helps to prove that no synchronous commit is lost, if the winner has all its log", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     expect(elect(probed(allBut("db2", "db3"), cluster), { ahead: AHEAD })).toMatchObject({ winner: "db4" });
@@ -160,7 +160,7 @@ describe("a switch", () => {
   test.each([
     ["succeeded", allBut()],
     ["target-unreachable", allBut("db2")],
-  ])("holds no client until its target has been probed again: %s", (end, reaches) => {
+  ])("holds no client until the members have checked again that they reach its target (result: %s)", (end, reaches) => {
     const cluster = probed(allBut());
     const told = listen(cluster);
     ask(cluster, { kind: "switch", to: "db2" });
@@ -215,7 +215,7 @@ describe("a login that is refused on a new connection", () => {
     expect(codesOf(logIn(probed(allBut()), (from, to) => (from === to ? OWN : STREAM), { forMs: 0 }))).toEqual([]);
   });
 
-  test("of the agent's own account removes the member from the forecast, and triggers no failover", () => {
+  test("for the agent's own account stops that member from being the predicted successor, and triggers no failover", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from === to && to === "db2" && OWN);
     expect(codesOf(cluster)).toEqual(["db2 login-refused"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -242,7 +242,7 @@ describe("a login that is refused on a new connection", () => {
     ["target-unfit", (from, to) => from !== to && STREAM],
     ["target-not-applying", (from, to) => from === to && OWN],
     ["succeeded", () => false],
-  ] as [string, Refuses][])("is tried again by a switch, which ends as %s", (end, refuses) => {
+  ] as [string, Refuses][])("is tried again before a switch, which then ends as %s", (end, refuses) => {
     const cluster = logIn(probed(allBut()), (from, to) => end === "succeeded" && from !== to && STREAM);
     const told = listen(cluster);
     ask(cluster, { kind: "switch", to: "db2" });
@@ -253,7 +253,7 @@ describe("a login that is refused on a new connection", () => {
 });
 
 // Spec: FENCE-9
-describe("with `sync_site remote`, a primary that the other site does not reach", () => {
+describe("with `sync_site remote`, a primary that the replicas in the other site cannot reach", () => {
   function remotelySynchronous({ k = 1, west = WEST } = {}): Cluster {
     const cluster = synchronous({ k });
     nameSites(cluster);
@@ -282,19 +282,19 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     return [...causes, ...reasonsOf(told, "primary-opened").map(({ member }) => member)];
   }
 
-  test("is replaced by a member of its own site that the other site reaches", () => {
+  test("is replaced by a member of its own site that those replicas can reach", () => {
     expect(causesWhere(allBut())).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays if the whole link is down", () => {
+  test("stays the primary if the whole link between the sites is down", () => {
     expect(causesWhere((from, to) => WEST.includes(from) === WEST.includes(to))).toEqual([]);
   });
 
-  test("stays if the link has only just come back", () => {
+  test("stays the primary if the link between the sites has only just come back", () => {
     expect(causesWhere(allBut(), { forMs: stallMs - 1 })).toEqual([]);
   });
 
-  test("stays while one remote replica acknowledges", () => {
+  test("stays the primary while one remote replica still acknowledges its commits", () => {
     expect(causesWhere(allBut(), { cutOff: ["db3"] })).toEqual([]);
   });
 
@@ -303,14 +303,14 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     expect(causesWhere(allBut(), { cutOff: ["db3"], cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("is replaced even if the replica that reaches the local candidate has left the sync set", () => {
+  test("is replaced even if commits no longer wait for the only remote replica that can reach the successor", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db3", { server: { receiver: { state: "none" } } });
     while (cluster.state.durable.syncTold["db1"]?.members.includes("db3") === true) round(cluster);
     expect(causesWhere((from) => from !== "db4", { cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays if only a shunned replica reaches the local candidate", () => {
+  test("stays the primary if the only remote replica that can reach a successor is shunned", () => {
     const cluster = remotelySynchronous();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     round(cluster);
@@ -321,19 +321,22 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     expect(causesWhere(allBut("db1"), { wasReached: false })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays if the other site can connect to it, but does not replicate for another reason", () => {
+  test("stays the primary if those replicas can connect after all, and fail to replicate for another reason", () => {
     expect(causesWhere(allBut(), { wasReached: false })).toEqual([]);
   });
 
-  test("stays if the local candidate does not replicate", () => {
+  test("stays the primary if the possible successor in its own site does not replicate", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db2", { server: { receiver: { state: "none" } } });
     expect(causesWhere(allBut(), { cluster })).toEqual([]);
   });
 
-  test.each(["db2", "db3"])("is replaced by %s, the only one of two local candidates that is reached", (heir) => {
-    const cluster = remotelySynchronous({ west: ["db4"] });
-    const reaches: Reaches = (from, to) => from !== "db4" || to === heir;
-    expect(causesWhere(reaches, { cutOff: ["db4"], cluster })).toEqual(["cut-off", heir]);
-  });
+  test.each(["db2", "db3"])(
+    "is replaced by %s, the only one of two possible successors in its site that the other site reaches",
+    (heir) => {
+      const cluster = remotelySynchronous({ west: ["db4"] });
+      const reaches: Reaches = (from, to) => from !== "db4" || to === heir;
+      expect(causesWhere(reaches, { cutOff: ["db4"], cluster })).toEqual(["cut-off", heir]);
+    },
+  );
 });

@@ -20,21 +20,21 @@ function wordOf({ state }: Member, patch: { primary?: string; epoch?: number; ma
 }
 
 // Spec: READ-2
-describe("a replica confirms that it is readable", () => {
+describe("a replica's agent confirms that its server may serve reads", () => {
   test("while it streams from the expected primary within the allowed lag", () => {
     expect(wordOf(replica())).toEqual({ member: "db1", host: "db1.example", port: 5432 });
     expect(wordOf(replica(), { maxLatencyMs: 39 })).toBe(null);
     expect(wordOf(replica({ latencyMs: null }))).toBe(null);
   });
 
-  test("not for another primary, or for an epoch older than one that it has seen", () => {
+  test("but not for another primary, or for an epoch older than one that it has seen", () => {
     const member = replica();
     expect(wordOf(member, { primary: "db3" })).toBe(null);
     expect(wordOf(member, { epoch: member.state.durable.epochSeen - 1 })).toBe(null);
     expect(wordOf(member, { epoch: member.state.durable.epochSeen + 1 })).not.toBe(null);
   });
 
-  test("not when its stream has ended, or its server is down or writable", () => {
+  test("but not when its stream has ended, or its server is down or writable", () => {
     const configured = { host: "db2.example", port: 5432 };
     expect(wordOf(replica({ receiver: { streaming: false, configured } }))).toBe(null);
     expect(wordOf(replica({ receiver: { streaming: false, configured: null } }))).toBe(null);
@@ -42,7 +42,7 @@ describe("a replica confirms that it is readable", () => {
     expect(wordOf(replica({ report: WRITABLE }))).toBe(null);
   });
 
-  test("not once its promotion has begun, so that nobody writes through the read port", () => {
+  test("but not once its promotion has begun, so that nobody writes through the read port", () => {
     const member = replica();
     give(member, ordered(member, commandOf(member, "promote")));
     expect(member.state.phase.kind).toBe("opening");

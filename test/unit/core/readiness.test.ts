@@ -49,7 +49,7 @@ function aboutMember(cluster: Cluster, name: string): ReadinessView["members"][n
 }
 
 describe("in a healthy dataservice", () => {
-  test("there are no findings, and the forecast successor is the one that a real failover elects", () => {
+  test("the readiness report has no findings, and predicts the successor that a real failover elects", () => {
     const cluster = healthy();
     configure(cluster, "db3", { priority: 200 });
     live(cluster, 100);
@@ -99,7 +99,7 @@ describe("a member that cannot take over is listed with the reason and a remedy"
   });
 });
 
-describe("no member would take over", () => {
+describe("the readiness report says that no member would take over", () => {
   function obstacle(cluster: Cluster): Pick<ReadinessView, "ready" | "successor" | "code"> {
     const { ready, successor, code, findings } = readiness(cluster);
     expect(findings.map((finding) => finding.code)).toContain(code);
@@ -139,7 +139,7 @@ describe("no member would take over", () => {
     expect(readiness(cluster).findings.map(({ code }) => code)).toContain("read-quorum-missing");
   });
 
-  test("immediately, because the failover budget is exhausted", () => {
+  test("immediately, because there have been too many recent failovers", () => {
     const cluster = healthy();
     const { wallMs } = clocksAt(cluster.atMs);
     setDurable(cluster, { failoversWallMs: [wallMs, wallMs, wallMs] });
@@ -147,7 +147,7 @@ describe("no member would take over", () => {
   });
 });
 
-describe("the risk findings", () => {
+describe("the risks in the readiness report", () => {
   test("include a clock that differs from the coordinator's", () => {
     const cluster = healthy();
     expect(readiness(cluster, 1_000).ready).toBe(true);
@@ -165,7 +165,7 @@ describe("the risk findings", () => {
     expect(readiness(cluster).findings).toEqual([]);
   });
 
-  test("include a promise that outlasts a lease, while a short one is only a warning", () => {
+  test("include a replica's promise that would delay a failover beyond the lease, while a short one is only a warning", () => {
     const cluster = healthy();
     const after = (remainingMs: number) => {
       say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs }] });

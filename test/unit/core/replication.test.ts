@@ -116,7 +116,7 @@ describe("a replica is FAILED(not-replicating)", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test("and stays so in MANUAL", () => {
+  test("in MANUAL, and stays FAILED although its receiver streams again", () => {
     const writing = new Writing();
     ask(writing.cluster, { kind: "set-policy", policy: "manual" });
     writing.seconds(SECONDS_SILENT + 2, () => ({ db3: endedPatch("db1") }));
@@ -197,7 +197,7 @@ describe("a replica is not marked as not replicating", () => {
     expect(writing.readers()).toEqual(["db2", "db4"]);
   });
 
-  test("right after it was welcomed", () => {
+  test("right after an operator has run `welcome` for it", () => {
     const writing = new Writing();
     ask(writing.cluster, { kind: "set-policy", policy: "manual" });
     const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
@@ -308,7 +308,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is taken from its agent's report until its next poll after the primary refused its own agent", () => {
+  test("is taken from its agent's last report when a primary that refused its own agent's login answers again", () => {
     const writing = new Writing();
     writing.seconds(3);
     const paused = writing.ago(0);

@@ -37,7 +37,7 @@ function waitMs({ state }: Cluster): number {
 }
 
 // Spec: SETTING-2
-describe("a lease that is made shorter", () => {
+describe("after an operator shortens the lease", () => {
   function withLongLease(cluster = healthy()): Cluster {
     expect(set(cluster, SLOW)).toEqual({ kind: "none" });
     expect(replyTo(cluster, "db1").lease).toMatchObject({ ttlMs: 20_000 });
@@ -45,7 +45,7 @@ describe("a lease that is made shorter", () => {
     return cluster;
   }
 
-  test("is waited for at its old length until the primary has the shorter one and no longer lease can still arrive", () => {
+  test("a failover waits for the old length until the primary has the shorter lease and no reply with the longer one can arrive", () => {
     const cluster = healthy();
     const { nonce, nonceClocks } = nextPoll(cluster, "db1");
     withLongLease(cluster);
@@ -60,7 +60,7 @@ describe("a lease that is made shorter", () => {
     expect(waitMs(cluster)).toBeGreaterThanOrEqual(12_000 + 1_500 + 1_500);
   });
 
-  test("has the new length once the old lease has run out, and is renewed in time throughout", () => {
+  test("the lease gets the new length once the old one has run out, and never expires in between", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     live(cluster, 60_000);
@@ -68,7 +68,7 @@ describe("a lease that is made shorter", () => {
     expect(cluster.state.lease).toMatchObject({ ttlMs: 5_000, marginMs: 500 });
   });
 
-  test("is waited for at its old length by a coordinator that restarted meanwhile", () => {
+  test("a coordinator that has restarted meanwhile still waits for the old length before a failover", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     restartCoordinator(cluster);
@@ -143,7 +143,7 @@ describe("timings", () => {
     expect([findTimingName(settings), findTimingName({ ...settings, marginMs: 777 })]).toEqual([name, null]);
   });
 
-  test("a short lease is extended with every poll at rest, whatever interval is set", () => {
+  test("a short lease is renewed with every poll of an idle primary, whatever poll interval is set", () => {
     const cluster = fast(3);
     set(cluster, { pollMs: 350 });
     replyTo(cluster, "db1");
@@ -161,7 +161,7 @@ describe("timings", () => {
     expect(waitMs(cluster)).toBe(3_250);
   });
 
-  test("a switch gives the old primary the normal lease for its shutdown, and the target a short one", () => {
+  test("with a short lease, a switch gives the old primary the normal lease for its shutdown, and the target the short one", () => {
     const cluster = fast(3);
     ask(cluster, { kind: "switch", to: "db2" });
     liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "stopping");

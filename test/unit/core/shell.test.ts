@@ -142,7 +142,7 @@ test("the state machine gets a tick right after its deadline, even if nothing el
 });
 
 // Spec: TOKEN-5
-test("the primary's agent gives no route to a barred host", () => {
+test("the primary's agent gives no route to a host whose tokens an operator has revoked", () => {
   const { state, atMs } = memberPhases.open();
   const host = new Host(() => ({}), { ...state, live: { ...state.live, barred: ["db2"] } });
   host.nowMs = atMs;
@@ -150,10 +150,10 @@ test("the primary's agent gives no route to a barred host", () => {
   expect(host.shell.route("db2")).toBeNull();
 });
 
-describe("the end of a task", () => {
+describe("the end of an agent's task", () => {
   const run = () => onTick({ effects: [{ kind: "run", task: FREEZE }] });
 
-  test("is reported after the first observation that began after it, even if more are requested", () => {
+  test("reaches the state machine after the first probe of the server that began later, even if more probes are requested", () => {
     const host = new Host(run());
     host.tick();
     host.shell.observe();
@@ -201,7 +201,7 @@ describe("a promotion that depends on a lease firewall", () => {
     expect(answers).toMatchObject([{ ok: false, code: "no-door" }]);
   });
 
-  test("waits for the rule of the renewed lease if that superseded the first rule", () => {
+  test("waits for the renewed lease's firewall rule if that replaced the first rule before it was installed", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.({ ok: false, code: "overtaken", detail: "" });
     expect(answers).toEqual([]);
@@ -209,7 +209,7 @@ describe("a promotion that depends on a lease firewall", () => {
     expect(answers).toEqual([OK]);
   });
 
-  test("waits for no newer rule once the first is installed", () => {
+  test("proceeds once the first firewall rule is installed, without waiting for a renewed lease's rule", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.(OK);
     expect(answers).toEqual([OK]);
@@ -225,7 +225,7 @@ describe("a promotion that depends on a lease firewall", () => {
 describe("a poll", () => {
   const poll = () => onTick({ effects: [{ kind: "poll", concernsOthers: true }] });
 
-  test("waits for an observation, and is sent without it if that takes too long", () => {
+  test("waits for a probe of the server, and is sent without it if that takes too long", () => {
     const host = new Host(poll());
     host.tick();
     expect(host.polls).toHaveLength(0);

@@ -44,7 +44,7 @@ const endAt = (cluster: Cluster, host: string, lsn: string) =>
   say(cluster, host, { server: { position: position(lsn), receiver: { state: "none" } } });
 
 // Spec: SITE-1
-describe("the primary stays in its site", () => {
+describe("the primary role does not move to another site by itself", () => {
   test("in a failover and in a switch, although a remote member's name comes first", () => {
     for (const move of [
       (cluster: Cluster) => killServer(cluster, "db1"),
@@ -65,7 +65,7 @@ describe("the primary stays in its site", () => {
     }
   });
 
-  test("when that site is lost just as another returns, and `ls` suggests a failover to the other", () => {
+  test("when its site is lost just as the other returns: `ls` suggests a forced failover, which works", () => {
     const cluster = inSites();
     run(cluster, 20_000, { silent: WEST });
     run(cluster, 12_000, NO_EAST);
@@ -78,7 +78,7 @@ describe("the primary stays in its site", () => {
     expect(primaryOf(cluster)).toBe("db3");
   });
 
-  test("when that site is lost, and writes resume when one of its members returns", () => {
+  test("when its site is lost, and writes resume when one of that site's members returns", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);
     expect(buildStatus(cluster.state, "").problems[0]).toMatchObject({
@@ -93,7 +93,7 @@ describe("the primary stays in its site", () => {
     expect(primaryOf(cluster)).toBe("db2");
   });
 
-  test("if it is the only member there, and its server is restarted", () => {
+  test("if the crashed primary is the only member in its site: its server is restarted instead", () => {
     const cluster = inSites();
     setSite(cluster, "west", ["db2"]);
     expect(saidBy(ask(cluster, { kind: "switch", to: null }))).toContain("`switch to site west`");
@@ -119,7 +119,7 @@ describe("the primary stays in its site", () => {
     });
   });
 
-  test("and hosts without a site count as local to every site", () => {
+  test("but a member without a site counts as local to every site, and can take over", () => {
     const cluster = runningCluster();
     expect(saidBy(setSite(cluster, "east", ["db1", "db9"]))).toMatch(/^unknown-member/);
     expect(buildStatus(cluster.state, "")).not.toHaveProperty("sites");
@@ -132,7 +132,7 @@ describe("the primary stays in its site", () => {
 });
 
 // Spec: SITE-2
-test("a local successor first fetches what only a remote replica has", () => {
+test("in a failover, a successor in the primary's site first fetches the commits that only a remote replica has", () => {
   const cluster = inSites(REMOTE, {});
   endAt(cluster, "db2", "0/3000000");
   endAt(cluster, "db1", "0/3000800");
@@ -209,7 +209,7 @@ describe("a failover to another site", () => {
     expect(events).toMatchObject([{ kind: "operator-command", site: "west" }, { lacksReplicas: true }]);
   });
 
-  test("ends if the loss grows after the command", () => {
+  test("is aborted if the possible loss grows after the operator has accepted it", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);
     for (const host of ["db1", "db4"]) endAt(cluster, host, "0/3000100");
@@ -221,7 +221,7 @@ describe("a failover to another site", () => {
 
   // Spec: COMMAND-3
   test.each(["before", "after"])(
-    "accepts the loss only for the candidate that was shown, if that fails %s the acceptance",
+    "needs the loss accepted again for another successor, if the one shown fails %s the first acceptance",
     (when) => {
       const cluster = inSites();
       run(cluster, 12_000, NO_EAST);
@@ -285,7 +285,7 @@ describe("sync_site", () => {
     expect(problemsOf(cluster)).toContain(code);
   });
 
-  test("does not wait for the site that a failover has left, until that site is back", () => {
+  test("does not make commits wait for the site that a failover has left, until that site is back", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
@@ -299,7 +299,7 @@ describe("sync_site", () => {
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
   });
 
-  test("gives a successor in another site a sync set of its local replicas at once, and waits for no silent member", () => {
+  test("lets a new primary in another site use its local replicas for synchronous commits at once, without waiting for silent members", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
@@ -329,7 +329,7 @@ describe("sync_site", () => {
 });
 
 // Spec: SITE-5
-test("only an agent that knows sites is told which members are remote", () => {
+test("only an agent that is new enough to support sites is told which members are in another site", () => {
   const cluster = inSites();
   expect(poll(cluster, ROUTER).answer).toMatchObject({ reply: { connector: { remote: EAST } } });
   expect(poll(cluster, ROUTER, { protocol: 2 }).answer).not.toHaveProperty("reply.connector");

@@ -37,7 +37,7 @@ function afterOutage(): Cluster {
 }
 
 // Spec: READ-1
-test("after a coordinator outage, replicas keep their readers until they have had time to report", () => {
+test("after a coordinator outage, replicas stay in the read route until they have had time to report", () => {
   const cluster = afterOutage();
   expect(readersOf(cluster)).toEqual(["db2", "db3", "db4"]);
   poll(cluster, "db2", { server: { receiver: { state: "ended", upstream: "db1" } } });
@@ -55,7 +55,7 @@ test("a restarted coordinator sends no routes before the members have polled", (
 });
 
 // Spec: OPEN-8
-test("a promotion does not time out while no host polls, or while members give promises to the promoted one", () => {
+test("a promotion does not time out while no host polls, or while other members give promises to the member being promoted", () => {
   const cluster = switchRows["switch-stopping, promoting"]();
   const holder = subjectOf(cluster);
   poll(cluster, holder);
@@ -83,7 +83,7 @@ test.each([
   [10_000, false],
   [16_000, true],
 ])(
-  "whether a third member is elected if both members of a switch are silent for %i ms after the stop is %s",
+  "if a switch's stopped primary and its target are both silent for %i ms, a third member is elected: %s",
   (ms, isElected) => {
     const cluster = switchRows["switch-stopping"]();
     setDurable(cluster, { settings: DEFAULT_SETTINGS });

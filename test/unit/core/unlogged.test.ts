@@ -17,7 +17,7 @@ function load(cluster: Cluster): Cluster {
   return cluster;
 }
 
-test("the remedy switches to async temporarily if sync durability would block `provision`", () => {
+test("the remedy for unlogged transactions sets async durability temporarily if sync durability would block `provision`", () => {
   const cluster = load(synchronous());
   const commandsOf = () => listProblems(cluster.state).find(({ code }) => code === "unlogged-transactions")?.commands;
   expect(commandsOf()).toEqual(["datasource db2 provision"]);
@@ -37,7 +37,7 @@ describe.each([
     expect(computeOutlook(state, []).detail).toContain("lacks transactions that db1 has not logged");
   });
 
-  test("make a switch be refused", () => {
+  test("cause a switch to be refused", () => {
     const cluster = load(make());
     for (const to of [null, "db2"])
       expect(JSON.stringify(ask(cluster, { kind: "switch", to }))).toContain("has not logged");

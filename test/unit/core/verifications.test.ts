@@ -84,7 +84,7 @@ test("a replica verifies a backup by restoring it, and the result survives a coo
 });
 
 // Spec: VALIDATE-3
-test("a verified backup is not enough for production while the archive has no recovery window", () => {
+test("the production checklist does not accept a verified backup while the log archive allows no point-in-time recovery", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   carryOut(cluster, "verify", "first");
@@ -121,7 +121,7 @@ test("no agent older than protocol 4 is asked to verify a backup", () => {
   expect(listed(cluster)).toEqual(["db3 running"]);
 });
 
-test("a backup that fails verification does not count as good and restores no replica, until it passes", () => {
+test("a backup that fails verification does not count as good, and no replica is restored from it, until it passes", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "1F");
   carryOut(cluster, "backup", "1F_2D in repo1, 1F_3D in repo2");

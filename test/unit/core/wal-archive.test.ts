@@ -10,14 +10,17 @@ import { killServer, live, liveUntil, say } from "./living.ts";
 test.each([
   { archivedTimeline: 7, above: 7 },
   { archivedTimeline: 1_000_000, above: 1 + TIMELINE_LEEWAY },
-])("a successor's timeline is above $above if any member has found $archivedTimeline in the archive", (found) => {
-  const cluster = runningCluster();
-  say(cluster, "db3", { server: { health: { ...UNKNOWN_HEALTH, archivedTimeline: found.archivedTimeline } } });
-  live(cluster, 1_000);
-  killServer(cluster, "db1");
-  liveUntil(cluster, () => cluster.state.durable.epoch === 2);
-  expect(cluster.state.durable.reigns.at(-1)?.timeline).toBe(found.above + 1);
-});
+])(
+  "a successor's timeline is above $above if any member has found timeline $archivedTimeline in the WAL archive",
+  (found) => {
+    const cluster = runningCluster();
+    say(cluster, "db3", { server: { health: { ...UNKNOWN_HEALTH, archivedTimeline: found.archivedTimeline } } });
+    live(cluster, 1_000);
+    killServer(cluster, "db1");
+    liveUntil(cluster, () => cluster.state.durable.epoch === 2);
+    expect(cluster.state.durable.reigns.at(-1)?.timeline).toBe(found.above + 1);
+  },
+);
 
 test("a gap found by sampling the archive is listed until a good backup starts after it", () => {
   const cluster = runningCluster();

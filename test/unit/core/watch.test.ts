@@ -99,7 +99,7 @@ function offeredCluster(): Cluster {
   return cluster;
 }
 
-describe("in watch mode", () => {
+describe("in watch mode, where Interrex only observes", () => {
   test("no command is sent, nothing is stored, and connectors get no target", () => {
     const cluster = watchedCluster();
     const { durable } = cluster.state;
@@ -138,7 +138,7 @@ describe("in watch mode", () => {
         { service: "read-write", epoch: 0, target: { member: "db1", host: "a", port: 1 }, hold: false, validMs: 1 },
       ],
     },
-  ])("a reply with %j breaks an invariant", (more) => {
+  ])("a reply that gives the order %j is caught by the invariant check", (more) => {
     const cluster = watchedCluster();
     const [reply] = repliesOf([poll(cluster, ROUTER)]) as [ReplyBody];
     expect(() => assertReplyInvariants(cluster.state, { ...reply, ...more })).toThrow("orders nothing");
@@ -192,7 +192,7 @@ describe("in watch mode", () => {
   });
 });
 
-describe("a loss of the primary in watch mode", () => {
+describe("in watch mode, where another manager is in control, a loss of the primary", () => {
   test("by a crash is logged with the member that Interrex would have chosen, beside the other manager's choice", () => {
     const cluster = watchedCluster();
     const steps = [poll(cluster, "db1", { server: { report: STOPPED } })];
@@ -208,7 +208,7 @@ describe("a loss of the primary in watch mode", () => {
     expect(ordersOf(steps)).toEqual([]);
   });
 
-  test("does not name a never-primary member as the choice", () => {
+  test("never names a never-primary member as the one that Interrex would have chosen", () => {
     const cluster = watchedCluster();
     for (const name of REPLICAS) {
       send(cluster, { kind: "hosts", change: { kind: "set-member", name, neverPrimary: true }, by: "x" });
@@ -218,7 +218,7 @@ describe("a loss of the primary in watch mode", () => {
     expect(loss).toMatchObject({ wouldChoose: null, whyNobody: "no-candidate" });
   });
 
-  test("by a switchover is logged once, without a choice to compare", () => {
+  test("by a planned switchover is logged once, without naming a member that Interrex would have chosen", () => {
     const cluster = watchedCluster();
     const steps = [poll(cluster, "db1", { server: { report: STOPPED, shutdownLsn: "0/3000000" } })];
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)), ...passWithout(cluster, 2_000, []));
@@ -261,7 +261,7 @@ describe("a loss of the primary in watch mode", () => {
   });
 });
 
-describe("adopt", () => {
+describe("`adopt`, which takes control after watch mode,", () => {
   test.each<[string, string, PollPatch]>([
     ["other-manager", "db3", watching("db1", { manager: "acting" })],
     ["host-not-ready", "db3", watching("db1", { lacks: ["set it up"] })],
@@ -292,7 +292,7 @@ describe("adopt", () => {
     expect(ordersOf(confirm(cluster))).toEqual(["adopt"]);
   });
 
-  test("succeeds when the lease is held and the last replica follows", () => {
+  test("succeeds once the primary holds a lease and the last replica follows it", () => {
     const cluster = offeredCluster();
     const steps = [poll(cluster, "db1", openPatch(1))];
     const round = (): void => {
@@ -333,7 +333,7 @@ describe("adopt", () => {
     expect(endsOf(passWithout(cluster, 40_000, []))).toEqual(["failed adoption-incomplete"]);
   });
 
-  test("is withdrawn if a report after the command shows a failover", () => {
+  test("fails without giving any order if a report after the command shows that the other manager has failed over", () => {
     const cluster = watchedCluster();
     ask(cluster, { kind: "adopt" });
     const steps = [

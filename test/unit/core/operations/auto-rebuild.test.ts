@@ -107,7 +107,7 @@ describe("with auto_rebuild, a member", () => {
     liveUntil(cluster, isOnline(cluster, "db1"));
   });
 
-  test("that an operator has failed as the primary stays out until it is recovered", () => {
+  test("that was the primary until an operator ran `fail` stays out of service until an operator recovers it", () => {
     const cluster = allow(diverged((each) => ask(each, { kind: "datasource-fail", member: "db1" })));
     const told = listen(cluster);
     live(cluster, 2_000);
@@ -119,7 +119,7 @@ describe("with auto_rebuild, a member", () => {
   });
 
   // Spec: STANDBY-5
-  test("that an operator has failed stays out after a takeover by a standby whose copy predates the failover", () => {
+  test("that an operator has failed stays SHUNNED after a standby coordinator takes over with state from before the failover", () => {
     const address = { url: "https://mon1", ca: null };
     let copy = runningCluster().state;
     const cluster = diverged((each) => {
@@ -152,7 +152,7 @@ describe("with auto_rebuild, a member", () => {
   test.each([
     ["replay-failed", true],
     ["login-refused", false],
-  ] as const)("that is stuck with %s is cloned: %s", (code, isCopied) => {
+  ] as const)("whose replication is stuck with %s is cloned: %s", (code, isCopied) => {
     const cluster = allow(runningCluster());
     const told = listen(cluster);
     const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };
@@ -191,7 +191,7 @@ describe("an automatic clone under way", () => {
     [{ kind: "datasource-fail", member: "db2" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db1" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db4" }, []],
-  ])("after the request %o gets the commands %o", (request, commands) => {
+  ])("reacts to the operator's request %o with the commands %o for the member being cloned", (request, commands) => {
     const cluster = allow(diverged());
     live(cluster, 1_000, ENDLESS);
     const told = listen(cluster);
@@ -200,7 +200,7 @@ describe("an automatic clone under way", () => {
     expect(givenTo(told, "db1").slice(0, 1)).toEqual(commands);
   });
 
-  test("does not delay the suspicion of a silent primary", () => {
+  test("does not delay the coordinator in suspecting that a silent primary has failed", () => {
     const cluster = allow(synchronous());
     round(cluster);
     talk(cluster, "db4", DAMAGED);
@@ -213,7 +213,7 @@ describe("an automatic clone under way", () => {
 });
 
 // Spec: REBUILD-4, LOSS-1
-describe("lost writes", () => {
+describe("with auto_rebuild, a former primary's lost writes", () => {
   const ACKNOWLEDGE = { kind: "datasource-acknowledge", member: "db1" } as const;
 
   test("are logged before the rebuild, preserved, and listed as a problem until acknowledged", () => {
@@ -233,7 +233,7 @@ describe("lost writes", () => {
     expect(refusalOf(ask(cluster, ACKNOWLEDGE))).toBe("wrong-state");
   });
 
-  test("are relearnt from their host by a coordinator that has forgotten them, until they are acknowledged", () => {
+  test("are listed again from the agent's report if the coordinator has forgotten them, until an operator acknowledges them", () => {
     const cluster = allow(diverged());
     liveUntil(cluster, isOnline(cluster, "db1"));
     ask(cluster, ACKNOWLEDGE);
@@ -254,7 +254,7 @@ describe("lost writes", () => {
 
   // Spec: WATCH-4
   test.each([0, 1])(
-    "are reported after a synchronous failover only if the old primary reports unprotected periods (%i)",
+    "are reported after a synchronous failover only if commits did not wait for a replica at some time (%i such periods)",
     (gaps) => {
       const cluster = synchronous();
       round(cluster);

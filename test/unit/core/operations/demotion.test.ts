@@ -18,7 +18,7 @@ function isPermitted(change: (cluster: Cluster) => void = () => {}, command: Com
   return "mayDemote" in withDemotion(cluster.state, cluster.polls["db2"]!, command);
 }
 
-test("demotion without a restart is allowed only in a plain switch, with a capable agent and all connectors reporting", () => {
+test("the old primary is demoted without a restart only in a plain switch, with a capable agent and all connectors reporting", () => {
   expect(isPermitted()).toBe(true);
   expect(isPermitted(undefined, { ...FENCE, patienceMs: 0 })).toBe(false);
   expect(isPermitted((cluster) => say(cluster, "db2", { protocol: 4 }))).toBe(false);
@@ -37,7 +37,7 @@ test("demotion without a restart is allowed only in a plain switch, with a capab
 });
 
 // Spec: SWITCH-11
-test("the command is marked urgent if the primary's host is shutting down", () => {
+test("in a switch, the command that stops the old primary's writes is marked urgent if its host is shutting down", () => {
   const cluster = switchRows["switch-preparing"]();
   poll(cluster, "db2", { protocol: 5, hostOrder: "stop" });
   say(cluster, "db2", { server: { engine: "mariadb" } });
@@ -60,7 +60,7 @@ function demoted(server: (cluster: Cluster) => PollPatch["server"], value = DEMO
   return { cluster, told };
 }
 
-test("a target that lacks the last commit receives it by replication, and no server is restarted", () => {
+test("a switch target that lacks the demoted primary's last commit receives it by replication, and no server is restarted", () => {
   const { cluster, told } = demoted((each) => {
     const position = serverOf(each, "db2").position!;
     return { position: { ...position, lsn: further(position.lsn, 1) } };
@@ -74,11 +74,11 @@ test("a target that lacks the last commit receives it by replication, and no ser
   ]);
 });
 
-test("the target is not promoted on the last position of an unresponsive old primary", () => {
+test("a switch does not promote its target while the demoted primary is unresponsive, because its position may be outdated", () => {
   expect(givenTo(demoted(() => ({ report: { state: "unresponsive" } })).told, "db3")).toEqual([]);
 });
 
-test("the switch fails with stop-not-clean if the server is read-only for another reason than demotion", () => {
+test("a switch fails with stop-not-clean if the old primary is read-only but its agent has not reported a demotion", () => {
   const { cluster, told } = demoted(() => ({}), "");
   live(cluster, 5_000);
   expect(endOf(told, "switch")).toBe("stop-not-clean");

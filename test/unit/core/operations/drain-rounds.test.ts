@@ -48,19 +48,19 @@ function report(cluster: Cluster, round: ConnectorReport["round"]): void {
   });
 }
 
-test("the drain rounds grow longer, and the last one waits for the whole drain time", () => {
+test("a switch retries draining stalled transactions with growing time limits, and the last attempt waits the whole drain time", () => {
   expect(stallLimits(400)).toEqual([...[400, 800, 1_600, 3_200].flatMap((ms) => [ms, ms, ms]), undefined]);
 });
 
-test("a transaction that has been idle for the whole drain time gets only one more round", () => {
+test("if a transaction has been idle for the whole drain time, a switch makes only one more attempt to drain it", () => {
   expect(stallLimits(5_000)).toEqual([400, undefined]);
 });
 
-test("an older agent is not asked to report stalled transactions", () => {
+test("a switch does not ask an older agent to report stalled transactions", () => {
   expect(stallLimits(400, 5)).toEqual([undefined]);
 });
 
-test("a stall reported by a connector starts a new drain round, which waits for that connector's confirmation", () => {
+test("a stalled transaction reported by a connector makes a switch drain again, and wait for that connector's confirmation", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { number: 0, stalledMs: 399 });
   live(cluster, 1_000);
@@ -74,7 +74,7 @@ test("a stall reported by a connector starts a new drain round, which waits for 
   expect(stepOf(cluster)).toBe("settling");
 });
 
-test("no drain round is announced while the primary blocks sessions, or to an older connector", () => {
+test("connectors are told of no further drain attempt while the primary blocks sessions, or if they are too old", () => {
   const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
   say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
   say(holding, ROUTER, { protocol: 5 });

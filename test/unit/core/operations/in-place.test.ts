@@ -37,11 +37,11 @@ function firstRepair(cluster: Cluster, request: OperatorRequest): Command | unde
   return repairs[0];
 }
 
-test("with a third intact copy, a member is rewound if its clone does not fit", () => {
+test("if two other members have intact data, a diverged member may be rewound in place when its disk has no room for a clone", () => {
   expect(firstRepair(diverged(), RECOVER)).toMatchObject({ kind: "rebuild", inPlace: "if-no-room" });
 });
 
-test("without a third intact copy, only the operator's --in-place overwrites old data", () => {
+test("if only the primary has intact data, a member's old data is overwritten only with the operator's --in-place", () => {
   const pair = () => diverged({ hasThirdCopy: false });
   expect(firstRepair(pair(), RECOVER)).not.toHaveProperty("inPlace");
   expect(firstRepair(pair(), PROVISION)).not.toHaveProperty("inPlace");
@@ -49,14 +49,14 @@ test("without a third intact copy, only the operator's --in-place overwrites old
   expect(firstRepair(pair(), { ...PROVISION, inPlace: true })).toMatchObject({ kind: "provision", inPlace: "always" });
 });
 
-test("an agent of an earlier release is never told to repair in place", () => {
+test("an agent of an earlier release is never told to rebuild a member in place, over its old data", () => {
   const old = () => diverged({ protocol: KNOWS_IN_PLACE - 1 });
   expect(firstRepair(old(), RECOVER)).not.toHaveProperty("inPlace");
   for (const request of [RECOVER, PROVISION])
     expect(ask(old(), { ...request, inPlace: true }).answer).toMatchObject({ refusal: { code: "not-supported" } });
 });
 
-test("a member whose data directory is missing is not recovered, and its volume is named", () => {
+test("recovering a member whose data directory is missing is refused, with the advice to mount its volume", () => {
   const cluster = diverged();
   const troubles = [{ code: "data-missing" as const, detail: "/data" }];
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });

@@ -43,11 +43,14 @@ function recover(cluster: Cluster, obey: (command: Command) => PollPatch | undef
   };
 }
 
-test.each([DUPLICATE, REFUSED])("a member that tries to follow and reports $detail is cloned soon", (trouble) => {
-  const { commands, tookMs, state } = recover(clusterWith("clone", trouble));
-  expect([commands, state]).toEqual([["follow", "provision", "start"], "online"]);
-  expect(tookMs).toBeLessThan(10_000);
-});
+test.each([DUPLICATE, REFUSED])(
+  "a recovery soon clones a member whose attempt to follow the primary fails with $detail",
+  (trouble) => {
+    const { commands, tookMs, state } = recover(clusterWith("clone", trouble));
+    expect([commands, state]).toEqual([["follow", "provision", "start"], "online"]);
+    expect(tookMs).toBeLessThan(10_000);
+  },
+);
 
 test("a host whose configuration forbids clones is not cloned", () => {
   const { commands, tookMs, state } = recover(clusterWith("refuse", DUPLICATE));
@@ -58,7 +61,7 @@ test("a host whose configuration forbids clones is not cloned", () => {
 test.each([
   ["a refused login", [{ code: "not-streaming" as const, detail: "1045 Access denied" }]],
   ["a full disk", [DUPLICATE, { code: "disk-full" as const, detail: "/var/lib/mysql" }]],
-])("%s is no reason for a clone", (_, troubles) => {
+])("a recovery does not clone a member that cannot follow because of %s", (_, troubles) => {
   expect(recover(clusterWith("clone", ...troubles))).toMatchObject({ commands: ["follow"], state: "failed" });
 });
 
@@ -74,7 +77,7 @@ test.each(["log-not-kept", "rewind-not-possible", "rewind-failed"])(
   },
 );
 
-test("after a refused recovery, ls prints the command that works, and the setting", () => {
+test("after an agent refuses a needed clone, `ls` suggests `provision` and names the setting that allows clones", () => {
   const cluster = clusterWith("refuse", DUPLICATE);
   recover(cluster);
   const failure = { member: "db2", code: "rebuild-refused", detail: "", agentCode: "needs-clone" } as const;

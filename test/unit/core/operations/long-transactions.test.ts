@@ -42,7 +42,7 @@ function switching({ noKill = false, transactionWaitMs = 30_000 } = {}) {
   return { cluster, given, wait, report, answer, end, isHeld: () => routeOf(cluster, "read-write").hold };
 }
 
-test("long transactions are waited for beyond the other timeouts, then terminated, and only then are clients held", () => {
+test("a switch waits for long transactions beyond its other timeouts, then terminates them, and only then holds clients", () => {
   const { wait, answer, end, isHeld } = switching({ transactionWaitMs: 100_000 });
   expect(answer([JOB])).toMatchObject({ transactions: { kind: "wait", forMs: 100_000 }, deadlineMs: 130_000 });
   wait(100_000);
@@ -55,7 +55,7 @@ test("long transactions are waited for beyond the other timeouts, then terminate
   expect(end()).toEqual({ end: "succeeded", fates: ["awaited", "terminated"] });
 });
 
-test("clients are not held until the target has applied what the long transactions committed", () => {
+test("a switch holds no clients until its target has applied what the long transactions committed", () => {
   const { cluster, answer, report, wait, isHeld } = switching();
   answer([JOB]);
   report([]);
@@ -67,7 +67,7 @@ test("clients are not held until the target has applied what the long transactio
   expect(isHeld()).toBe(true);
 });
 
-test("with noKill the switch is refused after the wait, also by a restarted coordinator", () => {
+test("a switch with noKill is refused if long transactions outlast its wait, also by a restarted coordinator", () => {
   const { cluster, given, wait, answer, end } = switching({ noKill: true });
   answer([JOB]);
   restartCoordinator(cluster);
@@ -77,13 +77,13 @@ test("with noKill the switch is refused after the wait, also by a restarted coor
   expect(given).toMatchObject([{ kind: "prepare" }, { transactions: { kind: "wait" } }]);
 });
 
-test("with noKill the drain timeout is longer than the session block, so that no session is killed", () => {
+test("a switch with noKill gives the agent a drain timeout beyond the command's deadline, so that no session is killed", () => {
   const { answer, end } = switching({ noKill: true });
   expect(answer([])).toMatchObject({ kind: "shut", drainMs: 30_000, deadlineMs: 15_000 });
   expect(end().end).toBe("open-transactions");
 });
 
-test("with noKill a kept session that stays busy ends the switch before any session is blocked", () => {
+test("a switch with noKill fails before any session is blocked if a session that the connector must move stays busy", () => {
   const { cluster, given, wait, answer, end } = switching({ noKill: true });
   const sessions = { epoch: epochOf(cluster), leaving: 1, parked: 0, moved: 0, cut: [] };
   say(cluster, ROUTER, { connector: { pid: 7, state: "online", created: 0, active: 0, targets: [], sessions } });
@@ -92,7 +92,7 @@ test("with noKill a kept session that stays busy ends the switch before any sess
   expect([end().end, given.length]).toEqual(["open-transactions", 1]);
 });
 
-test("with a wait of 0, long transactions are left to the drain, which names those it terminates", () => {
+test("a switch that waits 0 s for long transactions terminates them when it drains sessions, and names them", () => {
   const { answer, end } = switching({ transactionWaitMs: 0 });
   expect(answer([JOB])).toMatchObject({ kind: "shut" });
   answer([JOB]);
@@ -107,7 +107,7 @@ test("transactions that were terminated before the switch failed are named", () 
   expect(end()).toEqual({ end: "prepare-failed", fates: ["awaited", "terminated"] });
 });
 
-test("the wait for long transactions is capped at 30 s if the host is shutting down", () => {
+test("a switch waits at most 30 s for long transactions if the primary's host is shutting down", () => {
   const { cluster, answer } = switching({ transactionWaitMs: 600_000 });
   say(cluster, "db1", { hostOrder: "stop" });
   expect(answer([JOB])).toMatchObject({ transactions: { forMs: 30_000 } });

@@ -32,7 +32,7 @@ function drainOf(cluster: Cluster): number {
 }
 
 // Spec: KEEP-2
-test("the route names the switch target only while the old primary can still be queried", () => {
+test("connectors are told the target of a switch only while the old primary can still be queried", () => {
   const steps = [
     "switch-preparing",
     "switch-holding",
@@ -44,7 +44,7 @@ test("the route names the switch target only while the old primary can still be 
   expect(named).toEqual([undefined, "db3", "db3", undefined, undefined]);
 });
 
-test("the session block waits for sessions that are moving, and that wait counts against the drain time", () => {
+test("a switch blocks sessions only after the connectors have saved those that they move, and that counts against the drain time", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { epoch: epochOf(cluster), leaving: 2 });
   live(cluster, 2_000);
@@ -79,7 +79,7 @@ test("a connector whose sessions never finish moving does not fail the switch", 
   expect(reasonsOf(told, "sessions-moved")).toMatchObject([{ moved: 0, parked: 1 }]);
 });
 
-test("the report on an earlier switch is neither waited for nor counted", () => {
+test("a switch neither waits for nor counts the sessions in a connector's report about an earlier switch", () => {
   const cluster = switchRows["switch-holding"]();
   const told = listen(cluster);
   report(cluster, { epoch: epochOf(cluster) - 1, leaving: 1, moved: 5 });
@@ -89,7 +89,7 @@ test("the report on an earlier switch is neither waited for nor counted", () => 
 });
 
 // Spec: KEEP-4
-test("the epoch after a switch inherits sessions, but that does not carry over to a later failover", () => {
+test("after a switch the route says that the new primary has all earlier commits, but not after a later failover", () => {
   const cluster = switchRows["switch-holding"]();
   const left = epochOf(cluster);
   liveUntil(cluster, () => stepOf(cluster) === undefined);
@@ -100,7 +100,7 @@ test("the epoch after a switch inherits sessions, but that does not carry over t
   expect(writersRoute(cluster).inherits).toBeUndefined();
 });
 
-test("a restarted coordinator does not claim that the new epoch inherits sessions", () => {
+test("a coordinator that restarted in a switch does not tell connectors that the new primary has all earlier commits", () => {
   const cluster = switchRows["switch-returning"]();
   restartCoordinator(cluster);
   live(cluster, 1_000);
@@ -122,7 +122,7 @@ test.each([
   [5, 100],
   [400, 400],
   [50_000, drainMs / 5],
-])("while %i sessions are moving, the old primary polls every %i ms", (count, expectedMs) => {
+])("while a switch moves %i sessions, the old primary's agent polls every %i ms", (count, expectedMs) => {
   const cluster = switchRows["switch-holding"]();
   const epoch = epochOf(cluster);
   const paceMs = () => computeNextPollMs(cluster.state, cluster.polls["db2"]!);
@@ -143,7 +143,7 @@ test.each([
   { protocol: 5, takesMs: null, preparations: 2 },
   { protocol: 4, takesMs: null, preparations: 1 },
 ])(
-  "clients are not held while a connector of protocol $protocol prepares for $takesMs ms",
+  "a switch holds no clients while a connector prepares, if it can prepare (protocol $protocol, takes $takesMs ms)",
   ({ protocol, takesMs, preparations }) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
@@ -170,7 +170,7 @@ test.each([
 );
 
 // Spec: KEEP-7
-test("a host that shuts down does not wait for the target's readers beforehand", () => {
+test("if the primary's host is shutting down, a switch gives readers on its target no time to finish before clients are held", () => {
   const cluster = switchRows["switch-preparing"]();
   const forecast = { keepsSessions: true, wouldCut: [] };
   poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 9, forecast } });

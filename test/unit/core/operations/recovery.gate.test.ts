@@ -107,7 +107,7 @@ describe("datasource M recover", () => {
 
   // Spec: RECOVER-4, CANCEL-1
   test.each(["succeeded", "cancelled"])(
-    "also waits for the last primary's crash recovery, until the operation has %s",
+    "waits for the crash recovery of the last primary's server, until the operation has %s",
     (end) => {
       const cluster = phases["reigning-opened"]();
       ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -150,7 +150,7 @@ describe("datasource M recover", () => {
     expect(cluster.polls["db1"]?.incarnation).toBe("incarnation-db1-rebuilt");
   });
 
-  test("leaves a replica that an operator shunned, and that streams, as it is", () => {
+  test("brings a shunned replica that still streams back ONLINE without sending its agent any command", () => {
     const cluster = afterFailover();
     ask(cluster, { kind: "datasource-shun", member: "db4" });
     const { told, ended } = recover(cluster, "db4");
@@ -250,7 +250,7 @@ describe("a recovery that fails", () => {
     expect(givenTo(told, "db1")).not.toContain("rebuild");
   });
 
-  test("ends after recoverMs", () => {
+  test("to finish within recoverMs ends with not-in-time", () => {
     const cluster = withDivergence();
     const told = listen(cluster);
     const recoverMs = 40_000;
@@ -271,7 +271,7 @@ describe("a recovery that fails", () => {
   });
 });
 
-describe("a member that is damaged", () => {
+describe("a member whose data is damaged by an unfinished rebuild", () => {
   function damaged(): Cluster {
     const cluster = withDivergence();
     recover(
@@ -423,7 +423,7 @@ describe("while a member is being recovered", () => {
   });
 });
 
-test("a server that stops again during its recovery is restarted, or the recovery ends", () => {
+test("if a member's server stops again during `recover`, it is started again or the recovery ends, instead of hanging", () => {
   const cluster = recoverRows["recover-verifying"]();
   poll(cluster, "db1");
   poll(cluster, "db1", { ...answeredPatch(cluster, "db1"), server: { report: STOPPED } });
@@ -543,7 +543,7 @@ describe("a member that needs log which the primary has removed", () => {
   });
 });
 
-test("a log that ends on a segment boundary gets a fork point one byte earlier, so that the agent keeps that segment", () => {
+test("if a member's WAL ends on a segment boundary, its rebuild names a position one byte earlier, so that the segment is kept", () => {
   const writing = new Writing();
   ask(writing.cluster, { kind: "set-policy", policy: "manual" });
   const stuck = stuckAt(0x4000000, endedPatch("db1"));
@@ -557,7 +557,7 @@ test("a log that ends on a segment boundary gets a fork point one byte earlier, 
   });
 });
 
-test("a member promoted by hand to the same timeline number as the primary is rebuilt from before that timeline", () => {
+test("a member promoted by hand to the primary's timeline number is rebuilt from the point where it left the previous timeline", () => {
   const cluster = secondReign();
   const past: [number, string][] = [[1, "0/3000000"]];
   const health = { troubles: [], commitWaitMs: null, logStart: "0/2000000", paddingBytes: 0 };

@@ -223,16 +223,19 @@ describe("a switch is rolled back when", () => {
       [2_000, { state: "ended", upstream: "db2" }, "target-lost"],
       [1_000, { state: "none" }, "succeeded"],
       [2_000, { state: "none" }, "target-lost"],
-    ] as const)("the target needs %i ms to connect again, with the receiver %j: %s", (ms, receiver, end) => {
-      const cluster = switchRows[from]();
-      const told = listen(cluster);
-      const endGap = stall(cluster, { receiver });
-      poll(cluster, "db3");
-      live(cluster, ms);
-      endGap();
-      liveUntil(cluster, () => !standing(cluster).isBusy);
-      expect(endOf(told, "switch")).toBe(end);
-    });
+    ] as const)(
+      "the target's stream breaks for too long, but not briefly (%i ms, receiver %j: %s)",
+      (ms, receiver, end) => {
+        const cluster = switchRows[from]();
+        const told = listen(cluster);
+        const endGap = stall(cluster, { receiver });
+        poll(cluster, "db3");
+        live(cluster, ms);
+        endGap();
+        liveUntil(cluster, () => !standing(cluster).isBusy);
+        expect(endOf(told, "switch")).toBe(end);
+      },
+    );
 
     test("the target's agent is silent", () => {
       const cluster = switchRows[from]();
@@ -265,7 +268,7 @@ describe("the rollback of a failed switch", () => {
   const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
   const loseTarget = (cluster: Cluster) => poll(cluster, "db3", streamingPatch("db4"));
 
-  test("waits for a session block that is on its way to the primary, and lifts it", () => {
+  test("waits for a command to block sessions that is on its way to the primary, and then lifts the block", () => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
     poll(cluster, "db2");
@@ -284,7 +287,7 @@ describe("the rollback of a failed switch", () => {
     expect(servingOf(told)).toEqual(["db2"]);
   });
 
-  test("lifts a session block that no poll has reported", () => {
+  test("unblocks the primary's sessions even if no poll has reported that they are blocked", () => {
     const cluster = switchRows["switch-draining"]();
     poll(cluster, "db2");
     const told = listen(cluster);
@@ -335,7 +338,7 @@ describe("the rollback of a failed switch", () => {
   });
 
   // Spec: SWITCH-2
-  test("does not let the next switch rely on a connector's report of the earlier hold", () => {
+  test("does not let the next switch take a connector's old report as proof that clients are held", () => {
     const cluster = switchRows["switch-draining"]();
     ask(cluster, { kind: "cancel" });
     liveUntil(cluster, () => !standing(cluster).isBusy, { silent: [ROUTER] });
@@ -609,7 +612,7 @@ describe("a switch whose primary has been stopped", () => {
   });
 });
 
-describe("a primary whose target has confirmed all of its log", () => {
+describe("in a switch, a primary whose target has confirmed receiving all of its log", () => {
   const obey =
     (value: string) =>
     (_: string, { kind, id, op }: Command): PollPatch | undefined =>
@@ -688,7 +691,7 @@ describe("a switch in MAINTENANCE", () => {
     return cluster;
   }
 
-  test("whose primary's agent is lost while sessions are blocked ends when the block expires", () => {
+  test("ends when the block on sessions expires, if the primary's agent is lost while they are blocked", () => {
     const cluster = inMaintenance("switch-flushing");
     const told = listen(cluster);
     const lost = { silent: ["db2"] };
@@ -749,7 +752,7 @@ describe("a switch without a named target", () => {
   });
 });
 
-test("a coordinator that restarts after the primary has stopped waits for its report, and completes the switch", () => {
+test("a coordinator that restarts in a switch after the primary has stopped waits for that member's report, and completes the switch", () => {
   const cluster = switchRows["switch-stopping, handing over"]();
   const told = listen(cluster);
   restartCoordinator(cluster);

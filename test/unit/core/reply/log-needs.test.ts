@@ -10,7 +10,7 @@ function needsOf(cluster: Cluster, host: string, protocol = 2): LogNeed[] | null
 }
 
 // Spec: SLOT-1
-test("each member is told the log positions that the others need, unless its agent has protocol version 1", () => {
+test("each agent is told which log the other members still need, unless it has protocol version 1", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const needs = needsOf(cluster, "db1") ?? [];
@@ -21,7 +21,7 @@ test("each member is told the log positions that the others need, unless its age
   expect(needsOf(cluster, ROUTER)).toBeUndefined();
 });
 
-test("no log may be removed for a replica without a stream, or for any member while there is no primary", () => {
+test("agents are told to keep all log for a replica without a stream, and for every member while there is no primary", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   poll(cluster, "db3", endedPatch("db1"));

@@ -32,7 +32,7 @@ function callsIn(cluster: Cluster, host: string, patch: PollPatch = {}): string[
 }
 
 // Spec: PEER-1
-test("no agent is nudged while the dataservice is idle", () => {
+test("no agent is nudged (asked by another agent to poll now) while the dataservice is idle", () => {
   const cluster = runningCluster();
   pass(cluster, 5_000);
   expect(["db1", "db2", ROUTER].map((host) => callsIn(cluster, host))).toEqual([[], [], []]);
@@ -60,7 +60,7 @@ test("a host that has long been silent is not nudged", () => {
   expect(callsIn(cluster, "db2", openPatch(2))).not.toContain(ROUTER);
 });
 
-test("when all positions are known, the elected member is nudged", () => {
+test("when all replicas have reported their positions in a failover, the elected member's agent is nudged to poll", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2"]);

@@ -22,7 +22,7 @@ test("a reply contains the member's own state and the primary's log position", (
   expect(sent(cluster, "db2")).toMatchObject({ state: "online", primaryEnd: null });
 });
 
-test("a reply says whether commits wait for its member", () => {
+test("the reply to a poll tells a member whether it is a synchronous replica", () => {
   const cluster = synchronous();
   round(cluster);
   expect(MEMBERS.map((name) => sent(cluster, name)?.isSync)).toEqual([false, true, true, true]);

@@ -100,7 +100,7 @@ describe("the poll interval", () => {
     expect(Math.max(...paces)).toBeLessThan(pollMs / 2);
   });
 
-  test("makes witnesses poll when the lease expires, and quickly after that", () => {
+  test("makes a replica's agent poll just when a silent primary's lease expires, and quickly after that", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const { leaseAt } = cluster.state.live;
@@ -114,14 +114,14 @@ describe("the poll interval", () => {
 });
 
 // Spec: POLL-7
-describe("a host that has used up its quick polls", () => {
+describe("a host that has used up its allowance of quick polls in a failover", () => {
   /** Has db2 poll hundreds of times without a pause. */
   function exhaust(cluster: Cluster, patch: PollPatch = {}): Cluster {
     for (let count = 0; count < 700; count += 1) poll(cluster, "db2", patch);
     return cluster;
   }
 
-  test("slows down while the same step is waited for, but other hosts do not", () => {
+  test("polls more slowly while the coordinator waits in the same step, but other hosts do not", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     poll(cluster, "db1", releasedPatch(1));
@@ -137,7 +137,7 @@ describe("a host that has used up its quick polls", () => {
     expect(paceOf(cluster, "db2", endedPatch("db1"))).toBe(pollInOperationMs);
   });
 
-  test("polls quickly again when the lease expires", () => {
+  test("polls quickly again when the silent primary's lease expires", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const { leaseAt } = cluster.state.live;

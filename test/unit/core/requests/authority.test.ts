@@ -23,7 +23,7 @@ function without(cluster: Cluster, name: string): void {
   setDurable(cluster, { electorate: { version: 2, members, unconfirmed: [] } });
 }
 
-test("a command that is sent again needs a new storage confirmation for its reply", () => {
+test("a reply that repeats a command must be confirmed by the coordinator's storage again before it is sent", () => {
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   const first = poll(cluster, "db2");
@@ -37,7 +37,7 @@ test("a command that is sent again needs a new storage confirmation for its repl
   expect(again.confirm).toBe(true);
 });
 
-test("a member outside the electorate is not elected, whatever log it has", () => {
+test("a member that is not on the primary's list of electable members is not elected after the lease expires", () => {
   const cluster = runningCluster();
   without(cluster, "db2");
   // Time ends the reign: its holder may use this list for longer than anybody knows.

@@ -46,7 +46,7 @@ test.each([false, true])(
   },
 );
 
-test("waiting for the confirmation of a policy blocks no other command", () => {
+test("other commands are accepted while a change of policy waits for the agents' confirmation", () => {
   const { cluster } = watched();
   const hasEnded = begin(cluster, MAINTENANCE);
   expect(ask(cluster, { kind: "switch", to: "db2" }).answer.kind).toBe("accepted");
@@ -63,7 +63,7 @@ test("`shun` of a replica completes when the connectors know of it, even if its 
 });
 
 // Spec: COMMAND-1
-test("a replica is not recovered automatically before `offline` has ended", () => {
+test("a replica whose server dies during `datasource offline` is not recovered automatically until that command has ended", () => {
   const { cluster } = watched();
   send(cluster, { kind: "settings", change: { autoRejoin: true }, by: "operator" });
   live(cluster, 2_000);
@@ -125,7 +125,7 @@ test("`cancel` ends only the named operation, once the primary has stopped prepa
 });
 
 // Spec: CANCEL-1
-test("a cancelled switch names a primary that is lost before it confirms the cancellation", () => {
+test("a cancelled switch ends and names the primary as unconfirmed if its host is lost before it confirms the cancellation", () => {
   const { cluster, named } = watched();
   const hasEnded = begin(cluster, { kind: "switch", to: "db2" });
   liveUntil(cluster, () => cluster.state.durable.commands["db1"]?.kind === "shut");

@@ -45,7 +45,7 @@ test.each(["automatic", "manual"] as const)(
   },
 );
 
-test("after two rolled-back switches the host stops its server, and the failover uses no budget", () => {
+test("after two failed switches a host that shuts down may stop the primary, and that failover does not count against the limit", () => {
   const cluster = stopping("db1");
   const told = listen(cluster);
   live(cluster, 5_000, { obey: (_host, command) => (command.kind === "prepare" ? failing(command) : undefined) });
@@ -70,7 +70,7 @@ test("without a successor the primary's host may stop at once, and no stopped se
 });
 
 // Spec: CHOOSE-7
-test("stopping and starting all members uses no failover budget, but a later crash does", () => {
+test("stopping and starting all members does not count against the limit on failovers, but a later crash does", () => {
   const cluster = stopping(...REPLICAS);
   live(cluster, 100);
   say(cluster, "db1", { hostOrder: "stop" });

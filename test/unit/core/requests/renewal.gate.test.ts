@@ -61,7 +61,7 @@ function atWork({ id, op }: Command, value = ""): PollPatch {
 
 describe("a provision", () => {
   // Spec: PROVISION-1
-  test("copies the replica with the fewest clients, and ends when the member replicates", () => {
+  test("clones the replica with the fewest clients, and ends when the new copy replicates", () => {
     const cluster = healthy();
     const { connector } = cluster.polls["app1"] ?? {};
     if (!connector) throw new Error("the router host has a connector");
@@ -76,7 +76,7 @@ describe("a provision", () => {
     expect(cluster.polls["db4"]?.incarnation).toContain("rebuilt");
   });
 
-  test("of MariaDB copies only from the primary", () => {
+  test("of MariaDB clones only the primary, never a replica", () => {
     const cluster = healthy();
     poll(cluster, "db1", { server: { engine: "mariadb" } });
     expect(codeOf(provision(cluster, "db4", "db2"))).toBe("target-not-eligible");
@@ -147,7 +147,7 @@ describe("a provision", () => {
   });
 
   // Spec: PROVISION-2
-  test("is waited for while a finished copy is being prepared", () => {
+  test("does not time out while the agent still reports work on data that is already copied", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs: 10_000 } });
     provision(cluster, "db4", "db2");
@@ -215,7 +215,7 @@ function copies(host: string, command: Command): PollPatch | undefined {
 }
 
 // Spec: CANCEL-1, STATE-4
-describe("a copy whose recovery an operator's command has interrupted", () => {
+describe("a clone that still runs after an operator's command has interrupted its recovery", () => {
   const shown = { member: "db4", code: "provisioning", detail: expect.stringContaining("clone of db1: 1.1 of 4.3 GB") };
 
   function interrupted(): Cluster {
@@ -291,7 +291,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
   });
 });
 
-describe("a cancellation", () => {
+describe("the command `cancel`", () => {
   test("rolls back a switch, and is refused if nothing is running or the primary is already stopping", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("wrong-state");
@@ -399,7 +399,7 @@ describe("a restart", () => {
 
   // Spec: CANCEL-1
   test.each(["starting", "stopped"] as const)(
-    "that is still running after its operation has ended delays a `cancel`, with the server %s",
+    "that the agent still runs after its operation has ended makes the `cancel` of a later recovery wait (server %s)",
     (state) => {
       const cluster = healthy();
       ask(cluster, { kind: "datasource-restart", member: "db2" });
@@ -432,7 +432,7 @@ describe("a restart", () => {
   });
 });
 
-describe("an upgraded cluster", () => {
+describe("a primary on which pg_upgrade was run by hand", () => {
   const NEW_SYSTEM = "7400000000000000001";
   const UPGRADED: OperatorRequest = { kind: "datasource-upgraded", member: "db1" };
 
@@ -510,14 +510,14 @@ describe("an upgraded cluster", () => {
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("cannot be declared while the primary is serving, or for another member", () => {
+  test("cannot be confirmed as upgraded while it is still serving, and no other member can be confirmed in its place", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("wrong-state");
     expect(codeOf(ask(upgraded(), { kind: "datasource-upgraded", member: "db2" }).answer)).toBe("wrong-state");
   });
 });
 
-describe("the progress of a copy", () => {
+describe("the progress of a clone", () => {
   test.each([
     [{ copiedBytes: 5_000_000, totalBytes: null, forMs: 9 }, "5.0 MB"],
     [{ copiedBytes: 0, totalBytes: 2e12, forMs: 0 }, "0.0 of 2.0 TB"],
@@ -528,7 +528,7 @@ describe("the progress of a copy", () => {
     expect(parseCopyProgress(encodeCopyProgress(progress))).toEqual(progress);
   });
 
-  test("is parsed as null from other text", () => {
+  test("is parsed as null from text that is not a progress report", () => {
     expect(parseCopyProgress("writable")).toBeNull();
   });
 });

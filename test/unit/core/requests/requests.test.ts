@@ -289,7 +289,7 @@ describe("the coordinator refuses", () => {
   });
 });
 
-describe("force", () => {
+describe("an operator's command with --force", () => {
   test.each([
     ["shuns the primary, and nobody takes over", db("datasource-shun", "db1"), "shunned"],
     ["takes the primary offline, and nobody takes over", db("datasource-offline", "db1"), "offline"],
@@ -301,14 +301,14 @@ describe("force", () => {
     expect(cluster.state.durable.members["db1"]?.state).toBe(state);
   });
 
-  test("welcomes the former primary as the next primary", () => {
+  test("makes the shunned former primary the primary again, if it is `welcome`", () => {
     const cluster = shunnedPrimary();
     expect(refusalOf(ask(cluster, db("datasource-welcome", "db1"), { force: true }))).toBe("accepted");
     live(cluster, 10_000);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1", epoch: 2, opened: true });
   });
 
-  test("welcomes another member as the next primary, with the log that it has", () => {
+  test("makes a shunned replica the primary with the log that it has, if it is `welcome` and there is no primary", () => {
     const cluster = after(settled(), db("datasource-shun", "db3"));
     ask(cluster, db("datasource-shun", "db1"), { force: true });
     live(cluster, 2_000);

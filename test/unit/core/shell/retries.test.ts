@@ -13,7 +13,7 @@ function countRequests(forMs: number, nextPollMs: number | null): number {
 }
 
 test.each([200, 1_000, 6_000])(
-  "retries during two minutes of errors cost about as many requests as polls every %i ms",
+  "an agent's retries during two minutes of coordinator errors cost about as many requests as polls every %i ms",
   (nextPollMs) => {
     const extra = countRequests(120_000, nextPollMs) - 120_000 / nextPollMs;
     expect(extra).toBeGreaterThan(0);
@@ -28,20 +28,20 @@ test.each([null, 20, 200, 1_000, 6_000])(
   },
 );
 
-test("a host that may be cut off keeps retrying quickly, for longer than any timing tolerates", () => {
+test("an agent that gets no answer at all, and so may be cut off, retries quickly for longer than any timing tolerates silence", () => {
   expect(retryMs({ failingMs: 25_000, silentMs: 25_000 })).toBe(100);
   expect(retryMs({ silentMs: 300_000 })).toBe(3_000);
 });
 
-test("a primary retries more often as its lease runs out", () => {
+test("the primary's agent retries failed polls more often as its lease runs out", () => {
   expect([16_000, 4_000, 100].map((leaseMs) => retryMs({ leaseMs }))).toEqual([6_000, 2_000, 100]);
 });
 
-test("after hours of errors a primary still asks three times within its lease", () => {
+test("after hours of coordinator errors, the primary's agent still polls three times within its lease", () => {
   expect(retryMs({ failingMs: 5 * HOUR_MS, nextPollMs: 200, leaseMs: 1_800 })).toBe(600);
 });
 
-test("the quick polls of an operation do not continue through an outage", () => {
+test("an agent that polled quickly for an operation slows down during a long outage of the coordinator", () => {
   expect(retryMs({ nextPollMs: 20 })).toBe(1_000);
 });
 
@@ -50,6 +50,6 @@ test("an idle agent that is refused from its start slows down to one poll every 
   expect([0, 300_000].map((failingMs) => retryMs({ ...idle, failingMs }))).toEqual([1_000, 5_000]);
 });
 
-test("a primary that has resumed after a power cut, and has never had a reply, asks every 5 s too", () => {
+test("the agent of a primary that resumed after a power cut, and has never had a reply, retries its poll every 5 s", () => {
   expect(retryMs({ nextPollMs: null, failingMs: 30_000, leaseMs: 16_000 })).toBe(5_000);
 });

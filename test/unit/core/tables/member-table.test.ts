@@ -992,7 +992,7 @@ describe.each(Object.keys(restarts) as MemberPhaseKind[])("an agent that restart
   });
 });
 
-describe("a member's release of an epoch", () => {
+describe("a member's release of an epoch (its guarantee that it accepts no more writes in it)", () => {
   // Spec: PROOF-3
   test("is recorded only when the fence is done", () => {
     const member = memberPhases.fencing();
@@ -1063,7 +1063,7 @@ describe("a queued command", () => {
   });
 });
 
-test("the first promotion waits for a server that has missed a probe", () => {
+test("a new agent whose server has missed a probe does not refuse a promotion, and begins it once the server answers", () => {
   const member = memberPhases.observing();
   const promote = commandOf(member, "promote");
   give(member, observed(member, { state: "unresponsive" }));
@@ -1083,7 +1083,7 @@ describe("a fence command that arrives during a fence", () => {
   });
 });
 
-describe("time", () => {
+describe("a member's lease and fencing", () => {
   // Spec: POLL-1
   test("a lease counts from the sending of the poll, not from the reply", () => {
     const member = memberPhases["closed-idle"]();
@@ -1100,7 +1100,7 @@ describe("time", () => {
   });
 
   // Spec: OPEN-5
-  test("a primary that comes back in recovery is fenced, and its server stays down until it is told to start", () => {
+  test("a primary whose server is found running as a replica is fenced, and the fence does not restart that server", () => {
     const member = memberPhases.open();
     give(member, observed(member, WRITABLE));
     give(member, observed(member, IN_RECOVERY));

@@ -679,9 +679,9 @@ describe.each(Object.keys(courses) as Row[])("with the coordinator in the phase 
   );
 });
 
-describe("a primary that is already writable", () => {
+describe("at the bootstrap, a primary that is already writable", () => {
   // Spec: FOUND-3
-  test("is adopted", () => {
+  test("gets the command `adopt` instead of a promotion", () => {
     const pair = pairOf("founding", "observing");
     const clocks = clocksAt(pair.member.atMs);
     give(pair.member, {
