@@ -127,7 +127,7 @@ test("a backup of version 0.3 is listed with its time and position, and restored
   expect(await restore()).toBe(path);
 });
 
-test("without zstd the check warns, and no backup begins", async () => {
+test("with zstd compression configured but zstd not installed, --check warns and no backup begins", async () => {
   mkdirSync(at("bin"));
   for (const program of ["sh", "getent", "tar", "stat", "ls", "grep", "tail"])
     symlinkSync(`/usr/bin/${program}`, at(`bin/${program}`));
@@ -141,7 +141,7 @@ test("without zstd the check warns, and no backup begins", async () => {
   expect(names()).toEqual([]);
 });
 
-test("retention keeps the backups that the period needs, the newest verified one, and foreign files", async () => {
+test("retention keeps the backups that the period needs, the newest verified one, and files that are not this dataservice's", async () => {
   const foreign = JSON.stringify({ engine: "postgres", systemId: "7", consistentWallMs: 0 });
   const kept = [
     released(50, { "backup.json": foreign }),

@@ -92,7 +92,7 @@ test.each([
   expect(() => configWith(keys)).toThrow(complaint);
 });
 
-test("a backup id runs only once, even across a restart, and a damaged record is ignored", async () => {
+test("a backup order runs only once, even across a restart of the agent, and a damaged record of it is ignored", async () => {
   const made = await resultOf(await runnerOf(WRITES), "1");
   expect(made).toMatchObject({ state: "done" });
   expect(await resultOf(await runnerOf(WRITES), "1")).toEqual(made);
@@ -144,7 +144,7 @@ test.for(["backups", "data"])("a backup stops before it fills the disk of the %s
 });
 
 test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as const)(
-  "the task %s begins at once, and aborts the running backup",
+  "the engine task %s does not wait for a running backup, but aborts it",
   async (task) => {
     const runner = await runnerOf(hangs());
     runner.applyOrders({ backup: "1" });
@@ -202,7 +202,7 @@ test("a backup tool exits when its agent is killed", async () => {
   expect(await until("the end of the command", () => !isAlive(pid))).toBe(true);
 });
 
-test("the timer's request for a backup is reported, but not after a day", async () => {
+test("the agent reports that the backup timer has asked for a backup, unless the request is a day old", async () => {
   const runner = await runnerOf(WRITES);
   const path = at(`state/${DUE_FILE}`);
   writeFileSync(path, "");
@@ -211,7 +211,7 @@ test("the timer's request for a backup is reported, but not after a day", async 
   expect(runner.host.report.due).toBeUndefined();
 });
 
-test("--check names a missing program, and a directory on the disk of the data", async () => {
+test("--check warns of a missing backup program, and of a backup directory on the same disk as the data", async () => {
   const { server } = configWith({
     backup_tool: "command",
     backup_command: "no-such-tool -x",

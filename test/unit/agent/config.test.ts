@@ -41,7 +41,7 @@ function complaintsAbout(text: string): string[] {
   return [];
 }
 
-test("a valid file is read, and its relative paths are resolved against its directory", () => {
+test("a valid agent.toml is read, and its relative paths are resolved against its directory", () => {
   const config = readConfig(written(GOOD));
   expect(config.state_directory).toBe(join(directory, "state"));
   expect(config.server?.data_directory).toBe(join(directory, "data"));
@@ -97,7 +97,7 @@ describe("a token file", () => {
   });
 });
 
-test("a file that contains the token and is readable by others is accepted with a warning", () => {
+test("an agent.toml that contains the token and is readable by others is accepted with a warning", () => {
   const path = written(GOOD);
   chmodSync(path, 0o644);
   expect(readConfig(path)).toMatchObject({
@@ -113,7 +113,7 @@ test("a file that contains the token and is readable by others is accepted with 
   expect(readConfig(path).warnings).toEqual([]);
 });
 
-describe("every error names the key, its value and the remedy", () => {
+describe("every error in agent.toml names the key, its value and the remedy", () => {
   const cases: [string, string, RegExp][] = [
     [
       "a typo in a key",
@@ -179,7 +179,7 @@ describe("every error names the key, its value and the remedy", () => {
   });
 });
 
-describe("MySQL", () => {
+describe("an agent.toml for MySQL", () => {
   const MYSQL = `${GOOD}engine = "mysql"\n`;
 
   test.each(["", "experimental = true\n", "experimental = false\n"])("needs no further key, and accepts %j", (line) => {
@@ -200,7 +200,7 @@ describe("MySQL", () => {
   });
 });
 
-describe("typing mistakes in the file", () => {
+describe("typing mistakes in agent.toml", () => {
   test.each([
     ["host = “10.0.0.1”", "host has curly quotes: type straight ones"],
     ['host =\u00a0"10.0.0.1"', "host has a no-break space"],

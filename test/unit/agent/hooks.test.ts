@@ -24,7 +24,7 @@ function hookOf(script: string, timeout_ms = 60_000) {
   return { directory, program, hook, outputs, failure };
 }
 
-test("the first hook run waits while the role is undecided, except on a host that may have been the primary", () => {
+test("the role-change hook first runs once the role is decided, but does not wait on a host that may have been the primary", () => {
   const firstRole = ({ state, atMs }: Member) => computeRole(state, clocksAt(atMs), "unknown");
   expect(firstRole(memberPhases.opening())).toBe("unknown");
   const [replica, alone] = [memberPhases["closed-busy"](), memberPhases["closed-idle"]()];
@@ -57,14 +57,14 @@ test("of several role changes during a hook's run, only the newest triggers the 
   expect(readFileSync(join(directory, "begun"), "utf8")).toBe("replica\nprimary\n");
 });
 
-test("the deadline kills the process group", async () => {
+test("a hook that times out is killed with its whole process group", async () => {
   const { hook, failure, directory } = hookOf("trap '' TERM; sleep 600 & sleep 600", 500);
   hook.announce("primary", 1);
   await expect.poll(failure, WAIT).toBe("role primary: timed out");
   await expect.poll(() => listProcessesInDirectory(directory), WAIT).toEqual([]);
 });
 
-test("a failure lasts until a run succeeds, and only the end of the output is logged", async () => {
+test("a hook's failure is reported until a run succeeds, and only the end of its output is logged", async () => {
   const { hook, failure, outputs } = hookOf("seq 100000; [ $2 = replica ]");
   hook.announce("none", 1);
   await expect.poll(failure, WAIT).toBe("role none: exit status 1");
@@ -73,7 +73,7 @@ test("a failure lasts until a run succeeds, and only the end of the output is lo
   await expect.poll(failure, WAIT).toBeUndefined();
 });
 
-test("the check warns of a program that cannot run, or that others may change", async () => {
+test("--check warns of a hook program that cannot run, or that other accounts may change", async () => {
   const { program, directory } = hookOf("");
   expect((await checkHook(program)).level).toBe("ok");
   expect((await checkHook(`${program} --flag`)).found).toContain("ENOENT");

@@ -24,7 +24,7 @@ function runnerOf(kind: JobKind, more: Partial<JobDefinition> = {}, stored?: obj
   return { runner, tasks, stateDirectory, ended: () => new Promise<void>((resolve) => (onEnd = resolve)) };
 }
 
-test("progress and warnings are reported in a form that fits the poll's schema, and warnings outlast the job", async () => {
+test("a job's progress and warnings are reported in a form that fits the poll's schema, and the warnings remain after it ends", async () => {
   const { runner, tasks, ended } = runnerOf("backup");
   runner.applyOrders({ backup: "1" });
   tasks[0]!.onProgress({ bytes: 1.5, totalBytes: Number.NaN, detail: "x".repeat(5_000) });
@@ -52,7 +52,7 @@ test("a new order cancels the running job, and starts only after that has ended"
   expect([tasks.length, runner.report?.backup]).toMatchObject([2, { id: "2", state: "running" }]);
 });
 
-test("a repeatable job is not stored, and is reported only while it is ordered", async () => {
+test("a job that is safe to repeat is not recorded on disk, and is reported only while the coordinator orders it", async () => {
   const { runner, tasks, ended, stateDirectory } = runnerOf("check", { isRepeatable: true });
   runner.applyOrders({ check: "1" });
   tasks[0]!.finish();

@@ -16,7 +16,7 @@ const READING: RawProfile = {
   rules: [{ ...RULE, options: ["ldapserver=directory", "ldapbindpasswd=hunter2"] }],
 };
 
-test("a secret leaves the host only as a hash that depends on the key", () => {
+test("a secret in the server's settings or pg_hba.conf is reported only as a keyed hash", () => {
   const [first, same, other] = ["one", "one", "two"].map((key) => buildProfile(READING, key));
   expect(JSON.stringify(first)).not.toContain("hunter2");
   expect(first).toEqual(same);
@@ -33,7 +33,7 @@ function watching(reading: RawProfile) {
   });
 }
 
-test("the profile is sent once, and again only if the coordinator has lost it", async () => {
+test("the agent sends its server's configuration profile once, and again only if the coordinator has lost it", async () => {
   const watch = await watching(READING);
   const hear = (digest: string) => watch.handleReply({ profile: { id: 7, digest }, peerKey: "one" });
   const { digest, profile } = watch.report();
@@ -46,7 +46,7 @@ test("the profile is sent once, and again only if the coordinator has lost it", 
   expect(watch.report()).toEqual({ id: 7, digest, profile });
 });
 
-test("a profile that would make the coordinator refuse the poll is reported as a failure", async () => {
+test("a configuration profile that would make the coordinator refuse the poll is replaced by a report of failure", async () => {
   const watch = await watching({ ...READING, values: new Map([["x".repeat(300), ""]]) });
   expect(watch.report()).toEqual({ id: 7, digest: "", failure: expect.any(String) });
 });

@@ -12,7 +12,7 @@ test.each([
   ['ERROR:  could not extend file "base/5/1": No space left on device', null, []],
   ["270102  6:00:00 [ERROR] mysqld got signal 6 ;", "SIGABRT", []],
   ["LOG:  received fast shutdown request", null, ["shutdown-request"]],
-])("extracts the cause of a server's exit from %s", (log, signal, signs) => {
+])("the agent extracts the cause of a server's exit from %s", (log, signal, signs) => {
   expect(parseExitCause(log)).toEqual({ signal, signs });
 });
 
@@ -27,8 +27,11 @@ test.each([
     false,
   ],
   ["a server whose pid is not known", "", [null], false],
-])("decides whether to blame the OOM killer when it has killed %s", (_, log, pids, isBlamed) => {
-  const kernelLog = "[245.4] Out of memory: Killed process 70 (postgres) total-vm:4711kB, anon-rss:4096kB, UID:101";
-  expect(isOomKilled(kernelLog, { log, pids, programs: ["postgres"] })).toBe(isBlamed);
-  expect(isOomKilled(kernelLog, { log, pids, programs: ["mysqld"] })).toBe(false);
-});
+])(
+  "the agent decides whether to blame its server's exit on the OOM killer when that has killed %s",
+  (_, log, pids, isBlamed) => {
+    const kernelLog = "[245.4] Out of memory: Killed process 70 (postgres) total-vm:4711kB, anon-rss:4096kB, UID:101";
+    expect(isOomKilled(kernelLog, { log, pids, programs: ["postgres"] })).toBe(isBlamed);
+    expect(isOomKilled(kernelLog, { log, pids, programs: ["mysqld"] })).toBe(false);
+  },
+);

@@ -92,10 +92,17 @@ test.each([
   ["at a coordinator that lacks the endpoint", refusal("not-found", "no route"), "ok", /does not say for which host/],
   ["blocked by Cloudflare", { status: 403, body: { error_code: 1_020 } }, "fail", /blocks this client.*exempt/],
   ["at a coordinator that answers 502", { status: 502, body: null }, "warning", /answers 502/],
-])("the check judges a token: %s", async (_, its, level, detail) => {
-  answer = its;
-  expect(await checked("token")).toMatchObject({ level, ok: level !== "fail", detail: expect.stringMatching(detail) });
-});
+])(
+  "--check says whether the coordinator accepts the agent's token, and why not, if the token is: %s",
+  async (_, its, level, detail) => {
+    answer = its;
+    expect(await checked("token")).toMatchObject({
+      level,
+      ok: level !== "fail",
+      detail: expect.stringMatching(detail),
+    });
+  },
+);
 
 test("the administrator's token works, but causes a warning", async () => {
   answer = { status: 200, body: view(Date.now()) };
@@ -120,7 +127,7 @@ test("a wrong clock is reported with its offset", async () => {
   expect(clock).toMatchObject({ level: "warning", detail: expect.stringContaining("60 s ahead") });
 });
 
-test("the other members' agents are contacted, and an unreachable one is a warning", async () => {
+test("--check contacts the other members' agents, and warns of one that is unreachable", async () => {
   const here = { host: "127.0.0.1", port: (coordinator.address() as AddressInfo).port };
   const members = [
     { member: "db1", role: "primary", server: null, agent: here },
@@ -169,18 +176,21 @@ test("a coordinator that accepts but never answers times out, and is named while
 test.for([
   [0, "fail"],
   [1_000, "warning"],
-] as const)("with a load average of %i, an agent reports a timeout as a %s", async ([load, level]) => {
-  const silent = createServer(() => {}).listen(0, "127.0.0.1");
-  await once(silent, "listening");
-  const loadavg = vi.spyOn(os, "loadavg").mockReturnValue([load, load, load]);
-  onTestFinished(() => loadavg.mockRestore());
-  const config = configured((silent.address() as AddressInfo).port);
-  const check = () => checkResults({ config, configPath: join(directory, "agent.toml"), isAhead: true });
-  expect(await check()).toContainEqual(expect.objectContaining({ code: "coordinator", level }));
-  silent.closeAllConnections();
-  await once(silent.close(), "close");
-  expect(await check()).toContainEqual(expect.objectContaining({ code: "coordinator", level: "fail" }));
-});
+] as const)(
+  "with a load average of %i, the agent's check gives a timeout of the coordinator the level %s",
+  async ([load, level]) => {
+    const silent = createServer(() => {}).listen(0, "127.0.0.1");
+    await once(silent, "listening");
+    const loadavg = vi.spyOn(os, "loadavg").mockReturnValue([load, load, load]);
+    onTestFinished(() => loadavg.mockRestore());
+    const config = configured((silent.address() as AddressInfo).port);
+    const check = () => checkResults({ config, configPath: join(directory, "agent.toml"), isAhead: true });
+    expect(await check()).toContainEqual(expect.objectContaining({ code: "coordinator", level }));
+    silent.closeAllConnections();
+    await once(silent.close(), "close");
+    expect(await check()).toContainEqual(expect.objectContaining({ code: "coordinator", level: "fail" }));
+  },
+);
 
 test.each([
   ["that is valid for years", GOOD, "ok"],
@@ -210,7 +220,7 @@ ok    a: fine
 `);
 });
 
-test("a standby that does not answer is a warning", async () => {
+test("--check warns of a standby coordinator that does not answer", async () => {
   answer = { status: 200, body: view(Date.now()) };
   const standby = createServer(({ socket }) => socket.destroy()).listen(0, "127.0.0.1");
   await once(standby, "listening");
@@ -228,7 +238,7 @@ test("a standby that does not answer is a warning", async () => {
   expect(await checked("standby coordinator", config)).toMatchObject({ level: "warning" });
 });
 
-test("a spending limit of Cloudflare is named", async () => {
+test("--check says so if Cloudflare blocks the coordinator because of a spending limit", async () => {
   const blocked = createServer((_, response) => response.writeHead(429).end("error code: 1103")).listen(0, "127.0.0.1");
   onTestFinished(() => blocked.close().closeAllConnections());
   await once(blocked, "listening");

@@ -56,7 +56,7 @@ test("a cancel request also reaches a draining replica, and a primary that serve
   for (const { server } of [primary, drained]) expect(heardBy(server.accepted)).toEqual([SHORT_KEY]);
 });
 
-test("a cancel request's connection closes only when every server has handled it or left the list", async () => {
+test("a cancel request's connection closes only when every replica has handled it or is no longer listed for readers", async () => {
   const quick = await stage.server(closesAfter(SHORT_KEY));
   const slow = await stage.server();
   const frozen = await stage.server();
@@ -81,7 +81,7 @@ test("a cancel request's connection closes only when every server has handled it
 });
 
 // Spec: SWITCH-2
-test("a cancel request goes to the current primary while new connections are held, as long as the proof is valid", async () => {
+test("a cancel request goes to the current primary while new connections are held, as long as the route proof is valid", async () => {
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector();
   connector.setRoute(route(1, serverPort, 500), 1_000);

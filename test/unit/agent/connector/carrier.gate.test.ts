@@ -56,7 +56,7 @@ async function busy(thresholds = AT_ONCE) {
   return { carrier, connector, server, serverPort, readOnlyPort, readWritePort, lent, untilLent };
 }
 
-describe("a session on a carrier thread", () => {
+describe("a session that a connector's forwarding thread (carrier) has taken over", () => {
   test("is forwarded while the connector's main thread hangs", async () => {
     const { lent } = await busy();
     const { client, backend } = await lent();
@@ -100,7 +100,7 @@ describe("a session on a carrier thread", () => {
     await expect.poll(() => connector.report().active, SOON).toBe(0);
   });
 
-  test("loses no bytes when its reader is slow, and returns to the carrier afterwards", async () => {
+  test("loses no bytes when its client reads slowly, and returns to the carrier afterwards", async () => {
     const { carrier, lent, untilLent } = await busy();
     const session = await lent();
     const { client, backend } = session;
@@ -157,7 +157,7 @@ describe("a session on a carrier thread", () => {
 });
 
 // Spec: DOOR-3
-test("that is cut under load leaks no bytes to a session that reuses its file descriptors", async () => {
+test("a session that is cut under load on a forwarding thread leaks no bytes to a session that reuses its file descriptors", async () => {
   const { carrier, connector, server, serverPort, readWritePort, untilLent } = await busy();
   for (let epoch = 1; epoch <= 20; epoch += 1) {
     const sessions: Session[] = [];
@@ -175,7 +175,7 @@ test("that is cut under load leaks no bytes to a session that reuses its file de
   }
 });
 
-test("is assigned to each of two carriers in turn", async () => {
+test("two busy sessions are spread over the connector's two forwarding threads", async () => {
   const carriers = [0, 1].map(() => new Carrier({ info: () => {}, warn: () => {} }, AT_ONCE));
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector({ carriers, now });
@@ -188,7 +188,7 @@ test("is assigned to each of two carriers in turn", async () => {
   await expect.poll(lentFlows, SOON).toEqual([2, 2]);
 });
 
-describe("the carrier thread", () => {
+describe("a connector's forwarding thread (carrier)", () => {
   test("is not started for a little traffic", async () => {
     const { carrier, server, readWritePort } = await busy({ ...AT_ONCE, chunks: 4, busyMs: 1 });
     const session = await stage.session(readWritePort, server);

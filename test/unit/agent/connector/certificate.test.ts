@@ -73,14 +73,14 @@ function start(config: AgentConfig, more: Partial<CertificateOptions> = {}): Con
   return new ConnectorCertificate({ config, certify: away, mayWait: false, ending: ending.signal, log, ...more });
 }
 
-test("a derived CA's self-signature is valid, whatever the leading bytes of its numbers", () => {
+test("a CA certificate derived from a secret has a valid self-signature, whatever the leading bytes of its numbers", () => {
   for (let seed = 0; seed < 300; seed += 1) {
     const certificate = new X509Certificate(derivedCertificate(String(seed), "Test CA"));
     expect([seed, certificate.verify(certificate.publicKey)]).toEqual([seed, true]);
   }
 }, 60_000);
 
-test("a certificate contains the configured names, and the addresses at which the connector listens", () => {
+test("the connector's certificate contains the configured names, and the addresses at which the connector listens", () => {
   const names = listCertificateNames(configured(['tls_names = "DB.example, 10.0.0.9"', 'host = "10.0.0.7"']));
   expect(names).toEqual(
     expect.arrayContaining(["db.example", "10.0.0.9", "10.0.0.7", "localhost", "127.0.0.1", "app1"]),
@@ -90,7 +90,7 @@ test("a certificate contains the configured names, and the addresses at which th
   expect(() => configured(['tls_names = "db.example"', ...FILES])).toThrow("remove one of them");
 });
 
-describe("a certificate from the dataservice's CA", () => {
+describe("a connector's certificate from the dataservice's CA", () => {
   beforeEach(() => void vi.useFakeTimers());
 
   test("replaces the self-signed one when it arrives, and is stored and renewed each day", async () => {
@@ -147,7 +147,7 @@ describe("a certificate from the dataservice's CA", () => {
   });
 });
 
-describe("the operator's certificate", () => {
+describe("a connector's certificate that the operator supplies", () => {
   beforeEach(() => void vi.useFakeTimers());
 
   test("is reloaded when both files are replaced, but not while they mismatch or are invalid", async () => {
@@ -168,7 +168,7 @@ describe("the operator's certificate", () => {
     ]);
   });
 
-  test("fails the start if it is unusable, unless a server depends on the agent", async () => {
+  test("stops the agent from starting if it is unusable, unless a database server depends on the agent", async () => {
     const config = configured(FILES);
     expect(() => start(config)).toThrow(/^connector.tls_cert_file \S+cert.pem cannot be read \(ENOENT\): name a file/);
     const served = start(config, { mayWait: true });
@@ -199,7 +199,7 @@ describe("--check", () => {
     ]);
   });
 
-  test("says that the servers' CA cannot be used", async () => {
+  test("reports a server_ca_file that is unreadable or holds no certificate", async () => {
     const check = () => checkServersCa(configured(['server_tls = "verify-full"', 'server_ca_file = "cert.pem"']));
     expect(await check()).toMatchObject([{ level: "fail", found: expect.stringContaining("cannot be read (ENOENT)") }]);
     install({ cert: "no certificate" });

@@ -5,7 +5,7 @@ beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
 // Spec: DOOR-2
-test("the chunk clock adds the time since its last reading, including a suspend of the host", () => {
+test("the clock that the connector reads for each forwarded chunk never goes back, and counts a suspend of the host", () => {
   let bootMs = 1_000;
   let readings = 0;
   const now = chunkClock(() => {

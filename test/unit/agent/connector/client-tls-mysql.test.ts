@@ -99,7 +99,7 @@ test.each([
   ["prefer", false, false],
   ["prefer", true, true],
 ] as const)(
-  "with server_tls %s and client TLS required %s, TLS is offered although the server lacks it: %s",
+  "with server_tls %s and client TLS required %s, the connector offers clients TLS although the server lacks it: %s",
   async (mode, isRequired, is) => {
     const { client } = await (await start({ mode, isRequired }))();
     expect(parseGreeting(client.bytes.subarray(4))?.flags).toBe(0x8_82_01 | (is ? CLIENT_SSL : 0));
@@ -122,7 +122,7 @@ test.each([
 );
 
 // Spec: TLS-3
-test("without TLS, only a known driver on this host is asked for its password, and not again after it has hung up", async () => {
+test("without TLS, the connector asks only a known driver on its own host for the password, and stops once that driver has hung up", async () => {
   const isAsked = async (open: Awaited<ReturnType<typeof start>>, version: string): Promise<boolean> => {
     const { client, backend } = await open();
     client.say(packets(1, helloOf("MariaDB Connector/J", version)));
@@ -142,7 +142,7 @@ test("without TLS, only a known driver on this host is asked for its password, a
   expect(await isAsked(await start({ acceptProxy: true }), "2.7.6")).toBe(false);
 });
 
-test("the server's certificate proof is removed from the OK packet, and the rest is kept", () => {
+test("the connector removes or replaces the server's proof of its TLS certificate in the OK packet, and keeps the rest", () => {
   const ok = (more: string): Buffer => Buffer.from(MYSQL_OK + more, "latin1");
   const [voucher, changes] = [`\x41\x01${"A".repeat(64)}`, "\x06\x01\x04\x03app"];
   expect(withCertificateProof(ok(voucher))).toEqual(ok(""));
@@ -151,7 +151,7 @@ test("the server's certificate proof is removed from the OK packet, and the rest
   expect(withCertificateProof(ok(voucher + changes), Buffer.from("\x01B"))).toEqual(ok(`\x02\x01B${changes}`));
 });
 
-test("a corrupted change of user throws no exception, and reveals no password to the client", async () => {
+test("a corrupted COM_CHANGE_USER exchange throws no exception, and reveals no password to the client", async () => {
   const turns = [
     packets(0, "\x11other\0\0\0"),
     packets(1, `\xfecaching_sha2_password\0${"n".repeat(20)}\0`),

@@ -171,7 +171,7 @@ describe("a client whose TLS ends in the connector", () => {
   });
 
   // Spec: READ-3
-  test("is read-only on the primary", async () => {
+  test("gets a read-only session when the readers' port leads it to the primary", async () => {
     const { readOnlyPort, server } = await start({ readOnlyFallback: true });
     encrypt(await agreed(readOnlyPort)).say(startup());
     expect(await (await server.next()).heard(1)).toContain("default_transaction_read_only\0on");
@@ -203,24 +203,30 @@ describe("a client without TLS", () => {
   test.each([
     { acceptProxy: false, asked: message("R", int32(3)) },
     { acceptProxy: true, asked: SCRAM },
-  ])("is asked for its password only on this host: accept_proxy is $acceptProxy", async ({ acceptProxy, asked }) => {
-    const { port, server } = await start({ acceptProxy });
-    const client = await stage.client(port);
-    client.say(Buffer.concat([...(acceptProxy ? [proxyHeader(client.socket)] : []), startup()]));
-    const backend = await server.next();
-    await backend.heard(1);
-    backend.say(SCRAM);
-    expect(await client.heard(1)).toBe(asked.toString("latin1"));
-  });
+  ])(
+    "is asked for its clear-text password only if it is local, and not behind a load balancer: accept_proxy is $acceptProxy",
+    async ({ acceptProxy, asked }) => {
+      const { port, server } = await start({ acceptProxy });
+      const client = await stage.client(port);
+      client.say(Buffer.concat([...(acceptProxy ? [proxyHeader(client.socket)] : []), startup()]));
+      const backend = await server.next();
+      await backend.heard(1);
+      backend.say(SCRAM);
+      expect(await client.heard(1)).toBe(asked.toString("latin1"));
+    },
+  );
 
   test.each([
     ["::ffff:127.0.0.1", "::ffff:127.0.0.2", true],
     ["192.0.2.1", "192.0.2.1", true],
     ["192.0.2.127", "192.0.2.1", false],
     ["::1:2", "::3", false],
-  ])("from %s to %s is on this host: %s", (remoteAddress, localAddress, isLocal) => {
-    expect(isFromThisHost({ remoteAddress, localAddress })).toBe(isLocal);
-  });
+  ])(
+    "that connects from %s to %s counts as local to the connector's host: %s",
+    (remoteAddress, localAddress, isLocal) => {
+      expect(isFromThisHost({ remoteAddress, localAddress })).toBe(isLocal);
+    },
+  );
 });
 
 // Spec: TLS-1

@@ -31,7 +31,7 @@ const session = (port: number, server: Counterparty): Promise<{ client: Peer; ba
   stage.session(port, server);
 const settled = (): Promise<void> => stage.settled();
 
-describe("forwarding", () => {
+describe("a connector that forwards to the primary", () => {
   test("passes bytes and a half-close in both directions, and counts sessions by member", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
@@ -114,7 +114,7 @@ describe("forwarding", () => {
   });
 });
 
-describe("a proof", () => {
+describe("a connector's route proof", () => {
   // Spec: DOOR-2
   test("is checked before each chunk in both directions, and a newer one releases the waiting data", async () => {
     const { server, port: serverPort } = await stage.server();
@@ -161,7 +161,7 @@ describe("a proof", () => {
   });
 });
 
-describe("a route to another primary", () => {
+describe("a connector's new route to another primary", () => {
   test.each([
     ["at another address", 2, true],
     ["without a primary yet", 2, false],
@@ -214,7 +214,7 @@ describe("a route to another primary", () => {
   });
 
   // Spec: DOOR-4
-  test("moves a client that has had no response yet, resending only its first packet", async () => {
+  test("redirects a client that has had no response yet to the new primary, resending only its first packet", async () => {
     const old = await stage.server();
     const young = await stage.server();
     const { connector, port } = await stage.connector();
@@ -237,7 +237,7 @@ describe("a route to another primary", () => {
   });
 });
 
-describe("holding clients", () => {
+describe("a connector that holds clients until a primary is available", () => {
   test("keeps a client and its early bytes until there is a primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
@@ -410,7 +410,7 @@ describe("holding clients", () => {
   test.each([
     ["has sent nothing is closed", "", ""],
     ["has sent something is reset", "startup", "ECONNRESET"],
-  ])("the server connection of a client that gives up and %s", async (_name, said, error) => {
+  ])("when a client gives up before any response, the server connection of one that %s", async (_name, said, error) => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -438,7 +438,7 @@ describe("holding clients", () => {
 
 // Spec: SWITCH-2
 describe("a route that holds new clients", () => {
-  test("is reported as on hold once earlier clients have their server's first response", async () => {
+  test("makes the connector report on-hold only once earlier clients have their server's first response", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -455,7 +455,7 @@ describe("a route that holds new clients", () => {
     expect([connector.report().state, stage.holds]).toEqual(["on-hold", 1]);
   });
 
-  test("is reported as on hold after a second, even if a server has not answered a client yet", async () => {
+  test("makes the connector report on-hold after a second, even if a server has not answered a client yet", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -468,7 +468,7 @@ describe("a route that holds new clients", () => {
     expect(connector.report().state).toBe("on-hold");
   });
 
-  test("keeps open sessions running, signals the hold once, and later admits waiting clients a few at a time", async () => {
+  test("keeps open sessions running, tells the agent of the hold once, and later admits waiting clients a few at a time", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -539,7 +539,7 @@ describe("a route that holds new clients", () => {
   });
 });
 
-describe("refusing clients", () => {
+describe("a connector that refuses clients", () => {
   const pgOptions = { host: "127.0.0.1", user: "app", database: "app", password: "x" };
 
   const hidden = { message: "The server does not support SSL connections" };
@@ -698,7 +698,7 @@ describe("refusing clients", () => {
   });
 });
 
-describe("closing", () => {
+describe("starting and closing a connector", () => {
   test("close() ends open sessions and held clients, and then resolves", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
@@ -719,7 +719,7 @@ describe("closing", () => {
   });
 });
 
-test("many simultaneous failures raise only a few signals", async () => {
+test("when many clients fail to reach the server at once, the connector alerts its agent only a few times", async () => {
   const gone = await stage.server();
   await gone.server.close();
   const { connector, port } = await stage.connector();

@@ -35,18 +35,21 @@ async function letIn(server: Counterparty, count: number): Promise<Peer[]> {
 test.each([
   ["growing size, while responses stay as fast as the first", [120, 120, 130, 120, 120], [6, 12, 24, 48, 10]],
   ["constant size, if larger ones only take longer", [10, 20, 20, 20], [6, 12, 12, 12]],
-])("many waiting clients are admitted in batches of %s", async (_name, answersMs, numbers) => {
-  const { server, port: serverPort } = await stage.server();
-  const { connector, port } = await stage.connector();
-  await crowd(port, 100);
-  connector.setRoute(route(1, serverPort), 1_000);
-  for (const [round, number] of numbers.entries()) {
-    const peers = await letIn(server, number);
-    stage.nowMs += answersMs[round] ?? 0;
-    for (const peer of peers) peer.say("R");
-  }
-  expect(server.accepted.length).toBeGreaterThanOrEqual(numbers.reduce((all, number) => all + number));
-});
+])(
+  "clients that waited in the connector for a primary are admitted in batches of %s",
+  async (_name, answersMs, numbers) => {
+    const { server, port: serverPort } = await stage.server();
+    const { connector, port } = await stage.connector();
+    await crowd(port, 100);
+    connector.setRoute(route(1, serverPort), 1_000);
+    for (const [round, number] of numbers.entries()) {
+      const peers = await letIn(server, number);
+      stage.nowMs += answersMs[round] ?? 0;
+      for (const peer of peers) peer.say("R");
+    }
+    expect(server.accepted.length).toBeGreaterThanOrEqual(numbers.reduce((all, number) => all + number));
+  },
+);
 
 // Spec: DOOR-5
 test("a waiting client is not refused while others are being admitted, only once admission has stalled", async () => {

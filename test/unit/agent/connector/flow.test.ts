@@ -8,7 +8,7 @@ import { Flow } from "../../../../agent/connector/flow.ts";
 import { GOOD } from "../certificates.ts";
 import { Stage } from "./peers.ts";
 
-test("at most one chunk is buffered for a slow socket", async () => {
+test("the connector buffers at most one chunk for a slow socket", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -44,7 +44,7 @@ test("at most one chunk is buffered for a slow socket", async () => {
   expect(held).toBeLessThanOrEqual(longest);
 });
 
-test("at most one chunk is buffered for a slow TLS socket, and all arrive in order", async () => {
+test("the connector buffers at most one chunk for a slow TLS socket, and all chunks arrive in order", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -72,7 +72,7 @@ test("at most one chunk is buffered for a slow TLS socket, and all arrive in ord
   expect(received.equals(sent)).toBe(true);
 });
 
-test("the completion of an earlier write is not mistaken for that of the current one", async () => {
+test("the connector reads no more while a large write is pending, even if an earlier write completes", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   await stage.client(port);
@@ -95,7 +95,7 @@ test("the completion of an earlier write is not mistaken for that of the current
   expect([isPaused, isResumed]).toEqual([true, true]);
 });
 
-test("a proof that arrives while a chunk is still being written starts no further read", async () => {
+test("a route proof that arrives while a chunk is still being written does not make the connector read the next chunk", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -121,7 +121,7 @@ test("a proof that arrives while a chunk is still being written starts no furthe
 });
 
 // Spec: KEEP-2
-test("a proof renewal does not count as traffic, so that idle sessions are still moved first", async () => {
+test("renewing the route proof does not count as traffic of a session, so that idle sessions are still moved first", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);
@@ -154,7 +154,7 @@ async function openPair(isEncrypted: boolean): Promise<[Socket, Socket]> {
 test.each([
   ["an encrypted", true],
   ["a plain", false],
-])("bytes from a TLS socket reach %s one unchanged, although the flow often has to wait", async (_, isEncrypted) => {
+])("bytes from a TLS socket reach %s socket unchanged, although forwarding is often paused", async (_, isEncrypted) => {
   const [[sender, source], [destination, receiver]] = [await openPair(true), await openPair(isEncrypted)];
   const sent = randomBytes(24 * 1_048_576);
   const received: Buffer[] = [];

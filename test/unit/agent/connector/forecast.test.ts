@@ -45,7 +45,7 @@ async function begin(options: Partial<ConnectorOptions> = {}) {
   };
 }
 
-test("the forecast counts a replica's readers for a switch to that replica, and ignores unfinished logins", async () => {
+test("the forecast of sessions that a switch would cut counts a replica's readers for a switch to it, and ignores unfinished logins", async () => {
   const { stage, connector, serverPort, writers, readersPort, connect, wouldCut } = await begin();
   const [leaving] = [await connect(writers), await connect(writers), await connect(writers, false)];
   connector.setRoute(readers(1, { db2: serverPort }), stage.nowMs);
@@ -56,7 +56,7 @@ test("the forecast counts a replica's readers for a switch to that replica, and 
   await expect.poll(wouldCut, POLL).toEqual([{ reason: "client-tls", count: 1 }, reader]);
 });
 
-test("a client that starts with direct TLS is forecast as a TLS session", async () => {
+test("the forecast of sessions that a switch would cut counts a client that starts with direct TLS as a TLS session", async () => {
   const { stage, connector, writers, wouldCut } = await begin();
   const { port } = await stage.server((peer) => peer.socket.once("data", () => peer.say("hello")));
   connector.setRoute(route(2, port), stage.nowMs);
@@ -64,7 +64,7 @@ test("a client that starts with direct TLS is forecast as a TLS session", async 
   await expect.poll(wouldCut, POLL).toEqual([{ reason: "client-tls", count: 1 }]);
 });
 
-test("without keep_sessions every session would be cut", async () => {
+test("without keep_sessions the connector forecasts that a switch would cut every session", async () => {
   const { connector, writers, connect } = await begin({ keeping: undefined });
   await connect(writers);
   const forecast = { keepsSessions: false, wouldCut: [{ reason: "not-kept", count: 1 }] };
@@ -91,7 +91,7 @@ test("a switch counts a session as cut if its server terminates it, but not if i
   expect(connector.report().sessions?.cut).toEqual([{ reason: "client-tls", count: 1 }]);
 });
 
-test("a reader on the primary is expected to be cut by every switch, and is counted", async () => {
+test("a read-only session on the primary is forecast to be cut by any switch, and is counted when it is cut", async () => {
   const { stage, connector, serverPort, readersPort } = await begin();
   const { server, port } = await stage.server();
   connector.setRoutes([readers(2, {}), route(2, port)], stage.nowMs);
@@ -138,7 +138,7 @@ test.for<[string, boolean, Step[], boolean]>([
   expect(words.isTerminatedByServer).toBe(areServers);
 });
 
-test("many sessions are counted in slices, however often the count is read", () => {
+test("the forecast of cut sessions examines many sessions in short slices, however often it is read", () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const clock = vi.spyOn(performance, "now");

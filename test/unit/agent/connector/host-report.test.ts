@@ -39,7 +39,7 @@ test.each([
   expect(hostReport(processes, NO_TOTALS).state).toBe(state);
 });
 
-test("counters do not fall when a process exits", () => {
+test("the host's session counters do not fall when one of its connector processes exits", () => {
   expect(hostReport([holding], computeCorrection(old.status!, 1))).toMatchObject({
     created: 4,
     active: 1,
@@ -47,19 +47,19 @@ test("counters do not fall when a process exits", () => {
   });
 });
 
-test("the open sessions of an adopted process count as created", () => {
+test("when an agent takes over a running connector process, only its open sessions count as created", () => {
   const counts = { created: 1, active: 1 };
   expect(hostReport([holding], computeCorrection(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
 });
 
-test("sessions are reported as prepared only when every process has prepared its own", () => {
+test("a host reports its sessions as prepared for a switch only when every connector process has prepared its own", () => {
   const sessions = { epoch: 1, preparedFor: 7, leaving: 0, parked: 1, moved: 0, cut: [] };
   const reportWith = (other: ProcessView) => hostReport([other, processWith({ sessions })], NO_TOTALS).sessions;
   expect(reportWith(old)?.preparedFor).toBeUndefined();
   expect(reportWith(processWith({ sessions }, true))).toMatchObject({ preparedFor: 7, parked: 2 });
 });
 
-test("the processes' forecasts of a failover are added up", () => {
+test("the connector processes' forecasts of the sessions that a failover would keep and cut are added up", () => {
   const forecast = { keepsSessions: true, wouldCut: [], failover: { kept: 2, cut: [{ reason: "locks", count: 1 }] } };
   const processes = [old, processWith({ forecast }, true), processWith({ forecast })];
   expect(hostReport(processes, NO_TOTALS).forecast?.failover).toEqual({

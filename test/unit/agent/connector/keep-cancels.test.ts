@@ -18,7 +18,7 @@ function seated(
 }
 
 // Spec: COMMIT-1
-describe("PostgreSQL's cancel guard", () => {
+describe("the connector's guard against a PostgreSQL commit that reports success after a cancel", () => {
   const query = (sql: string) => message("Q", `${sql}\0`);
   const parse = (sql: string) => message("P", `\0${sql}\0`, int16(0));
   const bind = (value: Buffer) =>
@@ -45,7 +45,7 @@ describe("PostgreSQL's cancel guard", () => {
     return { ids, seat: idEntry, guard, up: play("toServer"), down: play("toClient") };
   }
 
-  test("forwards no byte of a success that is followed by the cancelled-wait warning, however the stream is split", () => {
+  test("forwards no byte of a success followed by the warning that the wait for a replica was cancelled, however the stream is split", () => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { up, down } = guarded(cuts);
@@ -76,26 +76,29 @@ describe("PostgreSQL's cancel guard", () => {
     ["sent", "set local client_min_messages = error", false],
     ["hidden", "insert", false],
     ["unsure", "insert", false],
-  ])("decides whether a success after a cancel passes, with the warning %s and the SQL %j: %s", (word, sql, passes) => {
-    fc.assert(
-      fc.property(sizes, (cuts) => {
-        const { up, down, guard, seat } = guarded(cuts);
-        up([query(sql)]);
-        seat.cancels.add();
-        expect(down([done("INSERT 0 1"), READY])).toBe("");
-        expect(text(guard.toServer(NOTHING))).toContain("client_min_messages");
-        // The cancel hits the question.
-        expect(down([CANCELLED, READY])).toBe("");
-        expect(text(guard.toServer(NOTHING))).toContain("client_min_messages");
-        const got = down(said(word));
-        expect([got === text(done("INSERT 0 1"), READY), /^E[^]*08007/.test(got)]).toEqual([passes, !passes]);
-        expect(guard.isEmpty).toBe(passes);
-      }),
-      { numRuns: 20 },
-    );
-  });
+  ])(
+    "asks if the server hides warnings, and decides whether the success is forwarded (warnings: %s, SQL: %j): %s",
+    (word, sql, passes) => {
+      fc.assert(
+        fc.property(sizes, (cuts) => {
+          const { up, down, guard, seat } = guarded(cuts);
+          up([query(sql)]);
+          seat.cancels.add();
+          expect(down([done("INSERT 0 1"), READY])).toBe("");
+          expect(text(guard.toServer(NOTHING))).toContain("client_min_messages");
+          // The cancel hits the question.
+          expect(down([CANCELLED, READY])).toBe("");
+          expect(text(guard.toServer(NOTHING))).toContain("client_min_messages");
+          const got = down(said(word));
+          expect([got === text(done("INSERT 0 1"), READY), /^E[^]*08007/.test(got)]).toEqual([passes, !passes]);
+          expect(guard.isEmpty).toBe(passes);
+        }),
+        { numRuns: 20 },
+      );
+    },
+  );
 
-  test("applies a cancel to a request that begins before the cancel is delivered, and to no later one", () => {
+  test("checks a request that begins before the cancel reaches the server, and no later request", () => {
     const { up, down, seat, guard } = guarded();
     const land = seat.cancels.add();
     up(INSERT);
@@ -107,7 +110,7 @@ describe("PostgreSQL's cancel guard", () => {
     expect(down([...INSERTED, READY])).toBe(text(...INSERTED, READY));
   });
 
-  test("in a pipeline, spares later requests if the cancel has failed one, and otherwise ends the session", () => {
+  test("in a pipeline, lets later requests succeed if the cancel has made one fail, and otherwise ends the session", () => {
     for (const first of [[CANCELLED], INSERTED]) {
       const { up, down, seat } = guarded();
       up([...INSERT, ...INSERT]);
@@ -211,7 +214,7 @@ describe("a session id in a cancel or KILL", () => {
     expect(ids.resolve(10, seated(ids, "db2", 1, { isReader }))).toMatchObject(REFUSED);
   });
 
-  test("from between two moves is ambiguous only if the moved session has read it", () => {
+  test("that a session had between two moves, and another has now, is refused only if the moved session's client has read it", () => {
     const { ids, moved, asker } = afterSwitch();
     for (const [seat, id] of [
       [moved, 30],
@@ -239,7 +242,7 @@ test.each([
   ["insert into t values ('a; kill 5'), ('\\'; kill 6')", []],
   ["kill 5 + 0; kill query id 5; kill @id", [undefined, undefined, undefined]],
   ["kill query ?", ["?"]],
-])("is parsed from %j", (sql, ids) => {
+])("the session ids that KILL statements name are parsed from %j", (sql, ids) => {
   expect(parseKills(sql).kills.map(({ named }) => named?.id)).toEqual(ids);
 });
 

@@ -58,7 +58,7 @@ describe.each([
     chatter: packets(2, "\x01\x03"),
     data: packets(0, `\x18\0\0\0\0${LONG}`),
   },
-])("$name", ({ protocol, keeping, greeting, hello, welcome, chatter, data }) => {
+])("a connector that keeps $name sessions", ({ protocol, keeping, greeting, hello, welcome, chatter, data }) => {
   async function beginLogin(): Promise<{ client: Peer; server: Peer }> {
     const listening = await stage.server((peer) => peer.say(greeting));
     const tls = { mode: "disable", context: createSecureContext } as const;
@@ -114,12 +114,15 @@ test.each([
   ["fromClient", "Q", `set application.setting_# = '${LONG}'`],
   ["fromClient", "P", `#${LONG}\0select set_config($1, '', false)`],
   ["fromServer", "S", `#\0${LONG}`],
-] as const)("%s: remembering a name does not keep the whole long message %s in memory", (side, type, text) => {
-  const [activity, before] = [new PostgresActivity(), usedBytes()];
-  for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));
-  expect(usedBytes() - before).toBeLessThan(8 * MIB);
-  expect(activity.traces.isTooLarge).toBe(false);
-});
+] as const)(
+  "%s: remembering a setting's or statement's name does not keep the whole long message of type %s in memory",
+  (side, type, text) => {
+    const [activity, before] = [new PostgresActivity(), usedBytes()];
+    for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));
+    expect(usedBytes() - before).toBeLessThan(8 * MIB);
+    expect(activity.traces.isTooLarge).toBe(false);
+  },
+);
 
 test("a packet that arrives byte by byte uses little more memory than its size", () => {
   const [relay, packet, before] = [new PacketRelay(MIB, () => "pass"), packets(0, LONG), usedBytes()];

@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SharedQueryCache } from "../../../../agent/connector/keep/shared-query-cache.ts";
 import { SaveSlots } from "../../../../agent/connector/keep/moves.ts";
 
-test("a save slot goes to the session that has been idle longest, and skips one that is busy again", () => {
+test("the next turn to save a session's state for a switch goes to the session idle longest, and skips one that is busy again", () => {
   const turns = new SaveSlots(1);
   const saved: string[] = [];
   const busy = new Set<string>();
@@ -22,7 +22,7 @@ test("a save slot goes to the session that has been idle longest, and skips one 
   expect(saved).toEqual(["first", "idle", "active"]);
 });
 
-test("if the session that runs a shared query fails, one other session runs it, and the cached result expires", async () => {
+test("if a query whose result several sessions share fails, only one other session repeats it, and the cached result expires", async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const answers = new SharedQueryCache<number>(1_000);

@@ -46,7 +46,7 @@ function play(activity: MysqlActivity, turns: Buffer[], cuts = WHOLE): Buffer[] 
   });
 }
 
-test("streams pass unchanged however they are split, and the session is idle only between requests", () => {
+test("a kept MySQL session's bytes pass unchanged however they are split, and it counts as idle only between requests", () => {
   fc.assert(
     fc.property(sizes, fc.integer({ min: 1, max: TURNS.length }), (cuts, count) => {
       const [activity, turns] = [follow(), TURNS.slice(0, count)];
@@ -58,7 +58,7 @@ test("streams pass unchanged however they are split, and the session is idle onl
   );
 });
 
-test("corrupted streams throw no exception, and give the same result however they are split", () => {
+test("corrupted MySQL traffic throws no exception in the connector, and gives the same result however it is split", () => {
   fc.assert(
     fc.property(sizes, damage, (cuts, changes) => {
       const [whole, split] = [WHOLE, cuts].map((each) => {
@@ -72,13 +72,13 @@ test("corrupted streams throw no exception, and give the same result however the
   );
 });
 
-test("the continuation of a maximum-size packet is dropped with it, and its sequence number is counted", () => {
+test("dropping a MySQL packet of maximum size also drops its continuation, whose sequence number is still counted", () => {
   const relay = new PacketRelay(8, ({ isWrapped }) => (isWrapped ? "pass" : "drop"));
   const passed = relay.pass(packets(254, "x".repeat(FULL_PAYLOAD), "rest", "wrapped", "next"));
   expect(passed.toString("latin1", 0, 100)).toBe("\x07\0\0\0wrapped");
 });
 
-test("after a move, a prepared statement is sent with the new server's id, and its parameter types once", () => {
+test("after a MySQL session is moved, a prepared statement is sent with its id on the new server, and its parameter types once", () => {
   const activity = follow();
   play(activity, TURNS.slice(0, 4));
   for (const statement of activity.statements.all) [statement.serverId, statement.serverHasTypes] = [9, false];
@@ -86,7 +86,7 @@ test("after a move, a prepared statement is sent with the new server's id, and i
   expect([first, second]).toEqual([execute("\x09", TYPES), execute("\x09", "\0")]);
 });
 
-test("a pipelined command waits for the response to the previous one", () => {
+test("the connector holds back a pipelined MySQL command until the previous one has its response", () => {
   const [activity, ping] = [follow(), packets(0, "\x0e")];
   expect(activity.toServer(Buffer.concat([ping, ping]))).toEqual(ping);
   expect(activity.isHolding).toBe(true);
@@ -101,7 +101,7 @@ test.each([
   ["busy", [packets(0, "\x18\x01\0\0\0\0\0data")]],
   ["stale-statements", [packets(0, "\x03use other"), packets(1, ok("\x02"))]],
   ["not-supported", [packets(0, "\x63"), packets(1, "\xff\x17\x04")]],
-])("an idle session is blocked from moving for the reason %s", (reason, turns) => {
+])("an idle MySQL session cannot be moved to another server, and gives the reason %s", (reason, turns) => {
   const activity = follow();
   play(activity, [...PREPARE, ...turns]);
   expect([activity.isIdle, activity.blocker]).toEqual([true, reason]);

@@ -43,7 +43,7 @@ const EXCHANGES: { up: Buffer[]; down: Buffer[]; name?: string }[] = [
 const exchanges = fc.array(fc.constantFrom(...EXCHANGES), { minLength: 1, maxLength: 12 });
 
 // Spec: KEEP-2
-test("a session is idle only after the last byte of its last response", () => {
+test("a PostgreSQL session counts as idle only after the last byte of its last response", () => {
   fc.assert(
     fc.property(exchanges, sizes, (all, cuts) => {
       const activity = new PostgresActivity();
@@ -64,7 +64,7 @@ test("a session is idle only after the last byte of its last response", () => {
 });
 
 // Spec: KEEP-5
-test("corrupted streams throw no exception, and give the same result however they are split", () => {
+test("corrupted PostgreSQL traffic throws no exception in the connector, and gives the same result however it is split", () => {
   fc.assert(
     fc.property(exchanges, sizes, damage, (all, cuts, changes) => {
       const [up = NOTHING, down = NOTHING] = damaged(
@@ -84,7 +84,7 @@ test("corrupted streams throw no exception, and give the same result however the
   );
 });
 
-test("a setting's name is found across a split in a long statement, and too many names prevent a move", () => {
+test("a SET is noticed even where a long statement is split, and a session that sets too many settings cannot be moved", () => {
   const activity = new PostgresActivity();
   feed(query(`${" ".repeat(MAX_PART_BYTES - 8)}set app.far = 1`), [65_536], (chunk) => activity.fromClient(chunk));
   expect(activity.traces.names).toContain("app.far");
@@ -105,7 +105,7 @@ test.each([
   ["SET TIME ZONE 'UTC'; set seed = 1", ["set timezone", "set seed"]],
   ["update t set seed = b.c; execute 'update t ' || 'set ' || k; q := q || ' set ' || k", []],
   ["execute format('set search_path to %I', s); insert into t values ('set', 'reset', 'show 5%')", []],
-])("finds the settings mentioned in %j", (text, mentions) => {
+])("the connector finds the settings that are mentioned in %j", (text, mentions) => {
   expect(findSettingMentions(text).map(({ use, name }) => `${use} ${name}`)).toEqual(mentions);
 });
 
@@ -113,7 +113,7 @@ test.each([
   "update t set a = NULL, b = now(), \"c\" = null where d = 'x' and e is null and f = $1 and g = 'y'",
   "insert into t (load, a) values ('load', null, 'heavy load', '{\"a\": null}', now(), 'x') on conflict do nothing",
   "select load, language from t where state = 'new' and at > now() - $1::interval and kind = 'a'",
-])("an ordinary statement does not prevent a move: %s", (text) => {
+])("an ordinary statement does not keep its session from being moved to a new primary: %s", (text) => {
   expect([hasUnstableLiteral(text), dependsOnParsing(text), leavesHiddenState(text)]).toEqual([false, false, false]);
 });
 
@@ -135,7 +135,7 @@ test.each([
   [{ epoch: 5, inherits: 4 }, true],
   [{ epoch: 5 }, false],
   [{ epoch: 6, inherits: 5 }, false],
-])("a writer's session from epoch 4 may move to %j: %s", (to, expected) => {
+])("a writer's session from epoch 4 may move to the primary of the route %j: %s", (to, expected) => {
   const target = { member: "db1", host: "127.0.0.1", port: 5432 };
   expect(READ_WRITE.mayMove?.({ epoch: 4, target }, { ...to, target })).toBe(expected);
 });

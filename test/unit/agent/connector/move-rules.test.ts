@@ -8,12 +8,12 @@ test.each([
   ["unknown", "stay"],
   ["replaced", "dial"],
   ["running", "close"],
-] as const)("if a session's lost server is %s, the decision is to %s", (lostServer, decision) => {
+] as const)("if the server that a kept session has lost is %s, the connector decides to %s", (lostServer, decision) => {
   expect(decideHeld({ lostServer, isDormant: true, isSwitchPrepared: false })).toBe(decision);
 });
 
 // Spec: KEEP-7
-test("while a switch is prepared, a saved session is restored only for a request", () => {
+test("while a switch is being prepared, a session whose state was saved reconnects only when its client sends a request", () => {
   const decide = (isDormant: boolean) => decideHeld({ lostServer: null, isDormant, isSwitchPrepared: true });
   expect([decide(true), decide(false)]).toEqual(["stay", "dial"]);
 });
@@ -26,7 +26,7 @@ test.each([
   { isIdle: false },
   { isClientUnaware: false },
   { blocker: "not-saved" as const },
-])("a session is not kept through the loss of its server with %o", (doubt) => {
+])("a session cannot be kept through a failover if %o", (doubt) => {
   const port = { keepsInFailover: true, isForReaders: false, isVacated: false };
   const sound = { ...port, isIdle: true, isClientUnaware: true, blocker: null };
   expect([mayOutliveServer(sound), mayOutliveServer({ ...sound, ...doubt })]).toEqual([true, false]);
@@ -39,6 +39,9 @@ test.each([
   ["restore", new ChannelClosed("closed"), "try-another"],
   ["save", new ServerUnavailable("stopping"), "close"],
   ["snapshot", new ChannelClosed("closed"), "server-lost"],
-] as const)("a %s that fails with %s leads to %s", (purpose, error, decision) => {
-  expect(decideAfterFailure(purpose, error)).toBe(decision);
-});
+] as const)(
+  "when the step '%s' of moving a session fails with %s, the connector decides on %s",
+  (purpose, error, decision) => {
+    expect(decideAfterFailure(purpose, error)).toBe(decision);
+  },
+);

@@ -4,7 +4,7 @@ import { stripCommentsAndStrings, findUserVariables } from "../../../../agent/co
 import { Tally } from "../../../../agent/connector/keep/mysql/tally.ts";
 import { findEffects } from "../../../../agent/connector/keep/mysql/sql-effects.ts";
 
-test("comments and strings are stripped, but versioned comments count as code", () => {
+test("comments and strings are stripped from MySQL's SQL, but versioned comments count as code", () => {
   expect(stripCommentsAndStrings("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");
 });
 
@@ -31,6 +31,6 @@ test.each([
   ["/*!99999 SET @a = 1 */", null],
   ["set password = 'x'", null],
   ["with c as (select 1) update t, c set n = 1", null],
-])("the statement %s is expected in the server's counter %s", (text, counted) => {
+])("the connector expects the statement %s to raise the MySQL server's statement counter for %s", (text, counted) => {
   expect(new Tally(false).countedAs(text)).toBe(counted);
 });

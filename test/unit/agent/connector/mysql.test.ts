@@ -18,7 +18,7 @@ function packet(...content: number[]): Buffer {
 const GREETING = packet(10, 0x31, 0x30, 0);
 const errorPacket = (code: number) => packet(0xff, code & 0xff, code >> 8, 0x23);
 
-test("passes a server's greeting on, and sends nothing to a server that has not greeted", async () => {
+test("the connector forwards a MySQL server's greeting, and sends nothing to a server that has not greeted", async () => {
   const { server, port: serverPort } = await stage.server();
   const { connector, port } = await stage.connector({ protocol: MYSQL_PROTOCOL });
   connector.setRoute(route(1, serverPort), 1_000);
@@ -33,7 +33,7 @@ test("passes a server's greeting on, and sends nothing to a server that has not 
 });
 
 // Spec: DOOR-4
-test("retries if the server is shutting down, but forwards a 'too many connections' error", async () => {
+test("the connector retries if a MySQL server is shutting down, but forwards a 'too many connections' error", async () => {
   const answers = [errorPacket(1_053), errorPacket(1_040)];
   const { server, port: serverPort } = await stage.server((peer) => {
     const answer = answers.shift();
@@ -47,7 +47,7 @@ test("retries if the server is shutting down, but forwards a 'too many connectio
 });
 
 // Spec: DOOR-5
-test("sends a driver an error that says why there is no server", async () => {
+test("the connector sends a MySQL driver an error that says why there is no server", async () => {
   const { port } = await stage.connector({ protocol: MYSQL_PROTOCOL, holdTimeoutMs: 50 });
   const refused = createConnection({ host: "127.0.0.1", port, user: "app" });
   await expect(inTime(refused, "the refusal")).rejects.toMatchObject({
@@ -58,7 +58,7 @@ test("sends a driver an error that says why there is no server", async () => {
 });
 
 // Spec: DOOR-3
-test("resets a session with a former primary, so that nothing that is buffered reaches it later", async () => {
+test("the connector resets its connection to a former MySQL primary, so that no buffered bytes reach it later", async () => {
   const { server, port: serverPort } = await stage.server((peer) => peer.say(GREETING));
   const { connector, port } = await stage.connector({ protocol: MYSQL_PROTOCOL });
   connector.setRoute(route(1, serverPort), 1_000);

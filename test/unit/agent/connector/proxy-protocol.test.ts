@@ -29,7 +29,7 @@ function loopbackHeader(from: number | undefined, to: number): Buffer {
   return Buffer.from(`${SIGNATURE}2111000c7f0000017f000001${ports}`, "hex");
 }
 
-describe("to a server", () => {
+describe("the PROXY protocol from the connector to a server", () => {
   test("the client's address is sent before the client's first byte", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ sendProxy: true });
@@ -57,7 +57,7 @@ describe("to a server", () => {
   });
 });
 
-describe("from a load balancer", () => {
+describe("the PROXY protocol from a load balancer to the connector", () => {
   test("the header is stripped, however it is split and whatever follows it", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ acceptProxy: true });
@@ -120,7 +120,7 @@ describe("from a load balancer", () => {
   });
 });
 
-describe("a header", () => {
+describe("a PROXY protocol header", () => {
   test.each([
     ["::ffff:192.0.2.7", "::ffff:192.0.2.1", "2111000cc0000207c0000201c3501538"],
     ["192.0.2.7", "192.0.2.1", "2111000cc0000207c0000201c3501538"],
@@ -145,7 +145,7 @@ describe("a header", () => {
     ["too short a length", Buffer.from(`${SIGNATURE}2111000b`, "hex")],
   ])("is reported as missing for: %s", (_name, bytes) => expect(readProxyHeader(bytes)).toEqual({ kind: "missing" }));
 
-  test("is complete with its last byte", () => {
+  test("counts as incomplete until its last byte has arrived", () => {
     for (let at = 0; at < HEADER.length; at += 1)
       expect(readProxyHeader(HEADER.subarray(0, at)).kind).toBe("incomplete");
     expect(readProxyHeader(Buffer.concat([HEADER, startup()]))).toMatchObject({ length: HEADER.length });

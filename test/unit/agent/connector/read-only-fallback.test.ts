@@ -36,7 +36,7 @@ async function reader(port: number, server: Counterparty): Promise<{ client: Pee
   return { client, backend };
 }
 
-describe("without a replica a reader", () => {
+describe("with fallback to the primary, a read-only client that has no replica", () => {
   test("goes to the primary, and waits if there is no primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
@@ -102,7 +102,7 @@ describe("without a replica a reader", () => {
   });
 });
 
-describe("with a replica a reader", () => {
+describe("with fallback to the primary, a read-only client for which a replica is listed", () => {
   test("goes to the replica, however loaded it is, even if it connected before the first route", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
@@ -176,7 +176,7 @@ describe("a reader's session on the primary", () => {
     expect(await onReplica.backend.heard(startup().length + 1)).toContain("!");
   });
 
-  test("also ends if no proof at all is renewed and the replicas' proof expired first", async () => {
+  test("ends if no route proof is renewed, even if the replicas' proof expired before the primary's", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 1_000), readers(1, {})], 1_000);
@@ -204,7 +204,7 @@ describe("a reader's session on the primary", () => {
     expect((await reader(port, two.server)).backend.bytes).toEqual(startup());
   });
 
-  test("is also made read-only after the server has declined encryption", async () => {
+  test("is made read-only even after the server has declined encryption", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, serverPort), readers(1, {})], 1_000);

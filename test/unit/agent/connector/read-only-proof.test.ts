@@ -14,7 +14,7 @@ const destination = { epoch: 4, target: upstream("db2", 2) };
 const both = { db2: 2, db3: 3 };
 
 // Spec: READ-1
-describe("a list of replicas", () => {
+describe("a connector's list of replicas for readers", () => {
   test("permits reads from each of them until it expires, timed from when its request was sent", () => {
     const state = accept([readers(4, both, 500), 1_000]);
     expect(READ_ONLY.covers(state, destination, 1_499)).toBe(true);
@@ -66,7 +66,7 @@ describe("a list of replicas", () => {
   });
 });
 
-test("permits reads only if it is the newest of the highest epoch, in any order of arrival", () => {
+test("a connector permits reads only by the newest replica list of the highest epoch, in whatever order the lists arrive", () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     names: fc.subarray(["db2", "db3"] as const),

@@ -58,7 +58,7 @@ async function allowed(stage: Stage, session: Session, end: End, isProved: boole
 
 // Spec: READ-1
 test(
-  "a byte is forwarded only while the newest list permits its replica, and no byte is lost",
+  "a reader's bytes are forwarded only while the newest replica list permits its replica, and no byte is lost",
   { timeout: 30_000 },
   async () => {
     const stage = new Stage();

@@ -62,7 +62,7 @@ describe("readers are spread over the replicas", () => {
   });
 });
 
-describe("the load of a replica", () => {
+describe("the load by which the connector chooses a replica for a reader", () => {
   test("includes a connection from the moment it is dialled", async () => {
     const [two, three] = [await answering(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
@@ -185,7 +185,7 @@ describe("a session of a reader", () => {
   });
 });
 
-describe("a replica that cannot serve", () => {
+describe("a replica that cannot serve a reader", () => {
   test.each([
     ["closes without an answer", (peer: Peer) => peer.socket.end()],
     ["resets without an answer", (peer: Peer) => peer.socket.resetAndDestroy()],
@@ -246,7 +246,7 @@ describe("a replica that cannot serve", () => {
   });
 });
 
-describe("without a replica", () => {
+describe("on the readers' port without a replica", () => {
   // Spec: READ-1
   test("a client waits for one", async () => {
     const { port: serverPort } = await answering();
@@ -271,7 +271,7 @@ describe("without a replica", () => {
   });
 });
 
-describe("both ports", () => {
+describe("a connector's ports for writers and readers", () => {
   test("share one report, with the writers' state and the sum of both counts", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port, readWritePort } = await stage.readOnlyConnector();
@@ -313,7 +313,7 @@ describe("both ports", () => {
     await inTime(one.server.next(), "the reader that waited, once more");
   });
 
-  test("are offline together", async () => {
+  test("both refuse new clients when the connector is disabled, while open sessions continue", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: serverPort }), 1_000);
@@ -359,7 +359,7 @@ describe("both ports", () => {
   });
 });
 
-test("a sticky client stays on its replica until that leaves the list, and then sticks to the next", async () => {
+test("with sticky reads, a client's connections go to one replica until it is no longer listed, and then stay with the next", async () => {
   const [two, three] = [await answering(), await answering()];
   const { connector, port } = await stage.readOnlyConnector({ readOnlySticky: true });
   const both = { db2: two.port, db3: three.port };

@@ -19,7 +19,7 @@ function accept(...routes: [ReadWriteRoute, number][]): RouteState {
 const target = { member: "db1", host: "127.0.0.1", port: 1 };
 const destination = { epoch: 4, target };
 
-describe("a route", () => {
+describe("a route that a connector receives", () => {
   // Spec: DOOR-1
   test("is valid until it expires, timed from when its request was sent", () => {
     const state = accept([route(4, 1, 500), 1_000]);
@@ -110,7 +110,7 @@ describe("a route", () => {
 });
 
 // Spec: DOOR-1
-test("permits forwarding only with a valid proof of the newest epoch, in any order of arrival", () => {
+test("a connector forwards only with a valid route proof of the newest epoch, in whatever order the routes arrive", () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     port: fc.option(fc.integer({ min: 1, max: 2 }), { nil: null }),
@@ -139,7 +139,7 @@ describe("a primary whose server was found down", () => {
   const first = READ_WRITE.accept(NO_ROUTE, dated, 0).state;
   const down = READ_WRITE.foundDown?.(first, { epoch: 1, target }, 500) ?? first;
 
-  test("gets no new clients from a proof that is based on an earlier report, but keeps its sessions", () => {
+  test("gets no new clients from a route proof based on a report from before it went down, but keeps its sessions", () => {
     const { state } = READ_WRITE.accept(down, { ...dated, heardMsAgo: 600 }, 1_000);
     expect(READ_WRITE.dialable(state, 1_000)).toEqual([]);
     expect(READ_WRITE.covers(state, { epoch: 1, target }, 1_000)).toBe(true);

@@ -75,16 +75,19 @@ test.each([
   ["SCRAM-SHA-256", "y,,", "c=eSws", "negotiation error"],
   ["SCRAM-SHA-256-PLUS", "n,,", "c=biws", "negotiation error"],
   ["SCRAM-SHA-256-PLUS", "p=tls-server-end-point,,", "c=biws", "binding check failed"],
-])("when channel binding is available, %s with %s and %s is refused", async (mechanism, header, binding, why) => {
-  const first = `${header}n=,r=own`;
-  const client: Channel = channel(
-    (bytes) => {
-      const nonce = /r=own[^,]*/.exec(bytes.toString("latin1"))?.[0];
-      const final = message("p", `${binding},${nonce},p=${"A".repeat(43)}=`);
-      client.link.stream.push(nonce ? final : message("p", `${mechanism}\0`, int32(first.length), first));
-    },
-    { certificate: new X509Certificate(GOOD.cert) },
-  );
-  await offerScram(client);
-  await expect(challengeClient(client, SALTING, await deriveKeys(PASSWORD, SALTING, client))).rejects.toThrow(why);
-});
+])(
+  "when SCRAM channel binding is available, a client that uses %s with the header %s and the binding %s is refused",
+  async (mechanism, header, binding, why) => {
+    const first = `${header}n=,r=own`;
+    const client: Channel = channel(
+      (bytes) => {
+        const nonce = /r=own[^,]*/.exec(bytes.toString("latin1"))?.[0];
+        const final = message("p", `${binding},${nonce},p=${"A".repeat(43)}=`);
+        client.link.stream.push(nonce ? final : message("p", `${mechanism}\0`, int32(first.length), first));
+      },
+      { certificate: new X509Certificate(GOOD.cert) },
+    );
+    await offerScram(client);
+    await expect(challengeClient(client, SALTING, await deriveKeys(PASSWORD, SALTING, client))).rejects.toThrow(why);
+  },
+);

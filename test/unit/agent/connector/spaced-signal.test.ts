@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { ThrottledSignal } from "../../../../agent/os/throttled-signal.ts";
 import { inTime } from "./peers.ts";
 
-test("the first signal passes at once, and those that follow too soon are merged into one", async () => {
+test("a throttled signal fires at once the first time, and repeats that follow too soon are merged into one", async () => {
   const atMs: number[] = [];
   const second = Promise.withResolvers<void>();
   const signal = new ThrottledSignal(40, () => {
@@ -18,7 +18,7 @@ test("the first signal passes at once, and those that follow too soon are merged
   expect(atMs.length).toBe(2);
 });
 
-test("nothing is signalled after the close", async () => {
+test("a throttled signal that is closed does not fire its pending repeat", async () => {
   let signals = 0;
   const signal = new ThrottledSignal(10, () => {
     signals += 1;

@@ -36,7 +36,7 @@ test("a replica that failed recently is chosen last, until it serves again or ti
   expect(taken(2_001)).toBe("db1");
 });
 
-test("no replica is chosen from an empty list", () => {
+test("no replica is chosen for a reader if the list of replicas is empty", () => {
   expect(taken(0, [])).toBe(undefined);
 });
 

@@ -56,7 +56,7 @@ function sets(text: string, wanted: string): boolean {
   return findSettingMentions(text).some(({ use, name }) => use.startsWith("set") && (name === wanted || name === null));
 }
 
-describe("PostgreSQL", () => {
+describe("on PostgreSQL, the statement", () => {
   const findMissed = (statement: string, isNoticed: (text: string) => boolean) =>
     search(spellings(statement, POSTGRES_GAPS, POSTGRES_WRAPPERS), isNoticed);
 
@@ -100,7 +100,7 @@ describe("PostgreSQL", () => {
     "select 1 into t",
     "declare c cursor with hold for select 1",
     "select pg_advisory_lock ( 1 )",
-  ])("%s invalidates the session's snapshot", (statement) => {
+  ])("%s invalidates the connector's saved copy of the session's state", (statement) => {
     expect(findMissed(statement, (text) => mayRequestChangeState(stripNonCode(text)))).toBeNull();
   });
 
@@ -114,7 +114,7 @@ describe("PostgreSQL", () => {
   });
 });
 
-describe("MariaDB and MySQL", () => {
+describe("on MariaDB and MySQL, the statement", () => {
   test.each<[string, (effects: SqlEffects) => boolean]>([
     ["use other", ({ changesDatabase }) => changesDatabase],
     ["set sql_mode = ''", ({ settings }) => settings.includes("sql_mode")],
@@ -129,7 +129,7 @@ describe("MariaDB and MySQL", () => {
     ["select 1 into @a", ({ variables }) => variables.length > 0],
     ["select sys . format_path ( '' )", () => true],
     ["create temporary table t ( id int )", () => true],
-  ])("%s is detected, and invalidates the session's snapshot", (statement, isNoticed) => {
+  ])("%s is detected, and invalidates the connector's saved copy of the session's state", (statement, isNoticed) => {
     const missed = search(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
       const effects = findEffects(text, true);
       // The count of rows has a check of its own.

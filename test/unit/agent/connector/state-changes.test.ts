@@ -37,6 +37,9 @@ test.each([
   ["select 1 into @a", null],
   ["select sys.format_statement('a')", null],
   ["call p()", null],
-])("on MariaDB and MySQL, %j is the plain command %s", (sql, command) => {
-  expect(findEffects(sql, true).plainCommand).toBe(command);
-});
+])(
+  "on MariaDB and MySQL, %j is recognised as one simple command of the kind %s (null if it is not one)",
+  (sql, command) => {
+    expect(findEffects(sql, true).plainCommand).toBe(command);
+  },
+);

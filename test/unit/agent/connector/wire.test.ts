@@ -31,7 +31,7 @@ describe("the first packet of a client", () => {
   });
 
   // Spec: DOOR-4
-  test("may be resent only as far as it has no effect on the server", () => {
+  test("may be resent to another server only up to the end of the startup packet, and never if it is a cancel request", () => {
     const statement = Buffer.concat([startup(), Buffer.from("Q statement")]);
     expect(resendableBytes(readFirstPacket(statement), statement.length)).toBe(startup().length);
     expect(resendableBytes(readFirstPacket(startup().subarray(0, 9)), 9)).toBe(9);
@@ -77,7 +77,7 @@ describe("the first answer of a server", () => {
   });
 });
 
-describe("the refusal", () => {
+describe("the error with which the connector refuses a PostgreSQL client", () => {
   const refusal = { message: "né", hint: "h" };
 
   test("is encoded exactly as an ErrorResponse of protocol 3", () => {

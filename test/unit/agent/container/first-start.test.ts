@@ -37,7 +37,7 @@ const IMAGE = {
   assertCompatible: () => {},
 };
 
-describe("a member that has not joined", () => {
+describe("a container that has not joined its dataservice yet", () => {
   test("initialises a database only as the first primary of a dataservice without data", () => {
     expect(chooseDataSource(volumeWith(["lost+found/1"]), IMAGE, viewOf("db1"))).toBe("initialise");
     expect(chooseDataSource(volumeWith(), IMAGE, viewOf("db2"))).toBe("copy");
@@ -78,7 +78,7 @@ describe("a member that has not joined", () => {
   });
 });
 
-describe("a volume of the base image", () => {
+describe("a data volume that the stock database image has created", () => {
   test.each([
     ["in the volume's root", ["PG_VERSION", "base/1", ".hidden"]],
     ["in a PGDATA subdirectory", ["pgdata/PG_VERSION", "pgdata/base/1", "pgdata/.hidden"]],
@@ -98,7 +98,7 @@ describe("a volume of the base image", () => {
     ["db1", ["PG_VERSION", "postmaster.pid"], "runs in another container"],
     ["db1", ["17/docker/PG_VERSION", "18/docker/PG_VERSION"], "Move all but one"],
     ["db2", ["PG_VERSION"], "Only the first primary"],
-  ])("is refused on %s with %j", (host, files, why) => {
+  ])("is refused on the member %s if it has the files %j", (host, files, why) => {
     expect(() => chooseDataSource(volumeWith(files), IMAGE, viewOf(host))).toThrow(why);
   });
 });
@@ -140,7 +140,7 @@ describe("the container's command", () => {
   });
 });
 
-test("root's password is read as the base image reads it", () => {
+test("a container reads the database root password from the same variables as the stock MariaDB or MySQL image", () => {
   const file = join(volumeWith({ secret: "a b\n" }).path, "secret");
   expect(rootPassword("mariadb", { MARIADB_ROOT_PASSWORD_FILE: file, MYSQL_ROOT_PASSWORD: "x" })).toBe("a b");
   expect(rootPassword("mysql", { MARIADB_ROOT_PASSWORD_FILE: file, MYSQL_ROOT_PASSWORD: "x" })).toBe("x");

@@ -107,7 +107,7 @@ test.each([
 });
 
 // Spec: ALONE-5, ONE-2
-test("the reply with the higher installation number wins even if it is slower, and a lost coordinator blocks no reply", async () => {
+test("of two coordinators, the one with the higher installation number is preferred even if slower, and a silent one blocks no reply", async () => {
   const replyOf = (number: number): PollOutcome => ({
     kind: "reply",
     reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },

@@ -346,22 +346,25 @@ function timeoutFor(cause: UnreachableCause): number {
 }
 
 // Spec: POLL-5
-test.concurrent.each(ALL)("%s is classified as %s, and the lease is unaffected", async (_, cause, open) => {
-  const place = await open();
-  const { loop, lease, events, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
-  expect(loop.state.phase.kind).toBe("open");
-  await until(() => outcomes.length >= 2);
-  expect(outcomes.map((outcome) => (outcome.kind === "unreachable" ? outcome.cause : outcome.kind))).toEqual(
-    outcomes.map(() => cause),
-  );
-  expect(loop.state.phase.kind).toBe("open");
-  expect(loop.state.durable.lease).toBe(lease);
-  expect(events.map(({ kind }) => kind)).toEqual(["started"]);
-  loop.stop();
-});
+test.concurrent.each(ALL)(
+  "a poll that meets %s fails with the cause %s, and the lease is unaffected",
+  async (_, cause, open) => {
+    const place = await open();
+    const { loop, lease, events, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
+    expect(loop.state.phase.kind).toBe("open");
+    await until(() => outcomes.length >= 2);
+    expect(outcomes.map((outcome) => (outcome.kind === "unreachable" ? outcome.cause : outcome.kind))).toEqual(
+      outcomes.map(() => cause),
+    );
+    expect(loop.state.phase.kind).toBe("open");
+    expect(loop.state.durable.lease).toBe(lease);
+    expect(events.map(({ kind }) => kind)).toEqual(["started"]);
+    loop.stop();
+  },
+);
 
 test.concurrent.each(ALL)(
-  "%s through a peer also counts as unreachable, and the lease is unaffected",
+  "a poll through a peer that meets %s counts as unreachable, and the lease is unaffected",
   async (_, cause, open) => {
     const place = await open();
     const { loop, lease, events, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
@@ -376,7 +379,7 @@ test.concurrent.each(ALL)(
 );
 
 test.concurrent.each(Object.keys(ERRORS) as ErrorCode[])(
-  "a coordinator that refuses with %s ends no lease",
+  "a poll that the coordinator refuses with %s does not end the primary's lease",
   async (code) => {
     const refusal = problem(code, "the detail");
     const place = await web((_, response) => response.writeHead(refusal.status).end(JSON.stringify(refusal)));
@@ -400,13 +403,13 @@ describe.each([
   ];
 
   // Spec: POLL-5
-  test.each(places)("%s: the end of the current epoch ends the lease", async (__, place) => {
+  test.each(places)("%s: a reply that ends the current epoch ends the lease", async (__, place) => {
     const { loop, events, until } = await holder(await place(ENDED), way);
     await until(() => events.some(({ kind }) => kind === "fencing"));
     expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
   });
 
-  test.each(places)("%s: the end of another epoch does not end the lease", async (__, place) => {
+  test.each(places)("%s: a reply that ends another epoch does not end the lease", async (__, place) => {
     const { loop, lease, outcomes, until } = await holder(await place({ leaseEnded: { epoch: 1, mac: "mac" } }), way);
     await until(() => outcomes.length >= 2);
     expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "reply"));
@@ -414,7 +417,7 @@ describe.each([
     loop.stop();
   });
 
-  test.each(places)("%s: an extension extends the lease", async (__, place) => {
+  test.each(places)("%s: a reply that grants more time extends the lease", async (__, place) => {
     const granted: Lease = { ...(leaseOf(EPOCH) as Lease), ttlMs: 700_000 };
     const { loop, lease, events, until } = await holder(await place({ lease: granted }), way);
     await until(() => events.some(({ kind }) => kind === "lease-extended"));
@@ -437,7 +440,7 @@ test("the certificate of a coordinator at an IPv6 address is also verified throu
   expect(await client.poll(poll, one.detours())).toMatchObject({ kind: "reply" });
 });
 
-test("the detour through a peer is dropped if the direct connection was only slower", async () => {
+test("an agent stops polling through a peer if its direct connection to the coordinator was only slower", async () => {
   const asked = Promise.withResolvers<() => void>();
   const slow = await web((request, response) => asked.resolve(() => answering({})(request, response)));
   const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", (await web(answering({}))).url)]);
@@ -483,7 +486,7 @@ test.each(CODES)("the error code %s is classified as %s", (code, cause) => {
   expect(classifyFailure(Object.assign(new Error("words"), { code }))).toBe(cause);
 });
 
-test("any thrown value gets a cause and a description", () => {
+test("whatever value a failed poll throws, it gets a cause and a description", () => {
   const both = ["ECONNREFUSED ::1", "ECONNREFUSED 127.0.0.1"].map((words) => new Error(words));
   expect(describeFailure(new AggregateError(both))).toBe("ECONNREFUSED ::1; ECONNREFUSED 127.0.0.1");
   expect(describeFailure(new BadAnswer("too-large", "words"))).toBe("words");

@@ -18,14 +18,14 @@ function heard(outcomes: PollOutcome[]): string[] {
 }
 
 // Spec: NET-1
-test("each kind of failure is logged once in an outage, however often it recurs", () => {
+test("each kind of poll failure is logged once in an outage of the coordinator, however often it recurs", () => {
   const lines = heard([REPLY, REFUSED, TIMEOUT, REFUSED, TIMEOUT, REVOKED, REVOKED, REFUSED, REPLY, REPLY]);
   expect(lines).toHaveLength(5);
   expect(lines[0]).toBe("info coordinator answers");
   expect(lines[4]).toBe("info coordinator answers");
 });
 
-test("a logged failure has its cause, its detail and a remedy", () => {
+test("a failed poll is logged with its cause, its detail and a remedy", () => {
   const [unreachable = "", refused = ""] = heard([REFUSED, REVOKED]);
   expect(unreachable).toContain('"cause":"refused","detail":"ECONNREFUSED","remedy":"start it');
   expect(unreachable).toContain("coordinator unreachable: nobody listens at its address");

@@ -24,9 +24,12 @@ test.each([
   ["https://127.0.0.2", { HTTPS_PROXY: PROXY }, null],
   ["https://localhost", { HTTPS_PROXY: PROXY }, null],
   ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
-])("for %s with the environment %j, the proxy's order is %s", (url, environment, order) => {
-  expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
-});
+])(
+  "for the coordinator %s with the environment %j, the HTTP proxy is tried %s (null means never)",
+  (url, environment, order) => {
+    expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
+  },
+);
 
 test.each([
   ["a.rex.test", "*", true],
@@ -43,7 +46,7 @@ test.each([
   expect(createHttpTarget(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
 });
 
-test("the key `proxy` overrides the environment", () => {
+test("the key `proxy` in agent.toml overrides the proxy variables of the environment", () => {
   const environment = { HTTPS_PROXY: "http://other.test", NO_PROXY: "*" };
   expect(createHttpTarget("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual({
     url: new URL(PROXY),

@@ -11,7 +11,7 @@ vi.mock(import("../../../../agent/os/awake-clock.ts"), async (original) => ({
 
 const group = (address: string) => ({ address, users: "app", count: 2, lasting: 1 });
 
-test("sessions on the Unix socket are remembered for a minute, and others only until the next count", async () => {
+test("the agent keeps reporting clients seen on the Unix socket for a minute, and TCP clients only until its next count", async () => {
   const watch = new ClientWatch();
   const countAfter = async (ms: number, query: Parameters<ClientWatch["update"]>[0]) => {
     clock.ms += ms;

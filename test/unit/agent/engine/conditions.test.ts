@@ -63,7 +63,7 @@ beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
 afterEach(() => void vi.useRealTimers());
 
 // Spec: WATCH-1
-test("a changed setting that the agent owns is a problem until it is restored, and then a repair with its duration", async () => {
+test("a changed setting that the agent owns is reported as a problem until it is restored, and then as a repair with its duration", async () => {
   const { values, after } = watched();
   expect(await after(1_000)).toEqual(UNKNOWN_HEALTH);
   values.own = "off";
@@ -88,7 +88,7 @@ test("a restoration that fails half-way is reported and repeated, even if the se
   expect(await after(100)).toMatchObject({ troubles: [], repairs: [{ seq: 1 }] });
 });
 
-test("the periodic survey runs every few seconds, and its findings last until the next one", async () => {
+test("the agent surveys the server's settings every few seconds, and reports the findings until the next survey", async () => {
   const { values, survey, after } = watched();
   values.theirs = "off";
   await after(100);
@@ -116,7 +116,7 @@ test("no setting is restored before the bootstrap, in MAINTENANCE, or during a t
   expect(restore).not.toHaveBeenCalled();
 });
 
-test("--check fails for a setting that risks acknowledged commits (G2) only with synchronous durability", () => {
+test("--check fails for a setting that risks acknowledged commits only with synchronous durability", () => {
   const levels = (orders: DesiredState) =>
     evaluateConditions([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
   expect(levels(BEFORE_BOOTSTRAP)).toEqual(["ok", "warning"]);

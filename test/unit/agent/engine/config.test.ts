@@ -59,7 +59,7 @@ test.for<[EngineName, string, string, string]>([
   ["mysql", "loose_init_file", "a", "refused"],
   ["mysql", "skip_grant_tables", "1", "refused"],
   ["mariadb", "lower_case_table_names", "1", "refused"],
-])("%s: %s = %j is %s", ([engine, name, value, expected]) => {
+])("on %s, an order to set %s = %j gets the verdict %s", ([engine, name, value, expected]) => {
   const task = changeTo({ settings: { [name]: value } });
   expect(verdict(() => assertAllowed(engine, task, []))).toBe(expected);
   expect(verdict(() => assertAllowed(engine, task, [name]))).toBe(expected === "refused" ? "refused" : "ok");
@@ -80,7 +80,7 @@ test.for<[string, string]>([
   ["host all all all md5 # Interrex: end", "refused"],
   ['host all "all all md5', "refused"],
   ["host all all md5", "refused"],
-])("the rule %s is %s", ([line, expected]) => {
+])("an order to add the pg_hba.conf rule %s gets the verdict %s", ([line, expected]) => {
   const task = changeTo({ hba: [line] });
   expect(verdict(() => assertRulesAllowed(task, []))).toBe(expected);
   const allowed = ["hba:trust", "hba:ldap", "hba:ident"];
@@ -97,7 +97,7 @@ function serverWith(rules: Buffer): { dataDirectory: string; hba: string } {
 
 const AGENTS = "# Interrex: replicas\nhost replication interrex samenet md5\n# Interrex: end\n";
 
-test("the managed block goes below the agent's lines, and removing it restores the file even after an interrupted write", () => {
+test("managed pg_hba.conf rules go below the agent's own, and removing them restores the files even after an interrupted write", () => {
   const own = Buffer.from(`${AGENTS}# caf\u00E9\nlocal all postgres peer`, "latin1");
   const server = serverWith(own);
   const content = { settings: { "app.name": String.raw`é '\ #` }, hba: ["host all é all md5"] };
@@ -137,7 +137,7 @@ test("the agent's interrex.conf is restored after it was edited", () => {
   expect(readManaged(server).settings).toEqual(content.settings);
 });
 
-test("a rule is refused if it would let clients bypass the lease firewall through the Unix socket", () => {
+test("a pg_hba.conf rule is refused if it would let clients bypass the lease firewall through the Unix socket", () => {
   const judge = (own: string) => () =>
     assertSocketStaysClosed(serverWith(Buffer.from(own)).hba, changeTo({ hba: ["local all app md5"] }), "postgres");
   expect(verdict(judge("local all postgres peer\n"))).toBe("refused");

@@ -6,13 +6,13 @@ import { Deadline } from "../../../../agent/os/deadline.ts";
 const TASK = { drainMs: 5_000, deadlineMs: 15_000, successor: "db2", stallMs: 400 };
 const idle = (id: string, idleMs = 400) => [{ session: 7, id, idleMs }];
 
-test("idle sessions are spared until the transactions of the first scan have ended", () => {
+test("a switch does not terminate idle sessions until the transactions that were open at its start have ended", () => {
   const watch = new DrainWatch(TASK, null);
   const spared = [idle("a", 0), idle("a", 0), idle("b", 0)].map((open) => watch.record(open) && watch.sparesIdle);
   expect(spared).toEqual([true, true, false]);
 });
 
-test("the last round spares no idle session, and reports no stall", () => {
+test("in its last round of waiting for transactions, a switch spares no idle session and reports no stalled transaction", () => {
   const watch = new DrainWatch({ ...TASK, stallMs: undefined }, null);
   expect(watch.record(idle("a", 60_000)).stalledMs).toBeNull();
   expect(watch.sparesIdle).toBe(false);
@@ -22,7 +22,7 @@ test.each([
   ["the same transaction stalls again", "a", TASK.drainMs, { repeaters: [], stalledMs: 400 }],
   ["the session's next transaction is terminated", "b", TASK.drainMs, { repeaters: [7], stalledMs: null }],
   ["with --no-kill it stalls instead", "b", 2 * TASK.deadlineMs, { repeaters: [], stalledMs: 400 }],
-])("after a stall, %s", (_, id, drainMs, expected) => {
+])("after a transaction has stalled a switch by staying idle, %s", (_, id, drainMs, expected) => {
   const expiry = vi.spyOn(Deadline.prototype, "isExpired", "get").mockReturnValue(true);
   onTestFinished(() => expiry.mockRestore());
   const first = new DrainWatch({ ...TASK, drainMs }, null);
@@ -31,7 +31,7 @@ test.each([
   expect(new DrainWatch({ ...TASK, drainMs }, first).record(idle(id))).toEqual(expected);
 });
 
-test("a session that stalls repeatedly and transactions past the drain time are each reported once, if terminated", async () => {
+test("a switch reports once each terminated session that stalled it repeatedly, or whose transaction outlasted the drain time", async () => {
   const watch = new DrainWatch(TASK, null);
   const describe = (session: number) => ({
     session,

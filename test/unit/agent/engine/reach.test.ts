@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { tryConnection } from "../../../../agent/engine/reach.ts";
 import { fixedPorts } from "../../../support/harness/ports.ts";
 
-test("a closed port is not blamed on the name service", async () => {
+test("a connection to a closed port is reported as unreached, not as a failed name lookup", async () => {
   const [port = 0] = await fixedPorts(1);
   for (const host of ["127.0.0.1", "localhost"]) expect(await tryConnection({ host, port })).toBe("unreached");
 });
@@ -12,7 +12,7 @@ test("a closed port is not blamed on the name service", async () => {
 test.each<[string, (callback: (error: Error) => void) => void]>([
   ["fails", (callback) => setImmediate(callback, new Error("EAI_AGAIN"))],
   ["is silent", () => {}],
-])("a name service that %s is reported as the cause", async (_, answer) => {
+])("a name service that %s is reported as the cause of a failed connection", async (_, answer) => {
   const { lookup } = dns;
   onTestFinished(() => void Object.assign(dns, { lookup }));
   Object.assign(dns, { lookup: (...args: [string, object, (error: Error) => void]) => answer(args[2]) });

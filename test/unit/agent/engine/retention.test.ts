@@ -53,13 +53,13 @@ async function rebuild(
   return retention;
 }
 
-test("the newest saved directories are kept, and so is one made by an operator", async () => {
+test("of the data directories that rebuilds have saved, the newest are kept, and so is one that an operator made", async () => {
   mkdirSync(old(1));
   for (const n of [2, 3, 4, 5]) await rebuild(n);
   expect(left()).toEqual([1, 4, 5]);
 });
 
-test("saved lost writes are kept and reported until acknowledged, even if the coordinator has forgotten them", async () => {
+test("lost writes that a rebuild saved are kept and reported until acknowledged, even if the coordinator has forgotten them", async () => {
   const losses = [{ incarnation: "1", wallMs: expect.any(Number), paths: [old(1)] }];
   expect((await rebuild(1, { held: ["1"] })).losses).toEqual(losses);
   for (const n of [2, 3, 4]) await rebuild(n);
@@ -68,12 +68,12 @@ test("saved lost writes are kept and reported until acknowledged, even if the co
   expect(left()).toEqual([4, 5]);
 });
 
-test("repeated rebuild attempts do not expire the directory that the first has saved", async () => {
+test("repeated attempts at one rebuild do not delete the data directory that the first attempt saved", async () => {
   for (const n of [1, 2, 3]) await rebuild(n, { incarnation: "same" });
   expect(left()).toEqual([1, 2, 3]);
 });
 
-test("a copy that does not fit on the disk is refused, and the newest saved directory is kept", async () => {
+test("a rebuild whose clone would not fit on the disk is refused, and the newest saved data directory is kept", async () => {
   for (const n of [1, 2]) await rebuild(n);
   const { blocks, bsize } = statfsSync(home);
   writeFileSync(at("data/sparse"), "");
@@ -82,7 +82,7 @@ test("a copy that does not fit on the disk is refused, and the newest saved dire
   expect(left()).toEqual([2]);
 });
 
-test("nothing is deleted on the basis of a damaged list, or outside the expected directories", async () => {
+test("no saved data directory is deleted on the basis of a damaged list, or outside the expected directories", async () => {
   await rebuild(1);
   writeFileSync(at("kept/automatic-rebuilds.json"), "[{");
   const path = at(`other.diverged-${moment(2)}`);

@@ -8,7 +8,7 @@ import { Scratch } from "../../../../agent/engine/config/scratch.ts";
 const NOBODY = 65_534;
 
 test.runIf(process.getuid?.() === 0)(
-  "a trial run removes a killed agent's scratch directory, but not another account's",
+  "a trial run of a server removes the scratch directory that a killed agent left, but not another account's",
   async () => {
     const parent = mkdtempSync(join(tmpdir(), "interrex-scratch-"));
     vi.stubEnv("TMPDIR", parent);

@@ -37,7 +37,7 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     expect(healthAfter(10_000)).toEqual(UNOBSERVED_SERVER.health);
   });
 
-  test("that is full counts against the server only if the server needs it", () => {
+  test("that is full is always reported, but is blamed for a server's failure only if the server uses it", () => {
     fillDisk(disk);
     const troubles = [{ code: "disk-full", detail: expect.stringContaining(disk) }];
     const ofState = new SpaceWatch(disk).annotate(UNOBSERVED_SERVER, { essential: [], others: [] });

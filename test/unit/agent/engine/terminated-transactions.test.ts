@@ -53,7 +53,7 @@ function binlogBlock(sessions: Sessions) {
 describe.each([
   ["PostgreSQL", postgresBlock],
   ["MariaDB and MySQL", binlogBlock],
-])("%s", (_, createBlock) => {
+])("a switch that waits for open transactions on %s", (_, createBlock) => {
   /** Runs a first round, in which session 7 stalls, and then begins that session's next transaction. */
   async function afterStall() {
     const sessions: Sessions = new Map([[7, "41"]]);
@@ -70,13 +70,13 @@ describe.each([
     return { sessions, runRound };
   }
 
-  test("a session that stalls again in its next transaction is terminated and reported", async () => {
+  test("terminates and reports a session that holds it up again by idling in its next transaction", async () => {
     const { runRound } = await afterStall();
     const named = [{ session: 7, user: "app", database: "shop", client: "web", ageMs: 2_000 }];
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: false, named });
   });
 
-  test("a session that stalls repeatedly is reported only once, even if the round ends in another stall", async () => {
+  test("reports a session that holds it up repeatedly only once, even if another session then holds it up", async () => {
     const { sessions, runRound } = await afterStall();
     sessions.set(8, "43");
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: true, named: [{ session: 7 }] });
@@ -84,7 +84,7 @@ describe.each([
     expect(await runRound()).toEqual({ ended: 0, hasStalled: false, named: [] });
   });
 
-  test("a transaction that outlasts the drain time is named", async () => {
+  test("names a transaction that outlasts the drain time", async () => {
     const { runRound } = await afterStall();
     expect(await runRound({ drainMs: 0, stallMs: 60_000 })).toMatchObject({ ended: 1, named: [{ session: 7 }] });
   });

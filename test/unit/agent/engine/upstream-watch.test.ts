@@ -21,15 +21,15 @@ async function looksUntilLost(hasEnded: (looks: number) => boolean | Promise<boo
 }
 
 // Spec: FREEZE-1
-test("the loss of the upstream is reported when the receiver has ended, so that its position is final", async () => {
+test("a replica reports the loss of its upstream once its receiver has ended, so that its position is final", async () => {
   expect(await looksUntilLost((looks) => looks === 2)).toBe(2);
 });
 
-test("the loss of the upstream is also reported if the receiver keeps running", async () => {
+test("a replica reports the loss of its upstream even if its receiver keeps running", async () => {
   expect(await looksUntilLost(() => false)).toBeGreaterThan(0);
 });
 
-test("the loss of the upstream is also reported if the local server refuses the query or never answers", async () => {
+test("a replica's agent reports the loss of the upstream even if its own server refuses the query or never answers", async () => {
   expect(await looksUntilLost(() => Promise.reject(new Error("refused")))).toBe(1);
   expect(await looksUntilLost(() => new Promise(() => {}))).toBe(1);
 });
@@ -49,23 +49,26 @@ test.each([
   ["refuses, and then falls silent", [accepts, refuses, hangs], true],
   ["has always refused", [refuses], false],
   ["was never reached", [hangs], false],
-])("decides whether an upstream that %s is reported as unreachable", async (_, attempts, isReported) => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  const ends: (() => void)[] = [];
-  const watch = new UpstreamWatch({
-    connectionTo: (_upstream, onEnd) => ({
-      connect: attempts[ends.push(onEnd) - 1] ?? attempts.at(-1)!,
-      discard: () => {},
-    }),
-    hasReceiverEnded: async () => true,
-    onLost: () => {},
-  });
-  watch.watch({ host: "127.0.0.1", port: 1 });
-  await vi.advanceTimersByTimeAsync(3_000);
-  ends[0]!();
-  await vi.advanceTimersByTimeAsync(10_250);
-  const { health } = watch.annotate({ health: {} } as Observation);
-  expect(health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
-  watch.close();
-});
+])(
+  "a replica's agent decides whether to report as unreachable an upstream that %s",
+  async (_, attempts, isReported) => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const ends: (() => void)[] = [];
+    const watch = new UpstreamWatch({
+      connectionTo: (_upstream, onEnd) => ({
+        connect: attempts[ends.push(onEnd) - 1] ?? attempts.at(-1)!,
+        discard: () => {},
+      }),
+      hasReceiverEnded: async () => true,
+      onLost: () => {},
+    });
+    watch.watch({ host: "127.0.0.1", port: 1 });
+    await vi.advanceTimersByTimeAsync(3_000);
+    ends[0]!();
+    await vi.advanceTimersByTimeAsync(10_250);
+    const { health } = watch.annotate({ health: {} } as Observation);
+    expect(health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
+    watch.close();
+  },
+);

@@ -16,7 +16,7 @@ async function listening(port: number, host: string): Promise<Server> {
 }
 
 // Spec: KERNEL-5
-test("the port counts as shared if another program listens on it at another address, but not for the server itself", async () => {
+test("the server's port counts as shared if another program listens on it at another address, but not if only the server does", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-neighbours-"));
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
   const own = await listening(0, "127.0.0.1");

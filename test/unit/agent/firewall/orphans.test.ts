@@ -10,7 +10,7 @@ function line({ local = "0100007F:1538", state = "04", queue = "00000011", inode
 }
 
 // Spec: KERNEL-2
-test("orphans are the port's sockets that no process holds and that have unsent bytes", () => {
+test("a socket on the server's port counts as orphaned if no process holds it and it has unsent bytes", () => {
   expect(
     countOrphansInTable(
       [HEAD, line(), line({ local: "00000000000000000000000001000000:1538", state: "09" })].join("\n"),
@@ -25,6 +25,6 @@ test.each([
   ["in TIME_WAIT", { state: "06" }],
   ["on another port", { local: "0100007F:1539" }],
   ["the client's end", { local: "0100007F:C350" }],
-])("a socket is not an orphan if it is %s", (_, socket) => {
+])("a socket does not count as an orphan of a dead server if it is %s", (_, socket) => {
   expect(countOrphansInTable([HEAD, line(socket)].join("\n"), PORT)).toBe(0);
 });

@@ -68,14 +68,14 @@ async function found(lease: HeldLease | null = null): Promise<FirewallState> {
 
 // Spec: KERNEL-3
 describe("an agent whose nft commands fail", () => {
-  test("assumes no rules if none were ever installed, even after a failed attempt", async () => {
+  test("assumes that no firewall rules exist if none were ever installed, even after a failed attempt", async () => {
     nftWorks(false);
     expect(await found()).toMatchObject({ isEnabled: false, ...NONE });
     expect(await firewall().set({ kind: "lease", lease: leaseOf() })).toMatchObject({ ok: false, code: "nft-refused" });
     expect(await found()).toMatchObject({ isEnabled: false, ...NONE });
   });
 
-  test("assumes that an earlier agent's rules may exist, until they were removed", async () => {
+  test("assumes that an earlier agent's firewall rules may exist, until they were removed", async () => {
     nftWorks(true);
     const earlier = firewall();
     expect(await earlier.set({ kind: "lease", lease: leaseOf() })).toMatchObject({ ok: true });
@@ -89,7 +89,7 @@ describe("an agent whose nft commands fail", () => {
     expect(await found()).toMatchObject(NONE);
   });
 
-  test("uses the stored lease if the earlier agent kept no record, and assumes no rules after a reboot", async () => {
+  test("infers from the stored lease whether firewall rules may exist if there is no record of them, and assumes none after a reboot", async () => {
     nftWorks(false);
     expect(await found(leaseOf())).toMatchObject(UNKNOWN);
     expect(await found({ ...leaseOf(), hasLeaseDoor: false })).toMatchObject(NONE);

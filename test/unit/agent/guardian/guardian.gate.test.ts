@@ -142,7 +142,7 @@ test("after the agent exits, the server is killed when the last reported lease e
   expect(await deathAfter(renewed)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("the stored lease counts if the agent exited before reporting it", async () => {
+test("the guardian enforces the lease on disk if the agent exited before reporting it", async () => {
   const link = await meet();
   const first = renewable();
   link.report({ durable: first, phase: OPEN });
@@ -154,7 +154,7 @@ test("the stored lease counts if the agent exited before reporting it", async ()
 });
 
 // Spec: GUARD-2
-test("a longer lease counts although it began before the one that it replaces", async () => {
+test("the guardian enforces a newly reported longer lease, although it began before the one that it replaces", async () => {
   const link = await meet();
   const long = renewable();
   link.report({ durable: opened(), phase: OPEN });
@@ -162,7 +162,7 @@ test("a longer lease counts although it began before the one that it replaces", 
   expect(await deathAfter(long)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("a silent agent is woken when the lease expires, and gets only a short grace period", async () => {
+test("when the lease expires, the guardian wakes a silent agent, and kills the server after a short grace period", async () => {
   const link = await meet();
   const durable = opened();
   link.report({ durable, phase: OPEN });
@@ -170,7 +170,7 @@ test("a silent agent is woken when the lease expires, and gets only a short grac
   expect(looks).toBe(1);
 });
 
-test("an agent that is fencing gets a part of its fence bound before the guardian kills the server", async () => {
+test("an agent that is fencing gets a part of the time allowed for a fence before the guardian kills the server", async () => {
   const link = await meet();
   const durable = opened();
   link.report({ durable, phase: FENCING });
@@ -178,7 +178,7 @@ test("an agent that is fencing gets a part of its fence bound before the guardia
 });
 
 // Spec: GUARD-1
-test("an agent that exits while fencing gets no grace period", async () => {
+test("if the agent exits while fencing, the guardian kills the server without a grace period", async () => {
   const link = await meet({ fenceMs: LONG_FENCE_MS });
   const durable = opened();
   link.report({ durable, phase: FENCING });
@@ -235,7 +235,7 @@ test("a hanging guardian is reported, and the agent connects once it resumes", a
   expect(guardianPid()).toBe(pid);
 });
 
-test("an agent that has lost its state does not cancel the guarded lease, and one that restarts its epochs is guarded as usual", async () => {
+test("the guardian still enforces a lease after the agent has lost its state, and also the next lease, of a lower epoch", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
   link.report({ durable, phase: { ...OPEN, epoch: 7 } });
@@ -304,7 +304,7 @@ function olderGuardian(known: string): string {
   `;
 }
 
-test("an invalid message closes the connection, but the guardian keeps running", async () => {
+test("an invalid message makes the guardian close that connection, but it keeps running", async () => {
   await meet();
   const pid = guardianPid();
   for (const words of ["junk\n", '{"kind":"told","held":{}}\n', "x".repeat(70_000)]) {

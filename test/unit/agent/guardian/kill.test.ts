@@ -45,7 +45,7 @@ function isMaster(pid: number): void {
 const living = (pids: number[]): number[] => pids.filter((pid) => isAlive(pid));
 const always = (): boolean => true;
 
-test("the whole process tree is killed, including the postmaster's children", async () => {
+test("the guardian kills the server's whole process tree, including the postmaster's children", async () => {
   const pids = [start(), start(), start()];
   isMaster(pids[1] ?? 0);
   expect(await killAll(dataDirectory, always)).toBe(3);
@@ -59,7 +59,7 @@ test("the orphans of a dead postmaster are killed, because they could still ackn
 });
 
 // Spec: GUARD-3
-test("other servers are left alone", async () => {
+test("the guardian does not kill a server that has another data directory", async () => {
   const other = join(directory, "other");
   mkdirSync(other);
   const child = spawn(join(directory, "postgres"), ["60"], { cwd: other, stdio: "ignore" });
@@ -71,13 +71,13 @@ test("other servers are left alone", async () => {
 });
 
 // Spec: GUARD-3
-test("kills nothing if cancelled after the scan", async () => {
+test("the guardian kills nothing if the kill is cancelled after it has listed the server's processes", async () => {
   const pids = [start(), start()];
   expect(await killAll(dataDirectory, () => false)).toBeNull();
   expect(living(pids)).toEqual(pids);
 });
 
-test("one empty scan is not trusted, because a child may have been forked during it", async () => {
+test("the guardian looks for server processes again after finding none, because a child may have been forked meanwhile", async () => {
   const first = start();
   const born: number[] = [];
   const mayGoOn = (): boolean => {

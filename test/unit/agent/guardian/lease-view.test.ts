@@ -29,7 +29,7 @@ function verdict(known: LeaseView, agentStatus: AgentStatus, clocks: Clocks) {
   return decideGuardianAction(known, { agentStatus, fenceMs: FENCE_MS }, { bootId: BOOT, clocks });
 }
 
-describe("when the lease expires,", () => {
+describe("the guardian's decision when the lease expires:", () => {
   test.each([
     ["gone", 0],
     ["silent", SILENCE_MS],
@@ -40,9 +40,12 @@ describe("when the lease expires,", () => {
     expect(verdict(held(), attendance, after(endMs))).toEqual({ kind: "kill" });
   });
 
-  test.each(["monoMs", "bootMs", "wallMs"] as const)("the clock %s decides if it has advanced the most", (clock) => {
-    expect(verdict(held(), "gone", after(TTL_MS, clock))).toEqual({ kind: "kill" });
-  });
+  test.each(["monoMs", "bootMs", "wallMs"] as const)(
+    "the server is killed even if only the clock %s shows the expiry",
+    (clock) => {
+      expect(verdict(held(), "gone", after(TTL_MS, clock))).toEqual({ kind: "kill" });
+    },
+  );
 
   // Spec: GUARD-1
   test("a guardian that wakes up late gives no further grace period", () => {
@@ -71,7 +74,7 @@ describe("when the lease expires,", () => {
 });
 
 // Spec: GUARD-2
-describe("merging two views of the lease", () => {
+describe("when the guardian merges two reports of the lease,", () => {
   const later = { epoch: 3, ttlMs: TTL_MS, base: after(10), bootId: BOOT, hasLeaseDoor: false };
 
   test("the later lease wins in either order, and a lease from another boot never does", () => {

@@ -16,7 +16,7 @@ const LEASE = {
 const HELD = { attempted: 3, released: 2, policy: "maintenance", policyVersion: 4, lease: LEASE } as const;
 const TOLD: GuardianMessage = { kind: "told", dataDirectory: "/data", fenceMs: 1_500, held: HELD, isFencing: true };
 
-test("a message is decoded unchanged, however it is split", () => {
+test("a message between agent and guardian is decoded unchanged, however it is split", () => {
   const lines: GuardianMessage[] = [
     { kind: "hello", version: 1, pid: 7 },
     TOLD,
@@ -30,7 +30,7 @@ test("a message is decoded unchanged, however it is split", () => {
   expect(new GuardianMessageReader().push(text)).toEqual(lines);
 });
 
-describe("a message is rejected", () => {
+describe("a message between agent and guardian is rejected", () => {
   const numbers = [-1, 1.5, "1", null];
   const broken: [string, object][] = [
     ...numbers.flatMap((number): [string, object][] => [

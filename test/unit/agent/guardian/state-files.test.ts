@@ -57,7 +57,7 @@ test.each([
   expect(readStoredLeaseView(directory)).toEqual({ ...HELD, released: 3, lease: null });
 });
 
-test("without a lease file no lease is held", () => {
+test("without a lease file the guardian finds no lease", () => {
   keep();
   rmSync(join(directory, "lease.json"));
   expect(readStoredLeaseView(directory)).toEqual({ ...HELD, lease: null });

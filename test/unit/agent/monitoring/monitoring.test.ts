@@ -52,7 +52,7 @@ async function ask(url: string, method = "GET"): Promise<{ status: number; body:
   return { status: response.status, body: text === "" ? "" : JSON.parse(text) };
 }
 
-test("GET and OPTIONS return the reason in the body, and HEAD only the status", async () => {
+test("a health check by GET or OPTIONS returns the reason in the body, and one by HEAD only the status", async () => {
   const { url } = await open();
   const body = { dataservice: "alpha", host: "db1", code: "not-the-primary", detail: "db1 is not the primary" };
   expect(await ask(`${url}/primary`)).toEqual({ status: 503, body });
@@ -61,7 +61,7 @@ test("GET and OPTIONS return the reason in the body, and HEAD only the status", 
   expect(await ask(`${url}/health`)).toMatchObject({ status: 200, body: { code: "ok" } });
 });
 
-test("the path aliases that load balancers use give the same answer", async () => {
+test("aliases of the health check paths, such as /master and /leader for /primary, give the same answer", async () => {
   const { url } = await open();
   for (const path of ["", "/", "/master", "/leader", "/read-write", "/Primary/", "/primary?lag=1MB"]) {
     expect(await ask(`${url}${path}`)).toMatchObject({ status: 503, body: { code: "not-the-primary" } });
@@ -122,7 +122,7 @@ test("a load balancer that was set up for Patroni finds the primary and the repl
   for (const [path, isSync, ...wanted] of cases) expect(await statuses(path, isSync)).toEqual([path, ...wanted]);
 });
 
-test("an invalid request is refused with a remedy", async () => {
+test("an invalid request to the monitoring port is refused with a remedy", async () => {
   const { url } = await open();
   expect(await ask(`${url}/replica?lag=ten`)).toEqual({
     status: 400,
@@ -178,7 +178,7 @@ test("a monitoring port in use is logged, and does not stop the agent", async ()
   expect(logged).toEqual([{ complaint }]);
 });
 
-describe("a lag", () => {
+describe("the lag limit in a health check's URL", () => {
   test.each([
     ["1048576", 1_048_576],
     ["10MB", 10_485_760],

@@ -63,8 +63,8 @@ function judge(pid: number | undefined, name = "our data"): string {
 }
 
 // Spec: PROOF-2
-describe.skipIf(!mayMount)("a server that cannot be inspected", () => {
-  test("is not ours in a container that has another directory of the same disk", async () => {
+describe.skipIf(!mayMount)("a server process whose working directory the agent cannot inspect", () => {
+  test("does not count as the agent's server in a container that has another directory of the same disk", async () => {
     const pid = await start(container("our"));
     expect([judge(pid), judge(pid, "alias"), judge(pid, "missing")]).toEqual(["false", "false", "false"]);
   });
@@ -76,14 +76,14 @@ describe.skipIf(!mayMount)("a server that cannot be inspected", () => {
     ],
     ["in a container that has the data directory", container("our data")],
     ["in a container that has a directory above it", container(".")],
-  ])("may be ours %s", async (_, script) => {
+  ])("may be the agent's server %s", async (_, script) => {
     const pid = await start(script);
     for (const name of ["our data", "alias"]) expect(judge(pid, name)).toContain("may belong to this server");
     rmSync(join(directory, "our data"), { recursive: true });
     expect(judge(pid)).toContain("may belong to this server");
   });
 
-  test("of another account is not ours if the missing data directory was below one of our account", async () => {
+  test("is not the agent's server if it runs under another account than the owner of the missing data directory's parent", async () => {
     const other = await start(`exec setpriv --reuid=${UID + 2} --regid=${UID + 2} --clear-groups ./postgres`);
     expect(judge(other, "our/missing/data")).toBe("false");
     expect(judge(other, "missing")).toContain("may belong to this server");
@@ -91,7 +91,7 @@ describe.skipIf(!mayMount)("a server that cannot be inspected", () => {
     expect(judge(own, "our/missing/data")).toContain("may belong to this server");
   });
 
-  test("may be ours after chroot, which hides the mount that it works in", async () => {
+  test("may be the agent's server after chroot, which hides the mount that it works in", async () => {
     const pid = await start(`${IMAGE}; exec chroot root env --chdir=/inner ${AS_SERVER} /postgres`);
     expect(judge(pid, "root/inner")).toContain("may belong to this server");
   });

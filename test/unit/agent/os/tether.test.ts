@@ -12,7 +12,7 @@ const OS = new URL("../../../../agent/os/", import.meta.url).href;
 test.each([
   ["KILL", ""],
   ["QUIT", "in order\n"],
-])("a tethered program gets SIG%s when its agent is killed", async (signal, note) => {
+])("a program that is tied to its agent's lifetime gets SIG%s when the agent is killed", async (signal, note) => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-tether-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const script =

@@ -34,7 +34,7 @@ function bookIn(place: string): { book: AddressBook; complaints: string[] } {
 }
 const path = () => join(directory, "peers.json");
 
-describe("an address book", () => {
+describe("the agent's file of its peers' addresses", () => {
   test("is empty at first, and then returns what was stored", () => {
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();

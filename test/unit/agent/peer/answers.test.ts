@@ -102,7 +102,7 @@ const NO_ANSWER: [string, (body: string) => Promise<number>][] = [
   ]),
 ];
 
-describe("a promise", () => {
+describe("a peer's answer to a request for a promise", () => {
   test("that is signed is accepted", async () => {
     const { channel } = await askerOf(await web(saying(200, "", {})));
     expect(await new Promise((resolve) => channel.askPromises(["db2"], REQUEST, resolve))).toBe("db2");
@@ -117,7 +117,7 @@ describe("a promise", () => {
   });
 });
 
-describe("a route", () => {
+describe("a peer's answer to a request for the route to the primary", () => {
   const body = JSON.stringify(ROUTE);
 
   test("that is signed is accepted", async () => {
@@ -141,7 +141,7 @@ describe("a route", () => {
   });
 });
 
-describe("a tunnel", () => {
+describe("a tunnel to the coordinator", () => {
   const AWAY: [string, () => Promise<number>][] = [
     ["a closed port", () => deadPort()],
     ["silence", () => raw("")],

@@ -116,7 +116,7 @@ test.each([90_000, -86_400_000])(
   },
 );
 
-describe("a nudge", () => {
+describe("a nudge, which asks other agents to poll at once,", () => {
   test("makes only the addressed peers poll", async () => {
     const [one, two, three] = [await open("db1"), await open("db2"), await open("app1")];
     const other = await open("db3");
@@ -228,7 +228,7 @@ describe("the peer channel rejects", () => {
   });
 });
 
-describe("a signature", () => {
+describe("the signature of a request between agents", () => {
   test("is valid only for exactly what was signed, and for a minute", () => {
     const signed = { ...signedNudge, atWallMs: 1_000_000 };
     const claim = readClaim(sign(KEY, signed));

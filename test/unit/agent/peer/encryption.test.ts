@@ -104,7 +104,7 @@ test("a handshake that is corrupted on the wire does not downgrade two current a
   expect(relay.seen()).not.toContain("/tail");
 });
 
-test("the channel adapts to a peer's downgrade and upgrade without the coordinator", async () => {
+test("an agent falls back to plain text for a peer that was downgraded, and returns to TLS after its upgrade, without the coordinator", async () => {
   const before = await open("db2");
   const relay = await relayTo(before.endpoint);
   const db1 = await open("db1");
@@ -137,7 +137,7 @@ test("the connection to a peer is opened in advance and reused", async () => {
 });
 
 // Spec: PEER-3
-test("a handshake that never completes is closed", async () => {
+test("a connection from a peer whose TLS handshake never completes is closed", async () => {
   const socket = connect((await open("db2")).endpoint);
   socket.on("error", () => {}).write(Buffer.from([TLS_HANDSHAKE, 3, 1, 2, 0]));
   await new Promise((resolve) => socket.resume().once("close", resolve));

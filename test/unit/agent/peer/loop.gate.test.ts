@@ -113,7 +113,7 @@ function reply({ seq }: Poll, patch: Partial<Reply> = {}): PollOutcome {
 
 const UNREACHABLE: PollOutcome = { kind: "unreachable", cause: "refused", detail: "nobody there" };
 
-describe("the peers are nudged", () => {
+describe("an agent asks its peers to poll at once", () => {
   test("after an unscheduled poll has reached the coordinator, but not after a scheduled one", async () => {
     const { sent, nudges, polls } = run((poll) => reply(poll, { nextPollMs: 600 }));
     expect(nudges()).toBe(0);
@@ -184,7 +184,7 @@ test("if the coordinator's reply has no route for writers, the route is fetched 
 });
 
 // Spec: READ-2
-describe("without a coordinator the readers' port", () => {
+describe("while the coordinator is down, an agent that routes readers", () => {
   const at = (member: string) => ({ member, host: "127.0.0.1", port: 5_432 });
   const writers = { service: "read-write", epoch: 2, target: at("db1"), hold: false, validMs: 400 } as const;
   const readers: Route = {

@@ -55,7 +55,7 @@ async function firstOf(failures: string[]): Promise<string> {
   return failures[0] ?? "";
 }
 
-describe("a promise", () => {
+describe("a promise requested from a peer", () => {
   test("that is given reaches the requester, and the peer sees the request unchanged", async () => {
     const heard: PromiseRequest[] = [];
     const one = await open("db1");
@@ -91,7 +91,7 @@ describe("a promise", () => {
     expect(count).toBe(0);
   });
 
-  test("can be requested only by its holder", async () => {
+  test("is refused if the agent that asks is not the primary named in the request", async () => {
     const heard: PromiseRequest[] = [];
     const three = await open("db3");
     const two = await open("db2", {
@@ -124,7 +124,7 @@ describe("a promise", () => {
   });
 });
 
-describe("a route", () => {
+describe("a route requested from a peer", () => {
   // Spec: DOOR-6
   test("is returned only if the primary's own agent has one", async () => {
     const known: { route: Route | null } = { route: ROUTE };
@@ -138,7 +138,7 @@ describe("a route", () => {
   });
 });
 
-describe("a replica", () => {
+describe("a replica's agent that a peer asks about reads", () => {
   const QUESTION = { primary: "db1", epoch: 3, maxLatencyMs: 500 };
   const TARGET = { member: "db2", host: "127.0.0.1", port: 5_432 };
 
@@ -245,6 +245,6 @@ test.each([
   ["https://interrex.example", { host: "interrex.example", port: 443 }],
   ["http://interrex.example:8787/base", { host: "interrex.example", port: 8787 }],
   ["http://[::1]", { host: "::1", port: 80 }],
-])("is tunnelled to the host and port of %s", (url, destination) => {
+])("a poll through a peer is tunnelled to the host and port of the coordinator's URL %s", (url, destination) => {
   expect(resolveTunnelDestination(url)).toEqual(destination);
 });

@@ -26,7 +26,7 @@ async function open(self: string, giveTail: (wanted: TailRequest) => Promise<Buf
 const nothing = () => Promise.resolve(null);
 
 // Spec: PEER-2
-describe("a piece of a dead primary's log", () => {
+describe("a piece of a dead primary's log that is requested from its agent", () => {
   test("is returned unchanged for the requested range", async () => {
     const asked: TailRequest[] = [];
     const dead = await open("db1", async (wanted) => {

@@ -16,7 +16,7 @@ const ENDPOINT = { host: "127.0.0.1", port: 4_321 };
 let loop: AgentShell | null = null;
 afterEach(() => loop?.stop());
 
-test("a step that breaks an invariant changes no state, is reported once, and stops the loop", () => {
+test("a step of the member's machine that breaks an invariant changes no state, is reported once, and stops the agent's loop", () => {
   const told: string[] = [];
   const broken: unknown[] = [];
   const tell = (what: string) => () => void told.push(what);

@@ -40,7 +40,7 @@ async function checkout(): Promise<Bundled> {
   return bundled;
 }
 
-describe("a bundle", () => {
+describe("the agent's built bundle", () => {
   test("is fresh until a source file changes, even to an older timestamp", async () => {
     const { isBundleFresh } = await checkout();
     expect(isBundleFresh()).toBe(true);
@@ -64,7 +64,7 @@ describe("a bundle", () => {
   });
 });
 
-test("the bundle is small: `import { z }` would add all of zod to it, where `import * as z` adds what is used", () => {
+test("the agent's bundle stays under 2 MB, which it would exceed if `import { z }` pulled in all of zod", () => {
   execFileSync(process.execPath, [new URL("../../../../scripts/build/agent.mjs", import.meta.url).pathname]);
   const { size } = statSync(new URL("../../../../dist/agent/agent.cjs", import.meta.url));
   // The agent has 1.6 MB, and the rest of zod 0.6 MB.

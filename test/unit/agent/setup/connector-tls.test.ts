@@ -56,7 +56,7 @@ test.each<[ConfigTable, Typed, string]>([
   expect(() => after(before, typed)).toThrow(said);
 });
 
-test("the plan has a note about clients only if they will see a different certificate", () => {
+test("setup's plan has a note about the connector's clients only if they will see a different certificate", () => {
   const notes = (before: ConfigTable, next: ConfigTable) =>
     clientTlsNotes({ top: {}, tables: { connector: before } }, { top: {}, tables: { connector: next } }).join(" ");
   expect(notes(ENDING, OWN)).toContain(`the CA of ${FILES.tlsCert}`);

@@ -25,14 +25,14 @@ async function setup(typed: CoordinatorSetup["typed"], isForced = false): Promis
 const unit = () => readFileSync(join(host.units, COORDINATOR_UNIT), "utf8");
 const consoleFile = () => join(host.configuration, "rex.toml");
 
-test("--tls uses the host's only address, and asks for --host if there are several", () => {
+test("the coordinator's setup with --tls uses the host's only address, and asks for --host if there are several", () => {
   const choose = (typed: CoordinatorSetup["typed"], own: string[]) => mergeServiceOptions({ typed, usual }, null, own);
   expect(choose({}, ["10.0.0.10"])).toEqual(usual);
   expect(choose({ tls: {} }, ["10.0.0.10"])).toMatchObject({ ...OUTER, tls: { servesHttp: false } });
   expect(() => choose({ tls: {} }, ["10.0.0.10", "10.0.1.10"])).toThrow("10.0.0.10, 10.0.1.10: give --host");
 });
 
-test("an installation on http keeps serving http beside TLS, until no agent uses it", async () => {
+test("a coordinator on http that is given TLS keeps serving http as well, until no agent uses it", async () => {
   await setup(OUTER);
   expect([unit().includes("--tls"), existsSync(consoleFile())]).toEqual([false, false]);
   expect(await setup({ tls: { servesHttp: false } })).toContain("the agents still use plain http");
@@ -53,7 +53,7 @@ test("an installation on http keeps serving http beside TLS, until no agent uses
   expect(unit()).toContain("--tls-name new.test --port");
 });
 
-test("the operator's certificate files are validated and watched, and giving them up needs force", async () => {
+test("the coordinator's setup validates and watches the operator's certificate files, and stops using them only if forced", async () => {
   const files = { cert: join(host.root, "cert.pem"), key: join(host.root, "key.pem") };
   host.put("cert.pem", ELSEWHERE.cert);
   host.put("key.pem", GOOD.key);

@@ -50,7 +50,7 @@ describe("a server of Red Hat's packages that is down", () => {
   });
 });
 
-describe("several clusters of Debian's", () => {
+describe("several PostgreSQL clusters of Debian's package on one host", () => {
   test("are distinguished, each with a log file that the agent can use", () => {
     expect(parseClusters(CLUSTERS).map(({ name, dataDirectory, logFile }) => [name, dataDirectory, logFile])).toEqual([
       ["15/main", "/var/lib/postgresql/15/main", "/var/log/postgresql/postgresql-15-main.log"],

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { linesForMembers } from "../../../../agent/engine/postgres/config/member-rules.ts";
 
-test("only members outside the allowed networks get rules, and a member with an unknown address keeps its rule", () => {
+test("only members outside the allowed networks get their own pg_hba.conf rules, and one with an unknown address keeps its rules", () => {
   const block = (title: string, lines: string[]) => `# Interrex: ${title}\n${lines.join("\n")}\n# Interrex: end\n`;
   const rules = block("replicas, and their rewind", ["hostssl replication interrex samenet scram-sha-256"]);
   const members = (db3: string | null) =>

@@ -18,7 +18,7 @@ function keysOf(text: string) {
   return zAgentKeys.parse(keysToPassOn(file));
 }
 
-test("listeners on the old address move to the new one, and a virtual address stays", () => {
+test("when a host's address changes, setup moves the listeners on the old address to the new one, and leaves a virtual address", () => {
   const tables = {
     server: { host: "10.0.0.1" },
     monitoring: { host: "10.0.0.1", port: 9187 },
@@ -31,12 +31,12 @@ test("listeners on the old address move to the new one, and a virtual address st
   });
 });
 
-test("a router's connector on loopback stays there", () => {
+test("when a router's address changes, setup leaves a connector that listens on loopback there", () => {
   const tables = { connector: { host: "127.0.0.1" }, monitoring: { host: "10.0.0.1" } };
   expect(replaceAddress(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
 });
 
-test("no token, proxy or command is sent to the coordinator", () => {
+test("the configuration that the coordinator keeps for a replacement host contains no token, proxy or command text", () => {
   const keys = keysOf(`token = "secret"\nproxy = "http://u:secret@p"\n[server]\nbackup_tool = "command"
 backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hooks]\non_role_change = "/secret"`);
   expect(JSON.stringify(keys)).not.toContain("secret");
@@ -50,7 +50,7 @@ backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hook
   ]);
 });
 
-test("a replacement host inherits no command, and no key whose file it lacks", () => {
+test("a replacement host inherits no command from the old host's configuration, and no key that needs a file which it lacks", () => {
   const keys = {
     "server.clone_command": "true",
     "server.rebuild": "clone",

@@ -21,11 +21,14 @@ test.each([
   [["apt-get"], "apt-get"],
   [["dnf"], "dnf"],
   [["apt-get", "dnf"], "apt-get"],
-])("a host with %j is told to run %s", async (programs, manager) => {
-  const host = hostWith(programs);
-  await expect(arrangePgbackrest(host, FOUND, STANZA)).rejects.toThrow(`\`${manager} install pgbackrest\``);
-  await expect(planRcloneKeys(host, FOUND, "s3:bucket")).rejects.toThrow(`\`${manager} install rclone zstd\``);
-});
+])(
+  "on a host with the package managers %j, setup says to install missing backup tools with %s",
+  async (programs, manager) => {
+    const host = hostWith(programs);
+    await expect(arrangePgbackrest(host, FOUND, STANZA)).rejects.toThrow(`\`${manager} install pgbackrest\``);
+    await expect(planRcloneKeys(host, FOUND, "s3:bucket")).rejects.toThrow(`\`${manager} install rclone zstd\``);
+  },
+);
 
 test("the packages of a Debian primary are not named on Red Hat", () => {
   const input = { primary: { libraries: [{ name: "pg_cron", package: "postgresql-17-cron" }] } } as AdoptionInput;
@@ -34,7 +37,7 @@ test("the packages of a Debian primary are not named on Red Hat", () => {
   expect(advise("dnf")).toMatchObject([{ why: expect.stringContaining("pg_cron"), lines: [] }]);
 });
 
-test("a stanza is written only for a pgBackRest that knows its options, also on a replaced host", async () => {
+test("setup refuses to configure a pgBackRest that is too old for its options, also on a replacement host", async () => {
   const keys = { "server.backup_stanza": "alpha", "pgbackrest.directory": STANZA.directory, "pgbackrest.days": 14 };
   const inherit = async (host: FileHost) => inheritStanza(host, FOUND, { keys, hasTimer: false });
   const having = (version: string) => hostWith([], { "pgbackrest version": `pgBackRest ${version}\n` });

@@ -125,7 +125,7 @@ describe("a first setup", () => {
     expect(commands()).not.toContain(again);
   });
 
-  test("is refused while another manager has the server", async () => {
+  test("is refused while another failover manager, such as Patroni, controls the server", async () => {
     host.check = async () => [toEngineCheck(OTHER_MANAGER, failing("Patroni manages this server, and runs", "end it"))];
     // What will be needed can be seen while the other one still guards the server.
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
@@ -185,7 +185,7 @@ describe("a first setup", () => {
   });
 });
 
-describe("once the dataservice is bootstrapped", () => {
+describe("setup and removal on a host of a bootstrapped dataservice", () => {
   beforeEach(async () => {
     await setupMain(words(), APPLY, host);
     found();
@@ -210,7 +210,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(said()).toMatch(/zz-interrex.conf[^]*daemon-reload[^]*unmask and enable postgresql-15.service/);
   });
 
-  test("a removal enables a unit that an earlier version has disabled, and could not mask any more", async () => {
+  test("a removal enables the server's systemd unit again if an earlier version's setup disabled it", async () => {
     writeFileSync(fileOf("before.json"), JSON.stringify({ unit: "postgresql-15.service", wasEnabled: true }));
     expect(await removeMain(APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl enable postgresql-15.service");
@@ -303,7 +303,7 @@ describe("once the dataservice is bootstrapped", () => {
     expect(tried).toMatchObject({ server: Object.fromEntries(placed) });
   });
 
-  test("a backup tool gets a disabled timer, which is removed with the agent", async () => {
+  test("setup installs a disabled backup timer if a backup tool is configured, and a removal deletes it", async () => {
     const path = fileOf("agent.toml");
     const keys = 'backup_tool = "pgbackrest"\nbackup_stanza = "alpha"\n';
     writeFileSync(path, readFileSync(path, "utf8").replace("[server]\n", `[server]\n${keys}`));
@@ -386,7 +386,7 @@ describe("a host of MySQL's packages", () => {
     expect(said()).toMatch(/MySQL .* cannot be taken over[^]*systemctl start mysqld\.service/);
   });
 
-  test("keeps the socket of the rpm packages", async () => {
+  test("gets the socket name of the rpm packages in its agent.toml", async () => {
     layOut("mysqld.service", `--datadir=${DATA} --socket=${DATA}/mysql.sock`);
     expect(await setupMain(words(), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mysql"[^]*socket_name = "mysql.sock"/);

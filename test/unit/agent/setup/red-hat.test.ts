@@ -49,7 +49,7 @@ test("the unit's drop-in keeps Debian's script that upgrades the system tables",
   });
 });
 
-test("the directory of a copy gets the SELinux label of the data directory, if that has one", () => {
+test("the directory of a clone gets the SELinux label of the data directory, if that has one", () => {
   const { root } = hostOfFiles();
   const [data, copy] = [join(root, "data"), join(root, "data.clone")];
   for (const path of [data, copy]) mkdirSync(path);

@@ -55,7 +55,7 @@ test.each([true, false])("a refusal after a change does not say that nothing was
   expect(host.said.at(-1)).toContain("it is unfit. Nothing was changed.");
 });
 
-test("one restart task replaces the tasks that a restart settles, but not a failed check", () => {
+test("setup lists one restart in place of all the tasks that a restart would settle, but still lists a failed check", () => {
   const restart = buildRestartTask("postgresql@17-main.service");
   const archive = { why: "archive_mode needs a restart", lines: [], requirement: "archive-mode" };
   const pending = { why: "settings wait", lines: [], requirement: "server-configuration", isAdvice: true };

@@ -83,7 +83,7 @@ describe("agent.toml", () => {
   });
 });
 
-describe("the units", () => {
+describe("the systemd units that setup writes", () => {
   test.skipIf(!existsSync(ANALYZE))("are understood by systemd, also with odd names", () => {
     const files = (host = fileHost({}, { node: process.execPath, rex: REX }));
     const facts = {
@@ -123,7 +123,7 @@ describe("the units", () => {
   });
 });
 
-describe("a server's settings after the removal", () => {
+describe("a server's settings after the agent is removed", () => {
   const own = [
     { name: "work_mem", value: "64MB" },
     { name: "restart_after_crash", value: "on" },
@@ -167,7 +167,7 @@ test.each([
   expect(withoutPasswords(conninfo)).toBe(shown);
 });
 
-test("a managed block in the operator's file is written once, and updated in place", () => {
+test("setup writes its marked block into an operator's file once, and later updates it in place", () => {
   const block = { title: "rules", lines: ["a"], place: "first" } as const;
   const moved = `mine\n${withBlock("theirs", block)}`;
   expect(withBlock(moved, block)).toBe(moved);
@@ -175,7 +175,7 @@ test("a managed block in the operator's file is written once, and updated in pla
   expect(withBlock("theirs", { ...block, place: "last" })).toBe("theirs\n# Interrex: rules\na\n# Interrex: end\n");
 });
 
-test("a managed block without its end marker swallows neither the operator's lines nor another block", () => {
+test("if setup's block in a file has lost its end marker, an update removes neither the operator's lines nor another block", () => {
   const block = { title: "rules", lines: ["a"], place: "last" } as const;
   const open = "# Interrex: rules\na\nmine\n";
   for (const text of [open, withBlock(open, { ...block, title: "other" })]) {
@@ -194,6 +194,6 @@ test.each([
   ["local app all reject\nlocal all postgres,app trust", false],
   ["local replication,app all peer", false],
   ["include_dir rules.d\nlocal all all reject", false],
-])("the rules %j admit only the administrator on the Unix socket: %s", (rules, isSo) => {
+])("the pg_hba.conf rules %j admit only the administrator on the Unix socket: %s", (rules, isSo) => {
   expect(rulesAdmitOnly(rules, "postgres")).toBe(isSo);
 });

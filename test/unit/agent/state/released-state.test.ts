@@ -26,7 +26,7 @@ function contentOf(directory: string, file: string): Content {
   return content;
 }
 
-describe.each(RELEASED)("version %s", (version) => {
+describe.each(RELEASED)("the agent's state files as written by version %s", (version) => {
   test.each(SHOWN)("the stored state '%s' is read completely", (name, shown) => {
     const directory = releasedPath(version, "agents", name);
     const [state, lease] = [contentOf(directory, "state.json"), contentOf(directory, "lease.json")];

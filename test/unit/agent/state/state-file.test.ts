@@ -47,7 +47,7 @@ test("the written state is read back, including the lease", () => {
 });
 
 // Spec: RECOVER-2
-test("a state without the newer fields defaults to possible writes in its last epoch, and to undamaged data", () => {
+test("an older state file that lacks the newer fields is read as having possibly written in its last epoch, and as undamaged", () => {
   const file = new StateFile(directory);
   file.write(durable({ epochSeen: 4, attempted: 4, ownEpoch: 0, isDamaged: true }), true);
   expect(file.read()).toMatchObject({ ownEpoch: 0, isDamaged: true });
@@ -58,7 +58,7 @@ test("a state without the newer fields defaults to possible writes in its last e
 });
 
 // Spec: ONE-2
-test("the state has format 3 once a coordinator has taken over, and keeps the installation number", () => {
+test("the state file has format 3 once a standby coordinator has taken over, and keeps that coordinator's installation number", () => {
   const installation = { number: 2 ** 51, mac: "signed" };
   new StateFile(directory).write(
     { ...freshDurable({ dataservice: "alpha", host: "db1" }, "first"), installation },
@@ -68,7 +68,7 @@ test("the state has format 3 once a coordinator has taken over, and keeps the in
   expect(new StateFile(directory).read()?.installation).toEqual(installation);
 });
 
-test("the state has format 2 only while it has a field that format 1 lacks", () => {
+test("the state file has format 2 only while it has a field that format 1 lacks", () => {
   const file = new StateFile(directory);
   const written = () => JSON.parse(readFileSync(join(directory, "state.json"), "utf8")) as Record<string, unknown>;
   file.write(durable({ wroteOutsideReign: true }), true);
@@ -82,7 +82,7 @@ test("the state has format 2 only while it has a field that format 1 lacks", () 
 });
 
 // Spec: ID-5
-test("a write without fsync changes only the lease, the version and the opened epoch", () => {
+test("a state write without fsync leaves state.json alone, and changes only the lease, the version and the opened epoch", () => {
   const file = new StateFile(directory);
   file.write(durable({ version: 1 }), true);
   const before = readFileSync(join(directory, "state.json"), "utf8");
@@ -132,7 +132,7 @@ test("a lease extension that is still being written never overwrites a later sta
   }
 });
 
-test("a shorter lease record leaves no bytes of the longer one", async () => {
+test("a shorter record in the lease file leaves no bytes of the longer one before it", async () => {
   const file = new StateFile(directory);
   file.write({ ...extended(0), mac: "m".repeat(100) }, true);
   file.write(extended(1), false);
@@ -167,7 +167,7 @@ test("a missing or torn lease file loses the lease, and nothing else", () => {
 });
 
 // Spec: ID-14
-test("the furthest log position is the later one of the two files, within the same data incarnation", async () => {
+test("the furthest log position is the later of those in state.json and lease.json, unless the server was rebuilt between them", async () => {
   const at = (lsn: string): Position => ({ engine: "postgres", systemId: "7", timeline: 1, lsn, history: [] });
   const file = new StateFile(directory);
   file.write(durable({ furthest: at("0/3000128") }), true);
@@ -222,14 +222,14 @@ test.each<[Partial<MemberDurable>, number]>([
   [{ unawaited: ["db2"] }, 5],
   [{ journal: [{ id: 1, wallMs: 2, event: { kind: "server-started" } }] }, 5],
   [{ members: ["db1", "db2"] }, 1],
-])("%j is stored in format %i", (patch, format) => {
+])("a state with %j is stored in file format %i", (patch, format) => {
   new StateFile(directory).write(durable(patch), true);
   expect(new StateFile(directory).read()).toEqual(durable(patch));
   expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format });
 });
 
 // Spec: ALONE-11
-test("the stored members are dropped if an earlier release, which does not update them, has run since", () => {
+test("the stored list of members is dropped if an earlier release, which does not update it, has run since", () => {
   new StateFile(directory).write(durable({ startCount: 3, members: ["db1", "db2"] }), true);
   new StateFile(directory).write(durable({ startCount: 4 }), true);
   expect(new StateFile(directory).read()?.members).toBeUndefined();

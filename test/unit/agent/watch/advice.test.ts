@@ -15,12 +15,12 @@ test("a watch-only agent does not advise changing the other manager's synchronou
 });
 
 test.each(["rewinding-from", "rewind-rights", "replication-account"])(
-  "the finding %s is deferred to the takeover",
+  "a watch-only agent's check passes the finding %s, and says that the takeover will fix it",
   (code) => {
     expect(shown(code)).toMatchObject({ level: "ok", detail: "found; `rex agent setup --take-over` sees to that" });
   },
 );
 
-test("other findings keep their remedies", () => {
+test("a watch-only agent's check keeps the warning and remedy of a finding that the takeover does not fix", () => {
   expect(shown("archive-timeout")).toMatchObject({ level: "warning", remedy: "ALTER SYSTEM ..." });
 });

@@ -22,39 +22,42 @@ function replyTo({ seq }: Poll): Reply {
 test.each([
   [true, false],
   [false, true],
-])("with watchesOnly %s, a fence command bootstraps the member: %s", async (watchesOnly, isFounded) => {
-  const observe = async () => view;
-  const engine = makeWatchOnlyEngine(() => ({
-    endpoint,
-    observe,
-    forget: nothing,
-    close: nothing,
-    check: rejectAsWatchOnly,
-    readProfile: rejectAsWatchOnly,
-  }));
-  const live = freshLive({ bootId: readBootId(), fenceMs: 1_500, endpoint, view, nextPollMs: 10 });
-  let polls = 0;
-  const shell = startShell(
-    {
-      engine,
-      watchesOnly,
-      firewall: null,
-      peers: null,
-      poll: async (poll) => ((polls += 1), { kind: "reply", reply: replyTo(poll) }),
-      connectorReport: () => null,
-      guard: nothing,
-      keep: nothing,
-      onRoutes: nothing,
-      onConnectorOrders: nothing,
-      onLogEvent: nothing,
-      onPollOutcome: nothing,
-      onKeepFailure: nothing,
-      onBroken: (error) => expect.unreachable(String(error)),
-    },
-    begin(freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation"), live, readClocks()),
-  );
-  onTestFinished(() => shell.stop());
-  await expect.poll(() => polls, { timeout: 10_000 }).toBeGreaterThan(1);
-  expect(shell.state.durable.founded).toBe(isFounded);
-  expect(await engine.fence({ fastMs: 1, killMs: 1, deadlineMs: 1 })).toMatchObject({ code: "only-watches" });
-});
+])(
+  "with watchesOnly %s, a fence command makes the agent consider its dataservice bootstrapped: %s",
+  async (watchesOnly, isFounded) => {
+    const observe = async () => view;
+    const engine = makeWatchOnlyEngine(() => ({
+      endpoint,
+      observe,
+      forget: nothing,
+      close: nothing,
+      check: rejectAsWatchOnly,
+      readProfile: rejectAsWatchOnly,
+    }));
+    const live = freshLive({ bootId: readBootId(), fenceMs: 1_500, endpoint, view, nextPollMs: 10 });
+    let polls = 0;
+    const shell = startShell(
+      {
+        engine,
+        watchesOnly,
+        firewall: null,
+        peers: null,
+        poll: async (poll) => ((polls += 1), { kind: "reply", reply: replyTo(poll) }),
+        connectorReport: () => null,
+        guard: nothing,
+        keep: nothing,
+        onRoutes: nothing,
+        onConnectorOrders: nothing,
+        onLogEvent: nothing,
+        onPollOutcome: nothing,
+        onKeepFailure: nothing,
+        onBroken: (error) => expect.unreachable(String(error)),
+      },
+      begin(freshDurable({ dataservice: "alpha", host: "db1" }, "incarnation"), live, readClocks()),
+    );
+    onTestFinished(() => shell.stop());
+    await expect.poll(() => polls, { timeout: 10_000 }).toBeGreaterThan(1);
+    expect(shell.state.durable.founded).toBe(isFounded);
+    expect(await engine.fence({ fastMs: 1, killMs: 1, deadlineMs: 1 })).toMatchObject({ code: "only-watches" });
+  },
+);

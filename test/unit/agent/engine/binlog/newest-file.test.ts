@@ -91,7 +91,7 @@ function transaction(sequence: number): Buffer {
 }
 
 // Spec: SWITCH-4
-test("the part that was read while the server ran is not read again after its death", async () => {
+test("the part of a binary log that the agent read while the server ran is not read again after the server dies", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   const bytes = Buffer.concat([START, transaction(5), transaction(6), transaction(7), END]);
   const looks = [START.length, START.length + 9, 1_500_000, 2_500_000];
@@ -109,7 +109,7 @@ test("the part that was read while the server ran is not read again after its de
   expect(await log.readDead(dead)).toEqual(whole);
 });
 
-test("a new file of the same name, as after RESET MASTER, is read from its start", async () => {
+test("a new binary log file with the name of an old one, as after RESET MASTER, is read from its start", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);
@@ -131,7 +131,7 @@ test.each([
   expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
 });
 
-test("the log counts as quick to read unless much of its newest file is unread", async () => {
+test("a binary log counts as quick to read only once the agent has read most of its large newest file in advance", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, ...Array.from({ length: 9 }, (_, index) => transaction(5 + index))]));
   expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(false);
@@ -160,7 +160,7 @@ test("the start of the log is read again when the server has begun a new log wit
 test.each([
   ["a system error is transient, and reading continues", { code: "EMFILE" }, [null, 10, 10, 30]],
   ["a file that cannot be parsed is not read again while its server runs", {}, [null, 10]],
-])("after a read error: %s", async (_, error, expected) => {
+])("after an error in reading the binary log: %s", async (_, error, expected) => {
   const sinces: (number | null)[] = [];
   const readOn = async (_file: string, since: LogScan<null> | null): Promise<LogScan<null>> => {
     sinces.push(since?.completeTo ?? null);
@@ -174,7 +174,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("the tail that a replica lacks is found without reading the transactions before it", async () => {
+test("the end of the binary log that a replica lacks is found without reading the transactions before it", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);

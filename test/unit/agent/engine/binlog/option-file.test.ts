@@ -30,7 +30,7 @@ const EXAMPLES: [text: string, password: string][] = [
 ];
 
 // Spec: LOGIN-2
-test.each(EXAMPLES)("%j has the password %j", (text, password) => {
+test.each(EXAMPLES)("the option file %j yields the password %j", (text, password) => {
   expect(readPassword(write(text), "replicator")).toBe(password);
 });
 
@@ -43,12 +43,12 @@ test.each([
   expect(readPassword(write(text), "replicator")).toBe("secret");
 });
 
-test("a file that includes itself does not cause an endless loop", () => {
+test("an option file that includes itself does not cause an endless loop", () => {
   const file = write(`[replicator]\npassword = secret\n!include ${join(directory, "passwords")}\n`);
   expect(readPassword(file, "replicator")).toBe("secret");
 });
 
-test("the password of version 0.2 can still be read", () => {
+test("a password file in the format of Interrex 0.2 can still be read", () => {
   expect(readLiteralPassword(write("[replicator]\npassword = se#c\\\\ret\n"), "replicator")).toBe("se#c\\\\ret");
 });
 

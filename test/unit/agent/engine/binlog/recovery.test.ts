@@ -7,7 +7,7 @@ import { parsePrintedOptions } from "../../../../../agent/engine/binlog/server/d
 import { selectNeededOptions } from "../../../../../agent/engine/binlog/server/needed-options.ts";
 import type { ReplayPlan } from "../../../../../agent/backup/binlog/archive/recovery.ts";
 
-test("a recovered server gets the backup's format and the host's keys, and none of the member's paths", () => {
+test("a server restored from a backup gets the backup's storage format and the host's encryption keys, but no paths of the live server", () => {
   const backups = `--innodb-page-size=8192 --innodb-data-file-path=/disk/ibdata1:12M;/other/ibdata2:1G:autoextend
 --plugin-load-add=file_key_management.so --file-key-management-filename=/old/keys`;
   const hosts = `--innodb_page_size=16k --innodb_undo_directory=/undo --log-bin=/log/bin --init-file=/start.sql
@@ -48,7 +48,7 @@ test("a target time after a gap is refused, and the recoverable ranges are liste
   await expect(chosen(logs, "latest")).rejects.toMatchObject({ code: "not-recoverable" });
 });
 
-test("`latest` chooses a backup that is newer than the end of the archive", async () => {
+test("a recovery to `latest` chooses the newest backup even if the archived log ends before it", async () => {
   expect(await chosen({ 10: { completeToWallMs: 15_000 }, 30: { gap: "ends", endsBefore: true } }, "latest")).toBe(
     "30",
   );

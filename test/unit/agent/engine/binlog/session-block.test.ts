@@ -11,6 +11,9 @@ test.each([
   ["has read in its transaction, and now writes", "", "41", false],
   ["has rolled its writes back to a savepoint", "41", "", false],
   ["has begun a transaction", null, "41", false],
-])("decides whether to end a session that %s", (_, before, now, leaves) => {
-  expect(selectLeavingSessions(session(now), session(before)).has(7)).toBe(leaves);
-});
+])(
+  "a switch decides from its past and present transaction whether to end a session that %s",
+  (_, before, now, leaves) => {
+    expect(selectLeavingSessions(session(now), session(before)).has(7)).toBe(leaves);
+  },
+);

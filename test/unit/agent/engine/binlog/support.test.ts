@@ -14,7 +14,7 @@ test.each([
   ["12.0.2-MariaDB", "warning"],
   ["8.4.2", "fail"],
   ["26.7.0", "fail"],
-])("the MariaDB version %s gets the level %s", (version, level) => {
+])("the check of the MariaDB version %s gives the result %s", (version, level) => {
   expect(evaluateVersion(MARIADB_NEEDS, version).level).toBe(level);
 });
 
@@ -37,7 +37,7 @@ test.each([
   ["26.7.0", "warning"],
   ["26.10.0", "warning"],
   ["10.11.6-MariaDB", "fail"],
-])("the MySQL version %s gets the level %s", (version, level) => {
+])("the check of the MySQL version %s gives the result %s", (version, level) => {
   expect(evaluateVersion(MYSQL_NEEDS, version).level).toBe(level);
 });
 
@@ -64,7 +64,10 @@ test.each([
   ["8.4.2", "No", 1],
   ["9.7.4-2", "No", 0],
   ["26.7.0", "Yes", 2],
-])("TLS options are written only where they differ from the defaults of %s", (version, verifies, lines) => {
-  const replica = { Master_SSL_Allowed: "Yes", Master_SSL_Verify_Server_Cert: verifies };
-  expect(formatReplicaTlsLines(replica, version)).toHaveLength(lines);
-});
+])(
+  "a replica's TLS options are written only where they differ from the defaults of server version %s",
+  (version, verifies, lines) => {
+    const replica = { Master_SSL_Allowed: "Yes", Master_SSL_Verify_Server_Cert: verifies };
+    expect(formatReplicaTlsLines(replica, version)).toHaveLength(lines);
+  },
+);

@@ -17,6 +17,6 @@ test.each([
   ["OFF", "OFF", true],
   [1, "1", true],
   ["2", "1", false],
-])("the server value %j matches %s: %s", (value, wanted, isSame) => {
+])("the server value %j counts as equal to the wanted value %s: %s", (value, wanted, isSame) => {
   expect(hasValue(value, wanted)).toBe(isSame);
 });

@@ -13,7 +13,7 @@ test.each([
   ["was reset", "0-1-2", "0-1-10", false],
   ["has lost its earlier epochs", `0-${THIRD}-31`, THREE_REIGNS, false],
   ["has a second domain", "0-1-10,5-1-1", "0-1-10", true],
-])("decides whether a log that %s has kept its GTIDs", (_, now, earlier, isKept) => {
+])("the agent decides whether a binary log that %s still has its earlier GTIDs", (_, now, earlier, isKept) => {
   expect(MARIADB_GTIDS.hasKept?.(now, earlier)).toBe(isKept);
 });
 
@@ -30,7 +30,10 @@ test.each([
     THREE_REIGNS,
     false,
   ],
-])("decides whether a log with %s has only the primary's transactions", (_, written, replicated, primary, isShared) => {
-  const own = { written: parseGtids(written), replicated: parseGtids(replicated) };
-  expect(isAllFromPrimary(own, parseGtids(primary))).toBe(isShared);
-});
+])(
+  "the agent decides whether a binary log with %s contains only transactions that the primary has",
+  (_, written, replicated, primary, isShared) => {
+    const own = { written: parseGtids(written), replicated: parseGtids(replicated) };
+    expect(isAllFromPrimary(own, parseGtids(primary))).toBe(isShared);
+  },
+);

@@ -20,7 +20,7 @@ function write(name: string, text: string): string {
   return path;
 }
 
-test("passwords are found by account", () => {
+test("each account's password is read from its own section of the password file", () => {
   const file = write("passwords", `[interrex]\npassword = a=b\n[replicator]\n# no\npassword='quoted '\n`);
   expect(readPassword(file, "interrex")).toBe("a=b");
   expect(readPassword(file, "replicator")).toBe("quoted ");

@@ -62,7 +62,7 @@ describe("two MariaDB positions", () => {
   });
 });
 
-test("include received transactions, and the epochs in between", () => {
+test("a MariaDB position includes received transactions that are not applied yet, and the timelines that they span", () => {
   expect(at(`0-${R2}-10`, `0-${R3}-15,0-${R4}-20`)).toMatchObject({
     timeline: 4,
     lsn: "0/14",
@@ -112,7 +112,7 @@ describe("a write that somebody made on a replica", () => {
     const own = detectOwnWrite({ member: "db2", facts: { written, replicated, server_id: 3 }, replica, recorded });
     expect(own).toEqual(isOwn ? findLastGtid(parseGtids(written)) : null);
   });
-  test("becomes part of the history if that replica is promoted, and members from before it can still follow", () => {
+  test("becomes part of the history if that replica is promoted, and members that are behind the write can still follow", () => {
     const successor = at(`0-1-5,0-${R2}-10,0-3-11,0-${R3}-12`);
     expect(successor.own).toBeUndefined();
     expect(comparePositions(at(`0-1-5,0-${R2}-10`), successor)).toBe("behind");

@@ -22,8 +22,11 @@ test.each([
   ["--log-basename=mine", "mine-relay-bin.000002", undefined],
   ["", "db1-relay-bin.000002", undefined],
   ["--relay-log-index=mine", "db1-relay-bin.000002", "write relay_log = db1-relay-bin to the server's option file"],
-])("with the options %j and the current relay log %j, the remedy is %j", (options, applied, remedy) => {
-  const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
-  const verdict = checkRelayLog({ defaults: parseDefaults(options), replica });
-  expect([verdict.level, verdict.remedy]).toEqual([remedy === undefined ? "ok" : "fail", remedy]);
-});
+])(
+  "with the options %j and the current relay log %j, the check of the relay log's name advises %j",
+  (options, applied, remedy) => {
+    const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
+    const verdict = checkRelayLog({ defaults: parseDefaults(options), replica });
+    expect([verdict.level, verdict.remedy]).toEqual([remedy === undefined ? "ok" : "fail", remedy]);
+  },
+);

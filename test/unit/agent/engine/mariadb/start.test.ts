@@ -42,12 +42,12 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
 }
 
 // Spec: OPEN-7
-test("a fence that arrives while the options are being read cancels the start", async () => {
+test("a fence that arrives while MariaDB's options are being read cancels the server's start", async () => {
   const { started, logFile } = start('touch "$(dirname "$0")/fenced"');
   await expect(started).rejects.toMatchObject({ code: "called-off" });
   expect(existsSync(logFile)).toBe(false);
 });
 
-test("reading the options may use the whole start timeout", async () => {
+test("a start of MariaDB waits for options that are slow to read, and still checks them", async () => {
   await expect(start("sleep 2.1").started).rejects.toThrow("--relay-log=db1-relay-bin");
 });

@@ -20,7 +20,7 @@ test("only a server that AppArmor confines writes its clone to the directory tha
     expect(findStagingDirectory(data, label)).toBeNull();
 });
 
-test("only the backups of a confined MySQL or MariaDB are verified in /var/tmp", () => {
+test("backups of MySQL or MariaDB are verified in /var/tmp only if AppArmor confines the server", () => {
   expect(defaultScratchParent("/var/lib/mysql", "mariadbd (enforce)\n")).toBe("/var/tmp");
   expect(defaultScratchParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
   expect(defaultScratchParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");

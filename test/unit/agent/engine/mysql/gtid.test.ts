@@ -57,7 +57,7 @@ describe("two MySQL positions", () => {
   });
 });
 
-test("include received transactions, and the epochs in between", () => {
+test("a MySQL position includes received transactions that are not applied yet, and the timelines that they span", () => {
   const position = at(`${R5}:8,${DB1}:1-9`, `${DB1}:8-12,${R6}:14,${DB2}:1-2`);
   expect(position).toMatchObject({ timeline: 6, lsn: formatLsn(16n), history: [{ timeline: 1 }, { timeline: 5 }] });
 });
@@ -78,7 +78,7 @@ test("a GTID set is parsed with intervals, whitespace and tags", () => {
   expect(() => parseGtidSet("0-1-7")).toThrow("not a set of GTIDs");
 });
 
-describe("the examples of MySQL's manual", () => {
+describe("GTID sets agree with the examples of MySQL's manual", () => {
   const setOf = (intervals: string) => parseGtidSet(`3E11FA47-71CA-11E1-9E33-C80AA9429562:${intervals}`);
 
   // "GTID Format and Storage", https://dev.mysql.com/doc/refman/8.0/en/replication-gtids-concepts.html
@@ -86,7 +86,7 @@ describe("the examples of MySQL's manual", () => {
     ["23", 1],
     ["1-5", 5],
     ["1-3:11:47-49", 7],
-  ])("%s are %i transactions", (intervals, count) => {
+  ])("the intervals %s contain %i transactions", (intervals, count) => {
     expect(countGtids(setOf(intervals))).toBe(count);
   });
 

@@ -20,7 +20,7 @@ function header(): Buffer {
 test.each([
   ["in the middle of a segment", "0/5000100", [3, 4]],
   ["exactly at the end of a segment", "0/5000000", [3, 4]],
-])("complete segments are marked as archived when the received WAL ends %s", (_, lsn, done) => {
+])("a standby's complete WAL segments are marked as archived when the received WAL ends %s", (_, lsn, done) => {
   const data = mkdtempSync(join(tmpdir(), "interrex-marks-"));
   onTestFinished(() => rmSync(data, { recursive: true }));
   const status = join(data, "pg_wal", "archive_status");

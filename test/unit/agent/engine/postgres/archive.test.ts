@@ -30,7 +30,7 @@ const files = (timeline: number, first: number, last: number) =>
 /** Timeline 2 was left out, and 3 has left 1 within segment 10. */
 const LINE: Lineage = { timeline: 3, history: [{ timeline: 1, endLsn: "0/A000100" }], segmentBytes };
 
-test("the segment of a fork belongs to the newer timeline, even if the fork is at its first byte", () => {
+test("the WAL segment in which a timeline forks belongs to the newer timeline, even if the fork is at its first byte", () => {
   expect([9, 10, 256].map((number) => segmentFileOnLineage(LINE, number))).toEqual([
     file(1, 9),
     file(3, 10),
@@ -43,7 +43,7 @@ test("the segment of a fork belongs to the newer timeline, even if the fork is a
   expect([9, 10].map((number) => segmentFileOnLineage(atBoundary, number))).toEqual([file(1, 9), file(3, 10)]);
 });
 
-describe("a listing of the archive", () => {
+describe("the agent's listing of the WAL archive", () => {
   function repositoryWith(names: Set<string>) {
     const listed: string[] = [];
     const run: Job["run"] = async (words) => {
@@ -118,7 +118,7 @@ test("recovery windows end at the last commit before a gap, and exclude backups 
   ]);
 });
 
-describe("choosing a timeline from the archive alone", () => {
+describe("choosing the timeline to recover along, from the WAL archive alone", () => {
   /** Timeline 3 has left 1 in segment 10, at 100. Times are in seconds. */
   async function choice(old: { last: number; archived: number; committed: number }, archived: number, known = [1]) {
     const tip = { file: file(1, old.last), archivedWallMs: old.archived * 1_000 };
@@ -146,14 +146,14 @@ describe("choosing a timeline from the archive alone", () => {
     expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
   });
 
-  test("a commit soon after the fork causes a warning, unless a member or a backup is on the later timeline", async () => {
+  test("an old timeline with a commit soon after the fork is followed with a warning, unless a member or backup is on the later one", async () => {
     const old = { last: 10, archived: 110, committed: 105 };
     expect(await choice(old, 101)).toEqual([1, expect.stringContaining("may be that of a former primary")]);
     expect(await choice(old, 101, [1, 3])).toEqual([3, null]);
   });
 });
 
-describe("samples of an archive", () => {
+describe("a primary's spot checks of the WAL archive", () => {
   /** The primary has the segments from 8 on, and writes 12. */
   function primaryWith(archived: Set<string>) {
     const dataDirectory = mkdtempSync(join(tmpdir(), "interrex-samples-"));

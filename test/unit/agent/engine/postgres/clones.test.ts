@@ -29,17 +29,17 @@ describe("a data directory", () => {
     expect(undone(...names)).toEqual([names[1], ["main", names[2], names[0]]]);
   });
 
-  test("that exists is left alone", () => {
+  test("that exists is not replaced by a clone or a saved directory that lies beside it", () => {
     const names = ["main", `main.clone-${MOMENT}`, `main.diverged-${MOMENT}`];
     expect(undone(...names)).toEqual([null, names]);
   });
 
-  test("that somebody has removed is not replaced by an old one", () => {
+  test("that somebody has removed is not replaced by one that an earlier rebuild saved", () => {
     expect(undone(`main.diverged-${MOMENT}`)).toEqual([null, [`main.diverged-${MOMENT}`]]);
   });
 });
 
-test("the progress of a copy is the last figure that pg_basebackup printed", () => {
+test("the progress of a clone is the last figure that pg_basebackup printed", () => {
   expect(parseBasebackupProgress("waiting for checkpoint\n")).toBeNull();
   expect(parseBasebackupProgress("  512/81920 kB (0%), 0/1 tablespace\r 4096/81920 kB (5%), 0/1 tablespace\r")).toEqual(
     {

@@ -113,8 +113,11 @@ test.each([
   ["sslmode=allow", ["plain", "tls"], false],
   ["sslmode=require", ["tls"], false],
   ["sslmode=verify-ca", ["tls"], true],
-])("derives the TLS attempts and verification from '%s'", (text, order, verifies) => {
-  const tls = buildTls(parseConninfo(text), null);
-  expect(tls.order).toEqual(order);
-  expect(tls.options().rejectUnauthorized).toBe(verifies);
-});
+])(
+  "the connection options '%s' decide in which order TLS and plain text are tried, and whether the certificate is verified",
+  (text, order, verifies) => {
+    const tls = buildTls(parseConninfo(text), null);
+    expect(tls.order).toEqual(order);
+    expect(tls.options().rejectUnauthorized).toBe(verifies);
+  },
+);

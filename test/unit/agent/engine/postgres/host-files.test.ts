@@ -33,7 +33,7 @@ function write(path: string, text = path): string {
   return whole;
 }
 
-test("a rebuild replaces the source's configuration with the host's, including its subdirectories", async () => {
+test("a rebuilt server gets its own host's configuration files, including subdirectories, in place of the clone source's", async () => {
   write("old/postgresql.conf", "include 'tuning'\ninclude_dir 'conf.d'\nssl_cert_file = 'tls/certificate'\n");
   const own = ["conf.d/10-host.conf", "postgresql.auto.conf", "tls/certificate", "tls/server.key", "tuning"];
   for (const path of own) write(`old/${path}`);

@@ -42,7 +42,7 @@ test("lines that libpq cannot use are listed", () => {
   expect(findInvalidPasswordLines(path)).toEqual([1, 4]);
 });
 
-test("the check says why libpq would ignore the file", () => {
+test("the check says why libpq would ignore a password file: its owner, its mode, or that it is missing or not a file", () => {
   writeFileSync(path, "", { mode: 0o600 });
   expect(checkPasswordFile(path, OWN_UID)).toBeNull();
   expect(checkPasswordFile(path, OWN_UID + 1)?.found).toContain(`belongs to uid ${OWN_UID}`);

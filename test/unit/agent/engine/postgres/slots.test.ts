@@ -70,7 +70,7 @@ async function roundWith(
 
 const SLOT = { slot_name: "interrex_db_2", slot_type: "physical", active: false, restart_lsn: "0/1000000", held: 0 };
 
-test("a member that is down keeps its slot for as long as the disk has room", async () => {
+test("the replication slot of a member that is down is kept for as long as the disk has room", async () => {
   expect(await roundWith({ ...SLOT, held: 1 }, {})).toEqual({ asked: [], troubles: [] });
 });
 
@@ -96,7 +96,7 @@ test("the operator's WAL limit for slots takes precedence if it is set", async (
   expect(troubles).toMatchObject([{ code: "slot-let-go" }]);
 });
 
-test("a slot advances with its member, and never moves back", async () => {
+test("a member's replication slot is advanced to the member's position, and never moved back", async () => {
   expect((await roundWith(SLOT, { from: "0/2000000" })).asked).toEqual([
     "SELECT pg_replication_slot_advance('interrex_db_2', '0/2000000')",
   ]);

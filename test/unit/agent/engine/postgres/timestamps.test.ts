@@ -11,7 +11,7 @@ test.each([
   ["2026-07-01 12:00:00 UTC", "Asia/Tokyo", "2026-07-01T12:00:00.000Z"],
   ["2026-07-01 12:00:00 PDT", "Asia/Tokyo", "2026-07-01T19:00:00.000Z"],
   ["2026-07-01 12:00:00.5+02", "Asia/Tokyo", "2026-07-01T10:00:00.500Z"],
-])("%s on a server in %s is %s", (text, timezone, instant) => {
+])("the timestamp %s on a server in the time zone %s is parsed as %s", (text, timezone, instant) => {
   expect(new Date(parseTimestamp(text, timezone)).toISOString()).toBe(instant);
 });
 

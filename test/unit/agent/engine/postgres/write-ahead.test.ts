@@ -25,6 +25,9 @@ test.each([
   ["becomes shorter slowly", [6_000, 4_000, 2_700, 2_600], 4],
   ["stays at a length that is acceptable for a stop", [2_000, 1_900], 2],
   ["takes too long each time", [8_000, 7_000], "checkpoint-too-long"],
-])("counts the checkpoints before a stop when a checkpoint %s", async (_, tookMs, expected) => {
-  expect(await prepare(tookMs)).toBe(expected);
-});
+])(
+  "before a planned stop, checkpoints are repeated only while that helps, when a checkpoint %s",
+  async (_, tookMs, expected) => {
+    expect(await prepare(tookMs)).toBe(expected);
+  },
+);

@@ -25,7 +25,7 @@ async function begin(engine: EngineName, options = {}) {
   return { world, a, b, backup, expectWhole };
 }
 
-describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
+describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (engine) => {
   test("an idle primary extends the recovery window without creating a file", async () => {
     const { world, a, backup } = await begin(engine);
     for (let round = 0; round < 5; round += 1) await a.round("primary");
@@ -70,7 +70,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (engine) => {
     await expectWhole();
   });
 
-  test("a member that is about to be rebuilt replaces a truncated file that the primary has not noticed yet", async () => {
+  test("a member that is about to be rebuilt repairs a truncated archive file from its own log, before the primary has noticed it", async () => {
     const { world, a, b, expectWhole } = await begin(engine);
     world.follow(b, a);
     a.rotate();

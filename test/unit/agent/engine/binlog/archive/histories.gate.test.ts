@@ -94,7 +94,7 @@ async function expectSound(engine: EngineName, seed: number): Promise<void> {
 
 for (const engine of ["mariadb", "mysql"] as const)
   test.each(Array.from({ length: SEEDS }, (_, seed) => seed + 1))(
-    `${engine}, seed %i: a recovery follows the surviving history, and stops at the first gap`,
+    `${engine}, seed %i: a recovery from the binary log archive follows the history that survived failovers, up to the first gap`,
     (seed) => expectSound(engine, seed),
     180_000,
   );
