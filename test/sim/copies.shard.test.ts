@@ -30,7 +30,7 @@ function runAll(machines: Machines) {
 }
 
 // Spec: ID-13
-test("a cloned host never becomes a second writer, and an operator resolves the conflict", { timeout: 0 }, () => {
+test("copying a member's host violates no invariant, and the coordinator detects such copies", { timeout: 0 }, () => {
   const { told, broken } = runAll({ cluster, member });
   expect(broken).toEqual([]);
   expect(told.copies).toBeGreaterThan(SEEDS);

@@ -97,7 +97,7 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
 };
 
 describe("state machines with one safety rule removed", () => {
-  test("each have a search for a violation defined", () => {
+  test("each have an entry that says which invariants they should violate", () => {
     expect(Object.keys(HUNTS)).toEqual(Object.keys(MUTANTS));
   });
 
@@ -110,21 +110,29 @@ describe("state machines with one safety rule removed", () => {
     });
   }
 
-  test("are not blamed wrongly: the unmodified machines pass in the same scenarios", { timeout: 0 }, () => {
-    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
-  });
+  test(
+    "are compared with the unmodified machines, which violate no invariant in the same scenarios",
+    { timeout: 0 },
+    () => {
+      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
+    },
+  );
 });
 
 describe("a simulation with one safeguard removed", () => {
   // Spec: OPEN-9
-  test("violates an invariant if promotions reserve no timeline numbers", { timeout: 0 }, () => {
-    const broken = firstBroken(
-      { from: 300, seeds: SEEDS },
-      { scenario: { reservesTimelines: false, hasLeaseFirewall: false } },
-    );
-    expect(["G5", "L1"]).toContain(broken?.rule);
-  });
+  test(
+    "violates an invariant if a promotion may reuse the timeline number of an earlier promotion",
+    { timeout: 0 },
+    () => {
+      const broken = firstBroken(
+        { from: 300, seeds: SEEDS },
+        { scenario: { reservesTimelines: false, hasLeaseFirewall: false } },
+      );
+      expect(["G5", "L1"]).toContain(broken?.rule);
+    },
+  );
 });

@@ -67,11 +67,15 @@ test(
   },
 );
 
-test("a coordinator that ignores promises has promotions refused, but causes no split brain", { timeout: 0 }, () => {
-  const { refusals, broken } = runAll({ cluster: deaf, member });
-  expect(refusals).toBeGreaterThan(0);
-  expect(broken).toEqual([]);
-});
+test(
+  "if the coordinator ignores the members' promises, members refuse some promotions, and there is no split brain",
+  { timeout: 0 },
+  () => {
+    const { refusals, broken } = runAll({ cluster: deaf, member });
+    expect(refusals).toBeGreaterThan(0);
+    expect(broken).toEqual([]);
+  },
+);
 
 test("the simulator finds a split brain if members break their promises", { timeout: 0 }, () => {
   expect(runAll({ cluster: deaf, member: faithless }).broken).toContain("G1");

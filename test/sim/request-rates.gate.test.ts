@@ -11,18 +11,22 @@ test.each(Object.keys(STATES))("requests stay within Cloudflare's free plan whil
   expect(violationsIn(buildLastingState(what), [1])).toEqual([]);
 });
 
-test("the request checker fails a coordinator that forgets how often its hosts have polled", { timeout: 0 }, () => {
-  const { cluster } = REAL_MACHINES;
-  const step: Machines["cluster"]["step"] = (state, event) => {
-    const { extraPolls: _, ...live } = state.live;
-    return cluster.step({ ...state, live }, event);
-  };
-  const machines = { ...REAL_MACHINES, cluster: { ...cluster, step } };
-  const scenario = buildLastingState("a member catches up in a recovery");
-  expect(runSeed(1, { machines, scenario }).violation?.rule).toBe("requests");
-});
+test(
+  "the simulator finds too many requests if the coordinator forgets how often its hosts have polled",
+  { timeout: 0 },
+  () => {
+    const { cluster } = REAL_MACHINES;
+    const step: Machines["cluster"]["step"] = (state, event) => {
+      const { extraPolls: _, ...live } = state.live;
+      return cluster.step({ ...state, live }, event);
+    };
+    const machines = { ...REAL_MACHINES, cluster: { ...cluster, step } };
+    const scenario = buildLastingState("a member catches up in a recovery");
+    expect(runSeed(1, { machines, scenario }).violation?.rule).toBe("requests");
+  },
+);
 
-test("a distant member that catches up polls no faster than the free plan allows after a minute", () => {
+test("while a distant member catches up in a recovery, the request rate fits Cloudflare's free plan", () => {
   const counts: number[] = [];
   const script = (each: Script): void => {
     STATES["a member catches up in a recovery"]?.(each);

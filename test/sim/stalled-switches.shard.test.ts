@@ -5,7 +5,7 @@ import { WORLDS } from "./simulator/worlds.ts";
 
 const SEEDS = 20;
 
-test("no guarantee is broken when transactions stall", { timeout: 0 }, () => {
+test("no invariant is violated when stalled transactions hold up a switch", { timeout: 0 }, () => {
   const scenario = { ...WORLDS["commands"], hasStalls: true as const };
   const outcomes = Array.from({ length: SEEDS }, (_, index) => runSeed(index + 1, { scenario }));
   expect(outcomes.flatMap(({ seed, violation }) => (violation ? [[seed, violation.what]] : []))).toEqual([]);

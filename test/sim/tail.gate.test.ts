@@ -54,12 +54,12 @@ describe("primaries that crash with log that no replica has received", () => {
   });
 
   // Spec: CHOOSE-10, CHOOSE-13
-  test("lose no commit, whether or not that log can be read", () => {
+  test("lose no commit, whether or not the agent can read that log from the disk", () => {
     expect(told(salvaging, '"kind":"tail-salvaged"')).toBeGreaterThan(20);
     expect([losing(salvaging), losing(unreadable)]).toEqual([0, 0]);
   });
 
-  test("lose commits with salvage_ms 0, and the possible loss is reported", () => {
+  test("lose commits if fetching that log is turned off (salvage_ms 0), and the possible loss is reported", () => {
     expect(losing(without)).toBeGreaterThan(20);
     const untold = without.filter(
       ({ trace, lost }) => lost > 0 && !trace.some((line) => line.includes("possible-loss")),

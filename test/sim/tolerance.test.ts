@@ -7,14 +7,18 @@ import { firstBroken } from "./sound.ts";
 
 const SEEDS = { from: 1, seeds: 10 };
 
-test("the simulator reports harm from disturbances that last longer than the timing tolerates", { timeout: 0 }, () => {
-  const scenario = { course: "disturbances", settings: MEDIUM_SETTINGS, maxDisturbanceMs: 10_000 } as const;
-  expect(firstBroken(SEEDS, { scenario })?.rule).toBe("G8");
-});
+test(
+  "the simulator finds needless harm to clients if disturbances last longer than the timing tolerates",
+  { timeout: 0 },
+  () => {
+    const scenario = { course: "disturbances", settings: MEDIUM_SETTINGS, maxDisturbanceMs: 10_000 } as const;
+    expect(firstBroken(SEEDS, { scenario })?.rule).toBe("G8");
+  },
+);
 
 // Spec: ALONE-8
 test(
-  "without long promises, the simulator reports harm when a replica is away during a coordinator outage",
+  "if promises do not grow longer in a coordinator outage, the simulator finds that a replica's absence harms clients",
   { timeout: 0 },
   () => {
     const { member } = REAL_MACHINES;
@@ -26,7 +30,7 @@ test(
 );
 
 test(
-  "the simulator finds a split brain if a primary relies on long promises that it has given back",
+  "the simulator finds a split brain if a primary keeps relying on promises that it has given back to the replicas",
   { timeout: 0 },
   () => {
     const { member } = REAL_MACHINES;

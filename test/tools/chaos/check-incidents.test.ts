@@ -48,7 +48,7 @@ test.each<[string, RegExp, Reported[], { unobserved?: Span[]; lost?: Write[]; re
   ["wrong about when rows were lost", /row 85/, [doubting(9)], { lost }],
   ["right about when rows were lost", /^$/, [doubting(8)], { lost }],
   ["not corrected", /still says/, [doubting(8, "This report is corrected when db1 returns.")], {}],
-])("the checker judges an incident report that is %s", (_, verdict, incidents, more) => {
+])("the chaos checker correctly accepts or rejects an incident report that is %s", (_, verdict, incidents, more) => {
   const { unobserved = [], resolutionMs } = more;
   const report = { kind: "incidents", atMs: 30_000, incidents, unobserved, resolutionMs } as const;
   const end: Entry = { kind: "end", atMs: 30_000, online: ["db1"] };

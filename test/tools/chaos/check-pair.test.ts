@@ -48,7 +48,7 @@ const PASSES = /^$/;
 const BEFORE = writes("db1", 0, 50);
 type Case = [title: string, verdict: RegExp, parts: (Entry | Entry[])[]];
 
-describe("the checker judges a failover forecast", () => {
+describe("the chaos checker correctly accepts or rejects a failover forecast", () => {
   const why = (at: number, successor: string | null, detail = ""): Entry => ({
     kind: "forecast",
     atMs: at * 1_000,
@@ -84,7 +84,7 @@ describe("the checker judges a failover forecast", () => {
   ])("%s", (_, verdict, parts) => expect(judge("wrong-forecast", [BEFORE, ...parts])).toMatch(verdict));
 });
 
-describe("with no writes from second 50 to 70, the checker judges the case that", () => {
+describe("with no writes from second 50 to 70, the chaos checker correctly accepts or rejects a run in which", () => {
   const OUTAGE = [BEFORE, writes("db2", 70)];
 
   test.each<Case>([
@@ -187,25 +187,28 @@ describe("with no writes from second 50 to 70, the checker judges the case that"
   });
 });
 
-test("commits wait 12 s for the replica, which is allowed", () => {
+test("the chaos checker accepts commits that wait 12 s for a replica whose disk hangs", () => {
   expect(judge("commit-wait", [BEFORE, fault("stalled-disk", "replica", 50, 90), writes("db1", 63)])).toMatch(PASSES);
 });
 
 test.each([
   ["cut-from-coordinators", /only the replica's uplink/],
   ["isolate", PASSES],
-])("commits are unprotected after %s of the replica", (name, verdict) => {
-  expect(
-    judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), page(100, "good", "", ["sync-degraded: "])]),
-  ).toMatch(verdict);
-});
+])(
+  "the chaos checker decides whether the fault %s on the replica excuses a fallback to asynchronous commits",
+  (name, verdict) => {
+    expect(
+      judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), page(100, "good", "", ["sync-degraded: "])]),
+    ).toMatch(verdict);
+  },
+);
 
-test("a moved session writes to an unknown server, which is no second writer", () => {
+test("the chaos checker does not count a moved session's write to an unidentified server as a second writer", () => {
   const moved = [...writes(UNKNOWN_SERVER, 10, 10), ...writes(UNKNOWN_SERVER, 90, 90)];
   expect(judge("two-writers", [BEFORE, writes("db2", 70), moved])).toMatch(PASSES);
 });
 
-describe("the checker judges the agents' requests if they", () => {
+describe("the chaos checker correctly accepts or rejects the agents' requests if they", () => {
   const sent = (from: number, to: number, count: number): Entry[] =>
     range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
 

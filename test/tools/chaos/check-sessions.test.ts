@@ -39,7 +39,7 @@ test.each([
   ["the old value on a member that returns", [typed(1), done(2), login("db2", 3), login("db2", 4, NEW), well(5)], 0],
   ["the old value on a member when all is well", [typed(1), done(2), login("db2", 3), well(5)], 1],
   ["both values after a change that has failed", [typed(1), login("db1", 2), login("db2", 3, NEW), well(5)], 1],
-])("counts changed sessions, given %s", (_, entries, count) => {
+])("the chaos checker counts the sessions whose settings changed unexpectedly, given %s", (_, entries, count) => {
   expect(changedSessions([START, ...entries])).toHaveLength(count);
 });
 
@@ -49,6 +49,6 @@ test.each([
   ["a refusal through the connector", [refusal("connector")], 1],
   ["a refusal by a member that then lets it in", [refusal("db2"), login("db1", 2), login("db2", 2), well(3)], 0],
   ["no recent login on a member when all is well", [login("db2", 2), login("db1", 60), well(61)], 1],
-])("counts refused logins, given %s", (_, entries, count) => {
+])("the chaos checker counts wrongly refused logins, given %s", (_, entries, count) => {
   expect(refusedLogins([START, ...entries])).toHaveLength(count);
 });

@@ -56,7 +56,7 @@ function whole(entries: Entry[], { rows = {}, checksums = {}, online = MEMBERS, 
 const failed = (history: Entry[]) => reportOf(history).violations.map(({ check }) => check);
 const FAILOVER = [write("db1", 1), fault(2), write("db2", 7)];
 
-test("a clean failover passes the checker, and its figures are counted", () => {
+test("the chaos checker accepts a clean failover, and reports its figures", () => {
   expect(reportOf(whole(FAILOVER))).toMatchObject({
     faultsInjected: 1,
     writesAcknowledged: 2,
@@ -73,11 +73,11 @@ test.each([
   ["a row that one member lacks", { db1: [1] }, ["lost-write", "not-healed"]],
   ["an unacknowledged row on all members", { db1: [1, 2, 7], db2: [1, 2, 7] }, []],
   ["an unacknowledged row on one member", { db1: [1, 2, 7] }, ["not-healed"]],
-])("checks for lost writes, given %s", (_, rows, checks) => {
+])("the chaos checker decides whether writes were lost, given %s", (_, rows, checks) => {
   expect(failed(whole(FAILOVER, { rows }))).toEqual(checks);
 });
 
-describe("a read that misses a row", () => {
+describe("for the chaos checker, a read that misses a row", () => {
   const miss = (server: string, id: number, sentMs: number): Entry => {
     return { kind: "miss", session: "kept", server, id, sentMs, atMs: sentMs + 500 };
   };
@@ -112,7 +112,7 @@ describe("a read that misses a row", () => {
     expect(judged(start, entry, ids)).toEqual(expected);
   });
 
-  test("is reported with both servers, and counted among all reads", () => {
+  test("is reported with the server that was read and the one that acknowledged the row, and counts among all reads", () => {
     const reads = [50, 3].map((count): Entry => ({ kind: "reads", atMs: 9_000, count }));
     const report = reportOf(whole([...FAILOVER, miss("db1", 7, 7_040), miss("db1", 7, 7_140), ...reads]));
     expect(report).toMatchObject({ readsChecked: 53, staleReads: 2 });
@@ -125,7 +125,7 @@ describe("a read that misses a row", () => {
 test.each([
   ["other rows in a table", { db1: { t: "other" } }],
   ["a table that another member lacks", { db2: { made: "empty" } }],
-])("a member with %s fails the check unequal-members", (_, checksums) => {
+])("the chaos checker reports unequal members if one has %s", (_, checksums) => {
   expect(failed(whole(FAILOVER, { checksums }))).toEqual(["unequal-members"]);
 });
 
@@ -138,12 +138,12 @@ test.each([
   ["a later row", 5_000, { ids: [1, 7] }, ["wrong-recovery"]],
   ["a row that a failover has lost", 5_000, { ids: [1, 3] }, ["wrong-recovery"]],
   ["no resulting server", 5_000, { why: "not-recoverable" }, ["unrecoverable"]],
-])("judges a point-in-time recovery with %s", (_, toWallMs, result, checks) => {
+])("the chaos checker correctly accepts or rejects a point-in-time recovery with %s", (_, toWallMs, result, checks) => {
   const recovery: Entry = { kind: "recovery", atMs: 9_000, host: "db1", toWallMs, ...result };
   expect(failed(whole([...FAILOVER, recovery], { rows: { db1: [1, 2, 7], db2: [1, 2, 7] } }))).toEqual(checks);
 });
 
-test("a single recovery window must cover the whole run", () => {
+test("the chaos checker fails a run unless one window of point-in-time recovery covers all of it", () => {
   const span = (fromWallMs: number, toWallMs: number) => ({ fromWallMs, toWallMs });
   const judged = (...shown: Span[]) =>
     failed(whole([...FAILOVER, { kind: "windows", atMs: 9_000, shown, wanted: span(1, 7) }]));
@@ -152,7 +152,7 @@ test("a single recovery window must cover the whole run", () => {
     expect(judged(...shown)).toEqual(["unrecoverable"]);
 });
 
-test("a failed command is a violation unless a fault disturbed it", () => {
+test("the chaos checker counts a failed operator command as a violation, unless a fault disturbed it", () => {
   const judged = (mustWork: boolean) =>
     failed(whole([...FAILOVER, { kind: "refused", atMs: 8_000, why: "", mustWork }]));
   expect([judged(false), judged(true)]).toEqual([[], ["failed-command"]]);
@@ -162,15 +162,18 @@ test.each([
   ["takes a direct write", { via: "db1" }, ["two-writers"]],
   ["acknowledges late what was sent before", { sentMs: 1_500 }, []],
   ["is the primary again after a restart", { life: "b" }, []],
-])("checks for two writers when the old primary %s", (_, more, checks) => {
-  expect(failed(whole([...FAILOVER, write("db1", 8, more)]))).toEqual(checks);
-});
+])(
+  "the chaos checker decides whether there were two writers if, after a failover, the old primary %s",
+  (_, more, checks) => {
+    expect(failed(whole([...FAILOVER, write("db1", 8, more)]))).toEqual(checks);
+  },
+);
 
-test("a replica that accepts a single write counts as a second writer", () => {
+test("the chaos checker counts a replica that accepts a single write as a second writer", () => {
   expect(failed(whole([write("db1", 1), write("db2", 2, { via: "db2" }), write("db1", 3)]))).toEqual(["two-writers"]);
 });
 
-describe("an outage", () => {
+describe("for the chaos checker, an outage", () => {
   test.each([
     ["without a fault", [], 31],
     ["after one fault", [fault(2)], 32],
@@ -190,7 +193,7 @@ describe("an outage", () => {
     ["five", 5, 4],
     ["twelve", 12, 60],
     ["five, of which two are outside the window", 5, 1, 22],
-  ])("may last longer by the failover budget's delay, after %s", (_, changes, delay, last = changes) => {
+  ])("may last longer by the delay that repeated failovers cause, after %s", (_, changes, delay, last = changes) => {
     const before = Array.from({ length: last + 1 }, (__, at) => write("db1", at, { life: `${Math.min(at, changes)}` }));
     const endingAt = (at: number) => failed(whole([...before, write("db2", at)])).includes("outage");
     expect([endingAt(last + 30 + delay), endingAt(last + 31 + delay)]).toEqual([false, true]);
@@ -207,11 +210,11 @@ test.each([
   ["a member stays out of service", whole(FAILOVER, { online: ["db2"], rows: { db1: [1] } })],
   ["a member cannot be read", whole(FAILOVER).slice(0, -1)],
   ["the run was cut short", [START, ...FAILOVER]],
-])("reports the cluster as not healed if %s", (_, history) => {
+])("the chaos checker reports the cluster as not healed if %s", (_, history) => {
   expect(failed(history)).toEqual(["not-healed"]);
 });
 
-describe("with a webhook receiver, the checker judges", () => {
+describe("with a webhook receiver, the chaos checker decides whether the alerts were right for", () => {
   const alarm = (to: Alarm["to"], at: number, more: Partial<Alarm> = {}): Alarm => ({
     kind: "alarm",
     atMs: at * 1_000,
@@ -339,7 +342,7 @@ test.each<[string, number, (minute: number) => Partial<Sample>, string]>([
   ],
   ["a third saved rebuild that stays", 60, () => ({ savedRebuilds: 3 }), "flat,flat,flat,grows"],
   ["a run of only three minutes", 3, (minute) => ({ descriptors: minute * 100 }), "too short,too short,too short"],
-])("judges resource growth: %s", (_, length, at, verdicts) => {
+])("the chaos checker decides whether the use of resources grows, given %s", (_, length, at, verdicts) => {
   const steady = {
     kind: "sample",
     host: "db1",

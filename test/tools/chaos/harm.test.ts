@@ -23,7 +23,7 @@ test.each<[string, SessionsReport, UnavoidableCost]>([
   ["a wait of two seconds", seen({ longestWaitMs: 2_000 }), {}],
   ["a wait for TCP's next retransmission", seen({ longestWaitMs: 13_500 }), PAUSED],
   ["the end of a session on a rebooted host", seen({ error: "reset" }), { rebooted: "db1" }],
-])("%s is harmless", (_, all, cost) => expect(listHarms(all, cost)).toEqual([]));
+])("a chaos run counts %s as harmless to clients", (_, all, cost) => expect(listHarms(all, cost)).toEqual([]));
 
 test.each<[string, SessionsReport, UnavoidableCost]>([
   ["waited for 2001 ms", seen({ longestWaitMs: 2_001 }), {}],
@@ -33,4 +33,6 @@ test.each<[string, SessionsReport, UnavoidableCost]>([
   ["hangs", seen({ isHanging: true }), { rebooted: "db1" }],
   ["db2 has replaced db1", seen({}, { primary: { before: "db1", now: "db2" } }), {}],
   ["rows are lost", seen({}, { lost: 2 }), {}],
-])("reports the harm '%s'", (text, all, cost) => expect(listHarms(all, cost)).toEqual([expect.stringContaining(text)]));
+])("a chaos run reports the harm to clients '%s'", (text, all, cost) =>
+  expect(listHarms(all, cost)).toEqual([expect.stringContaining(text)]),
+);

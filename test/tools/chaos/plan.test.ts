@@ -13,7 +13,7 @@ function firstRound(seed: number, shape: Shape): Episode[] {
 }
 
 test.each(["pair", "three"] as const)(
-  "the seed determines the plan for %s, whose first round has every episode",
+  "the seed determines the chaos plan for the cluster shape %s, and its first round has every sequence of faults",
   (shape) => {
     const round = firstRound(7, shape);
     expect(round).toEqual(firstRound(7, shape));
@@ -29,7 +29,7 @@ test.each(["pair", "three"] as const)(
   },
 );
 
-test("every fault is in an episode", () => {
+test("every kind of fault occurs in the first round of some chaos plan", () => {
   const steps = (["pair", "three", "sites"] as const)
     .flatMap((shape) => firstRound(7, shape))
     .flatMap((each) => each.steps);
@@ -37,7 +37,7 @@ test("every fault is in an episode", () => {
 });
 
 test.each(Object.keys(PLANTED) as Check[])(
-  "the planted bug for %s applies to the source, and its episode is long enough to show it",
+  "the bug that tests the chaos check %s can be planted in the source, and its faults last long enough to show it",
   (check) => {
     expect(() => patched(check)).not.toThrow();
     const { members, only } = PLANTED[check];

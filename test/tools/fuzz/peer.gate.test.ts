@@ -75,7 +75,7 @@ test("junk bytes on the peer channel trigger no poll", async () => {
   await expectListening();
 });
 
-test("a signature for another request, host or time is refused", async () => {
+test("the peer channel refuses a request whose signature is for another request, host or time", async () => {
   nudges = 0;
   const wrong = fc.oneof(
     fc.constantFrom({ to: "db2" }, { from: "db3", method: "GET" }, { path: "/" }, { body: "x" }, { path: "/nudge?" }),
@@ -92,7 +92,7 @@ test("a signature for another request, host or time is refused", async () => {
   await expectListening();
 });
 
-test("an authentic request for an unknown path, or with too large a body, is refused without effect", async () => {
+test("the peer channel refuses a correctly signed request for an unknown path, or with too large a body, without effect", async () => {
   nudges = 0;
   expect(await exchange(requestOf(headerOf({ path: "/other" }), { path: "/other" }))).toMatch(/^HTTP\/1\.1 404 /);
   const body = "x".repeat(70_000);

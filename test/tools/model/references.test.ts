@@ -25,7 +25,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     expect(cited.functions.filter((each) => !DECLARED.has(each))).toEqual([]);
   });
 
-  test("has a search without each of its rules, and a search for each of its goals", () => {
+  test("is model-checked without each of its safety rules, and for each state that it should reach", () => {
     const switches = [...readFileSync(path, "utf8").matchAll(/^bool (\w+)/gm)].map(([, each]) => each);
     expect(rules.map((rule) => rule.name)).toEqual(switches);
     const removed = searches.flatMap(({ needs = [], secondGuards = {} }) => [...needs, ...Object.keys(secondGuards)]);
@@ -33,7 +33,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     expect(new Set(searches.flatMap((search) => search.goals ?? []))).toEqual(new Set(goals));
   });
 
-  test("is searched only with bounds that it defines", () => {
+  test("defines every size limit that its model checks set", () => {
     expect(Object.keys(bounds)).toEqual(
       expect.arrayContaining(searches.flatMap((search) => Object.keys(search.bounds))),
     );
@@ -45,7 +45,7 @@ describe.for(MODELS)("%s.pml", (name) => {
   });
 });
 
-describe("a verifier's report", () => {
+describe("a report of the model checker spin", () => {
   const FULL =
     "Full statespace search for:\nState-vector 9 byte, depth reached 7, errors: 0\n 1.25e+06 states, stored\n";
 

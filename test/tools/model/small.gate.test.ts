@@ -11,7 +11,7 @@ function runModel(args: string[], env = process.env): { status: number | null; s
   return spawnSync(process.execPath, ["test/tools/model/main.ts", ...args], { cwd: ROOT, env, encoding: "utf8" });
 }
 
-describe.skipIf(listMissingPrograms().length > 0)("with spin", { timeout: 120_000 }, () => {
+describe.skipIf(listMissingPrograms().length > 0)("with the model checker spin", { timeout: 120_000 }, () => {
   test("a search that reaches its depth limit is not exhaustive", async () => {
     const verifier = await compile(readModel("release"));
     onTestFinished(() => verifier.close());
@@ -31,8 +31,12 @@ test.for([
   [["--without", "TLS-1"], 'No rule "TLS-1" can be removed'],
   [["lease", "--set", "members=5"], "members must be from 2 to 3"],
   [["--fast"], "--help"],
-] as const)("%j without spin on PATH says: %s", { timeout: 60_000 }, ([args, message]) => {
-  const { status, stderr } = runModel([...args], { PATH: "" });
-  expect(stderr).toContain(message);
-  expect(status).toBe(2);
-});
+] as const)(
+  "the model-checking command with %j and without spin on PATH says: %s",
+  { timeout: 60_000 },
+  ([args, message]) => {
+    const { status, stderr } = runModel([...args], { PATH: "" });
+    expect(stderr).toContain(message);
+    expect(status).toBe(2);
+  },
+);

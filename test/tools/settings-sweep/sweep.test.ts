@@ -10,7 +10,7 @@ function setting(name: string, kind: Setting["kind"], value: string, values: str
   return { name, kind, value, values, isOption: true };
 }
 
-describe("the plan", () => {
+describe("in the plan of a sweep over server settings", () => {
   const plan = planOf("mariadb", [
     setting("autocommit", "choice", "ON", ["OFF", "ON"]),
     setting("completion_type", "choice", "NO_CHAIN", ["NO_CHAIN", "CHAIN", "RELEASE"]),
@@ -30,7 +30,7 @@ describe("the plan", () => {
     "sort_buffer_size=1024",
   ];
 
-  test("every setting is swept, left out with a reason, or reported as unknown", () => {
+  test("every setting is tried, left out with a reason, or reported as unknown", () => {
     expect(plan.swept.flat().map(shown)).toEqual(values);
     expect(plan.leftOut.map(({ name }) => name)).toEqual(["datadir", "version"]);
     expect(plan.unknown).toEqual(["newly_invented"]);
@@ -51,7 +51,7 @@ describe("the plan", () => {
   });
 });
 
-describe("bisection", () => {
+describe("in the search for the server setting that causes a failure", () => {
   const items = Array.from({ length: 100 }, (_, index) => index);
 
   async function search(fails: (some: number[]) => boolean, suspect?: number) {
@@ -76,7 +76,7 @@ describe("bisection", () => {
     expect((await search((some) => some.includes(7) && some.includes(70))).found).toEqual([70, 7]);
   });
 
-  test("a suspect is tried first, and is not blamed if it passes", async () => {
+  test("a suspected setting is tried first, and is not blamed if it passes", async () => {
     expect(await search((some) => some.includes(7), 7)).toEqual({ found: [7], attempts: 1 });
     expect((await search((some) => some.includes(7), 8)).found).toEqual([7]);
   });
@@ -87,7 +87,7 @@ describe("bisection", () => {
   });
 });
 
-test("the command prints its help, and refuses unknown options before it starts a server", () => {
+test("the settings sweep prints its help, and refuses an unknown engine before it starts a server", () => {
   const main = fileURLToPath(new URL("main.ts", import.meta.url));
   const run = (...words: string[]) => spawnSync(process.execPath, [main, ...words], { encoding: "utf8" });
   expect(run("--help").stdout).toContain("--engine mariadb --set autocommit=OFF");

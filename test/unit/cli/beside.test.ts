@@ -11,24 +11,24 @@ function durable(patch: Partial<Status["durability"]>): string {
   return renderStatusNotes({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
 }
 
-it("prints no notes for a healthy asynchronous dataservice", () => {
+it("`ls` prints no notes for a healthy asynchronous dataservice", () => {
   expect(renderStatusNotes(RECOVERED, WIDTH)).toBe("");
 });
 
-it("prints what the bootstrap is waiting for", () => {
+it("`ls` prints what the bootstrap is waiting for", () => {
   const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
   const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
   expect(renderStatusNotes(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
 });
 
-it("prints which replicas must acknowledge commits, or that none does", () => {
+it("`ls` prints which replicas must acknowledge commits, or that none does", () => {
   expect(durable({})).toBe("Durability: sync, 1 of db2, db3 must acknowledge every commit.\n");
   expect(durable({ settled: false })).toContain("may still need other members");
   expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
 });
 
 // Spec: WATCH-3
-it("does not claim synchronous durability while it is broken or unconfirmed", () => {
+it("`ls` does not claim synchronous durability while it is broken or unconfirmed", () => {
   expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
     "Durability: sync is not in effect, and a failover may lose commits: on db1, fsync is off.\n",
   );
@@ -37,7 +37,7 @@ it("does not claim synchronous durability while it is broken or unconfirmed", ()
   );
 });
 
-it("prints the target durability while a change is in progress", () => {
+it("`ls` prints the target durability while a change is in progress", () => {
   expect(durable({ mode: "async", k: 0, members: [], settled: false })).toBe(
     "Durability: async; it is being changed to sync.\n",
   );
@@ -84,7 +84,7 @@ describe("the list of problems", () => {
   });
 });
 
-it("names the sessions that a switch would cut, apart from the problems", () => {
+it("`ls` names the sessions that a switch would cut, in a section of their own", () => {
   const wouldCut = [{ reason: "locks", count: 2, detail: "they hold locks\u001B[2J", remedy: "Release them." }];
   const routers = [{ ...router("db1", 1, 2), keepsSessions: true, wouldCut }];
   const text = renderStatusNotes({ ...RECOVERED, routers }, 200);

@@ -9,7 +9,7 @@ import { GOOD } from "../agent/certificates.ts";
 const ENDS_MS = Date.parse("2125-06-15T12:28:45Z");
 const DAY_MS = 86_400_000;
 
-test("warns of a certificate that expires within two weeks, but not of one that cannot be read", async () => {
+test("the console warns of a coordinator's certificate that expires within two weeks, but not of one that it cannot read", async () => {
   const server = createServer(GOOD).listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as AddressInfo;

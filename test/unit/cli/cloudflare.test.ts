@@ -51,7 +51,7 @@ test("an error of the coordinator itself or of another proxy is not mistaken for
   expect(explainCloudflareResponse({ status: 403, headers: new Headers({ server: "nginx" }) }, "<html>")).toBeNull();
 });
 
-test("any other redirect is reported without its query string, and is not followed", async () => {
+test("the console reports a redirect that is no Cloudflare error without its query string, and does not follow it", async () => {
   const url = await serve(302, { location: "http://127.0.0.1:1/login?state=secret" }, "");
   await expect(createClient({ ...SETTINGS, url }, new AbortController().signal).dataservices()).rejects.toMatchObject({
     parts: { code: "unreachable", detail: expect.stringContaining("redirects to http://127.0.0.1:1/login, ") },
@@ -59,7 +59,7 @@ test("any other redirect is reported without its query string, and is not follow
 });
 
 test.each(["ENOTFOUND", "EPROTO"])(
-  "%s for a workers.dev address advises waiting, because a new name can take minutes",
+  "on the error %s for a workers.dev address, the console advises waiting, because a new name can take minutes",
   (code) => {
     const url = new URL("https://interrex.example.workers.dev");
     const context = { settings: { ...SETTINGS, url }, url, isInterrupted: false, isTimedOut: false };

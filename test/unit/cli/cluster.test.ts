@@ -57,7 +57,7 @@ test.each<[string, Status, RegExp]>([
   ["a replica has no stream", seen(200, 1_001, { progress: 200, replicator: ENDED }), /not applied by db2/],
   ["the primary is not heard", seen(200, 900, { progress: 200 }), /'db1' has not reported its position/],
   ["the primary is replaced", seen(200, 1_001, { progress: 200 }, 2), /has ended meanwhile/],
-])("a flush fails, and its script stops, if %s", async (_, later, why) => {
+])("`cluster flush` fails, and stops the script that runs it, if %s", async (_, later, why) => {
   const { exit, said } = await run("cluster flush --wait 0.1; ls", inTurn(seen(100, 900, { progress: 100 }), later));
   expect(exit).toBe(1);
   expect(said).toMatch(why);
@@ -77,11 +77,14 @@ function twoServices(path: string): Response {
   return Response.json(problem("unknown-dataservice", "there is no such dataservice"), { status: 404 });
 }
 
-test.each(["use beta", "cd beta", "cd /beta", "cd ../beta/"])("`%s` chooses the dataservice", async (line) => {
-  const { said, prompt } = await run(`${line}; show topology; show topology --service alpha`, twoServices);
-  expect(said.match(/DATASERVICE '\w+'/g)).toEqual(["DATASERVICE 'beta'", "DATASERVICE 'alpha'"]);
-  expect(prompt).toBe("[LOGICAL] /beta > ");
-});
+test.each(["use beta", "cd beta", "cd /beta", "cd ../beta/"])(
+  "`%s` selects that dataservice for later commands, and shows it in the prompt",
+  async (line) => {
+    const { said, prompt } = await run(`${line}; show topology; show topology --service alpha`, twoServices);
+    expect(said.match(/DATASERVICE '\w+'/g)).toEqual(["DATASERVICE 'beta'", "DATASERVICE 'alpha'"]);
+    expect(prompt).toBe("[LOGICAL] /beta > ");
+  },
+);
 
 test("`use` of an unknown dataservice changes nothing", async () => {
   expect(await run("use gamma", twoServices)).toMatchObject({ exit: 1, prompt: "[LOGICAL] /alpha > " });

@@ -41,7 +41,7 @@ test.each<[string, Partial<ScenarioResult>]>([
   ["an epoch did not grow", { openings: [FIRST, opening("db2", 1)] }],
   ["not exactly one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
   ["no member succeeded", { timedOutStep: "no member succeeded db2 within 35.5 s" }],
-])("the failover check fails with '%s'", (detail, played) => {
+])("the coordinator check reports a faulty trial failover with '%s'", (detail, played) => {
   expect(lineOf("succession", {})?.verdict).toBe("ok");
   expect(lineOf("succession", played)).toMatchObject({ verdict: "failed", detail: expect.stringContaining(detail) });
 });
@@ -67,7 +67,7 @@ test("the remedy for slow polls is a named timing if one fits, and otherwise a c
   expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
 });
 
-test("a start time for cleanup is parsed only from the name of a check's own dataservice", () => {
+test("the coordinator check reads a start time from the name of its own temporary dataservice, and from no other name", () => {
   expect(parseCheckStartTime(buildCheckDataserviceName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
   expect(["alpha", "rex-check", "rex-check-2026"].map(parseCheckStartTime)).toEqual([
     Number.NaN,

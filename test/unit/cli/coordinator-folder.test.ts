@@ -15,7 +15,7 @@ beforeEach(() => {
 
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-test("the lock file gets mode 0600, even if an earlier version created it", () => {
+test("the coordinator's lock file gets mode 0600, even if an earlier version created it", () => {
   const lock = join(folder, "lock");
   const mode = () => statSync(lock).mode & 0o777;
   makeLock(lock);
@@ -25,7 +25,7 @@ test("the lock file gets mode 0600, even if an earlier version created it", () =
   expect([mode(), isLocked(lock)]).toEqual([0o600, false]);
 });
 
-test("if the folder cannot be created, the error gives its path and a remedy", () => {
+test("if the coordinator's folder cannot be created, the error gives its path and a remedy", () => {
   const file = join(folder, "file");
   writeFileSync(file, "");
   expect(() => makeFolder(join(file, "data"))).toThrow(

@@ -39,7 +39,7 @@ test.each([
   ["indented, with CRLF", JSON.stringify(JSON.parse(TEXT), null, 2).replaceAll("\n", "\r\n")],
   ["with a byte order mark", `\uFEFF${TEXT}`],
   ["as UTF-16", Buffer.from(`\uFEFF${TEXT}`, "utf16le")],
-])("a backup file is read correctly when saved %s", async (_, content) => {
+])("a coordinator backup file is read correctly when saved %s", async (_, content) => {
   expect(await read(content)).toEqual(BACKUP);
 });
 
@@ -49,13 +49,13 @@ test.each([
   ["is damaged", TEXT.replace("Jürgen", "Jurgen")],
   ["is compressed", gzipSync(TEXT)],
   ["of a later version", TEXT.replace(":1,", ":2,")],
-])("a backup file is rejected with the message '%s'", async (why, content) => {
+])("an invalid coordinator backup file is rejected with the message '%s'", async (why, content) => {
   await expect(read(content)).rejects.toMatchObject({
     parts: { code: "invalid-backup", detail: expect.stringContaining(why) },
   });
 });
 
-test("an empty folder adopts the secrets of a backup, but another coordinator's secrets are not overwritten", () => {
+test("a new coordinator's empty folder takes the secrets of a backup, but another coordinator's secrets are not overwritten", () => {
   const [empty, used] = [folder(), folder()];
   for (const id of [1, 2]) seedFolder(empty, { ...SECRETS, standby: { id, other: at("mon1") } }, "https://mon2");
   expect(loadSecrets(empty, {}).secret).toBe(SECRETS.secret);
@@ -69,7 +69,7 @@ test.each([
   ["https://mon1", "on another host"],
   ["https://127.0.0.1", "give --host"],
   ["https://0.0.0.0", "give --host"],
-])("setting up a standby of mon1 at %s is refused", (url, remedy) => {
+])("a standby for the coordinator mon1 cannot be set up at the address %s", (url, remedy) => {
   expect(() => seedFolder(folder(), { ...SECRETS, standby: { id: 1, other: at("mon1") } }, url)).toThrow(remedy);
 });
 
@@ -99,7 +99,10 @@ test.each([
     { id: 6, other: at("mon3"), isEnded: true },
     { id: 7, isEnded: false },
   ],
-] as const)("determines the current standby pairing if the first coordinator %s", (_, role, stored, expected) => {
-  const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
-  expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });
-});
+] as const)(
+  "a standby determines whether it is still paired if the other coordinator %s",
+  (_, role, stored, expected) => {
+    const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
+    expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });
+  },
+);

@@ -108,7 +108,7 @@ test("`coordinator backup` overwrites an empty file or an earlier backup, but no
   }
 });
 
-test("a restore at the address of a lost coordinator is refused while its standby has the dataservice", async () => {
+test("restoring a lost coordinator at its address is refused while its standby still has the dataservice", async () => {
   const [here, standby] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, standby);
   const restore = (...more: string[]) => typed(here, "coordinator", "restore", backupAt(here, pair), ...more);
@@ -122,7 +122,7 @@ test("a restore at the address of a lost coordinator is refused while its standb
   expect(await restore()).toEqual(saying(0, "alpha is restored"));
 });
 
-test("a restore says that the backup's standby must be set up again, unless one is left", async () => {
+test("`coordinator restore` says that a standby must be set up again, only if the backup had one and none is paired now", async () => {
   const [here, gone] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, gone);
   const said = async (held?: StandbyPair) => (await typed(here, "coordinator", "restore", backupAt(here, held))).said;
@@ -134,7 +134,7 @@ test("a restore says that the backup's standby must be set up again, unless one 
   expect(await said(pair)).not.toContain("standby");
 });
 
-test("no standby is set up from a backup that was made at a standby", async () => {
+test("a standby cannot be set up from a backup that was made at a standby coordinator", async () => {
   const [first, standby] = [await coordinator(), await coordinator()];
   first.side = side("deciding", pairOf(first, standby));
   standby.side = side("superseded", pairOf(standby, first));
@@ -146,7 +146,7 @@ test("no standby is set up from a backup that was made at a standby", async () =
   expect(await seed(first)).toMatchObject({ standby: { other: { url: first.url } } });
 });
 
-test("a move that the old coordinator rolls back names the members that did not reach the new one", async () => {
+test("if a move to a new coordinator is rolled back, the error names the members that did not reach the new one", async () => {
   const [old, here] = [await coordinator(), await coordinator()];
   [old.side, here.side] = [side("superseded"), side("taking-over")];
   here.statuses = [standing("taking-over", ["db2", "db3"]), standing("taking-over", ["db3"]), standing("standby")];

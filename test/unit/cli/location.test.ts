@@ -36,7 +36,7 @@ test.each([
   ["sam", true],
   ["afr", true],
   ["me", true],
-])("create sends --location %s, with a warning: %s", async (place, isWarned) => {
+])("`create` sends --location %s to the coordinator (warns about that location: %s)", async (place, isWarned) => {
   const { said, asked } = await typed("create", "alpha", "--members", "a,b", "--primary", "a", "--location", place);
   expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ location: place });
   expect(said.includes(`WARNING: --location ${place}`)).toBe(isWarned);
@@ -68,7 +68,7 @@ test.each([
 );
 
 test.each([[["--move"]], [["--force"]], [[]]])(
-  "restore %j sends --location in its first request for the dataservice",
+  "`coordinator restore` with %j sends --location in its first request for the dataservice",
   async (flags) => {
     const directory = mkdtempSync(join(tmpdir(), "rex-location-"));
     onTestFinished(() => rmSync(directory, { recursive: true }));

@@ -47,13 +47,13 @@ describe("the output of ls matches the reference screen", () => {
     expect(renderLs(status, NARROW)).toBe(screen(name));
   });
 
-  it("matches the unpadded reference screen when padding is ignored", () => {
+  it("after an automatic failover, apart from padding", () => {
     expect(unpadded(renderLs(statuses.AUTOMATIC_FAILOVER, PLAIN_LS))).toBe(unpadded(screen("unpadded-failed-over")));
   });
 });
 
-describe("the rows of a datasource", () => {
-  it("shows a manual shun and no REASON", () => {
+describe("the section of one datasource in `ls`", () => {
+  it("shows SHUNNED(MANUALLY-SHUNNED), and no REASON line, after an operator has shunned it", () => {
     const shunned = statuses.datasource("host3", {
       state: "shunned",
       status: "shunned",

@@ -14,13 +14,16 @@ function nodeAfter(preparation: string, words: string[]) {
   return spawnSync(process.execPath, ["--import", first, ...words], { encoding: "utf8" });
 }
 
-test.each([["ls"], ["agent", "--config", "agent.toml"]])("rex %s is refused without AbortSignal.any", (...words) => {
-  const { status, stderr } = nodeAfter("delete AbortSignal.any", [pathOf("cli/rex.mjs"), ...words]);
-  expect(stderr).toBe(`rex needs Node 20.3 or newer; this is Node ${process.versions.node}.\n`);
-  expect(status).toBe(1);
-});
+test.each([["ls"], ["agent", "--config", "agent.toml"]])(
+  "rex %s refuses to run on an old Node that lacks AbortSignal.any",
+  (...words) => {
+    const { status, stderr } = nodeAfter("delete AbortSignal.any", [pathOf("cli/rex.mjs"), ...words]);
+    expect(stderr).toBe(`rex needs Node 20.3 or newer; this is Node ${process.versions.node}.\n`);
+    expect(status).toBe(1);
+  },
+);
 
-test("a replica gets the same server id without zlib.crc32", () => {
+test("a replica gets the same server id on an old Node that lacks zlib.crc32", () => {
   const remove =
     'import zlib from "node:zlib"; import m from "node:module"; zlib.crc32 = undefined; m.syncBuiltinESMExports()';
   const print = `import { replicaServerId } from "${pathOf("agent/engine/binlog/replication/server-id.ts")}"; console.log(String(replicaServerId(${primaryServerId(2)}, "db1")))`;

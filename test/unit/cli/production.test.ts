@@ -7,7 +7,7 @@ test.each<[boolean, (string | null)[], string]>([
   [false, [null, null], "alpha is not ready for production until the findings above are resolved."],
   [false, [null, "unknown"], "alpha is not known to be ready for production. Not known: backups."],
   [false, ["no-webhook", "unknown"], "alpha still lacks: alerts. Not known: backups."],
-])("with ready=%s and missing items %j, the verdict is: %s", (ready, lacks, verdict) => {
+])("the production check with ready=%s and missing items %j ends with the verdict: %s", (ready, lacks, verdict) => {
   const items = ["alerts", "backups"].map((topic, index) => ({
     topic,
     lacks: lacks[index] ?? null,

@@ -126,7 +126,7 @@ describe("command words", () => {
   }
 });
 
-describe("failures", () => {
+describe("when a request fails, the console", () => {
   it("prints a refusal with its code and remedy and exits with 1", async () => {
     const { status, out, err } = await run(["ls"], { environment: { REX_TOKEN: "rex_operator_alpha_k1_wrong" } });
     expect([status, out]).toEqual([1, ""]);
@@ -349,7 +349,7 @@ describe("switch and recover", () => {
   });
 });
 
-describe("set", () => {
+describe("`set`", () => {
   const POLICY = operation("succeeded", [], { kind: "set-policy" });
 
   it("policy accepts upper or lower case, and prints the new policy", async () => {
@@ -400,7 +400,7 @@ describe("set", () => {
     ]);
   });
 
-  it("force makes every command expert-level", async () => {
+  it("force makes even `switch` an expert-level command, which a script cannot run unconfirmed", async () => {
     const { status, out, err } = await run(["-e", "set force true; switch"]);
     expect([status, out]).toEqual([1, "FORCE: true\n"]);
     expect(err).toContain("'switch' is an expert-level command");
@@ -444,7 +444,7 @@ describe("members and ping", () => {
     expect((await run(["ls"])).err).not.toContain("upgraded");
   });
 
-  it("list each host and whether it is reachable", async () => {
+  it("`members` and `ping` list each host and whether it is reachable", async () => {
     expect((await run(["members"])).out).toBe(
       "alpha/db1(ONLINE)/10.0.0.11:5432\nalpha/db2(STOPPED)\nalpha/db3(ONLINE)/127.0.0.1:5432\n",
     );
@@ -458,7 +458,7 @@ describe("members and ping", () => {
   });
 });
 
-describe("events and operations", () => {
+describe("for `events` and `operations`, the console", () => {
   beforeEach(() => {
     api.events = [
       { id: 1, wallMs: Date.UTC(2026, 0, 1, 13, 0, 0, 5), kind: "founded", data: { primary: "db1", how: "adopt" } },
@@ -933,20 +933,23 @@ describe("connections and routers", () => {
     },
   );
 
-  it.each([["router app1"], ["datasource db2"]])("%s drain says that sessions remain", async (target) => {
-    serve(3);
-    api.override = (line) => (line.startsWith("PATCH") ? { status: 200, body: { order: "drain" } } : undefined);
-    const drain = (...flags: string[]) => {
-      api.operation = [operation("succeeded", [], { kind: "datasource-shun" })];
-      return run(["--wait", "1", ...target.split(" "), "drain", ...flags]);
-    };
-    const err = expect.stringMatching(/is not drained: 3 sessions remain/);
-    expect(await drain()).toMatchObject({ status: 0, err });
-    expect(await drain("--strict")).toMatchObject({ status: 1, err });
-    serve(0);
-    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
-    expect(await drain("--strict")).toMatchObject({ status: 0, err: "" });
-  });
+  it.each([["router app1"], ["datasource db2"]])(
+    "`%s drain` warns if sessions remain, and fails for that only with --strict",
+    async (target) => {
+      serve(3);
+      api.override = (line) => (line.startsWith("PATCH") ? { status: 200, body: { order: "drain" } } : undefined);
+      const drain = (...flags: string[]) => {
+        api.operation = [operation("succeeded", [], { kind: "datasource-shun" })];
+        return run(["--wait", "1", ...target.split(" "), "drain", ...flags]);
+      };
+      const err = expect.stringMatching(/is not drained: 3 sessions remain/);
+      expect(await drain()).toMatchObject({ status: 0, err });
+      expect(await drain("--strict")).toMatchObject({ status: 1, err });
+      serve(0);
+      api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+      expect(await drain("--strict")).toMatchObject({ status: 0, err: "" });
+    },
+  );
 
   it("`router app1 drain` does not report an unresponsive connector as drained", async () => {
     serve(1);

@@ -33,7 +33,7 @@ const statusAt = ({ state }: Cluster) => zStatus.parse(buildStatus(state, "coord
 const screenAt = (cluster: Cluster) => renderLs(statusAt(cluster), PLAIN_LS);
 const statesAt = (cluster: Cluster) => screenAt(cluster).match(/db\d\(\w+:\w+/g);
 
-test("the active coordinator shows both addresses, but only if it has a standby", () => {
+test("`ls` on the active coordinator shows its own address and the standby's, but only if it has a standby", () => {
   expect(screenAt(paired())).toContain(":ONLINE]\nDECIDING[https://mon1]\nSTANDBY[https://mon2:MISSING]\n");
   expect(screenAt(runningCluster())).toContain(":ONLINE]\n\nROUTERS");
   expect(screenAt(standby())).toContain(":STANDBY]\n\nROUTERS");
@@ -44,7 +44,7 @@ test("the status of a standby contains the URL of the other coordinator", () => 
   expect(statusAt(paired()).coordinator).not.toHaveProperty("otherUrl");
 });
 
-test("a waiting standby shows the members that poll it, and the others as UNKNOWN", () => {
+test("`ls` on a standby that waits to take over shows the members that poll it, and the others as UNKNOWN", () => {
   const cluster = standby();
   for (const host of [...REPLICAS, ROUTER]) poll(cluster, host, { unansweredMs: 60_000 });
   expect(statesAt(cluster)).toEqual(["db1(master:UNKNOWN", ...REPLICAS.map((name) => `${name}(slave:ONLINE`)]);
@@ -58,7 +58,7 @@ test("a waiting standby shows the members that poll it, and the others as UNKNOW
   expect(screenAt(cluster)).not.toMatch(/ONLINE|FAILED|STOPPED/);
 });
 
-test("a removed standby reports only its removal, and no problem for agents that still poll it", () => {
+test("a removed standby coordinator reports only its removal, and no problem for agents that still poll it", () => {
   const cluster = standby();
   send(cluster, { kind: "paired", pair: { ...mirrorPair(PAIR), id: 8, isEnded: true }, other: null });
   poll(cluster, "db2");

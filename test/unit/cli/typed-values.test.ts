@@ -15,7 +15,7 @@ test.each([
   ["a 1 b=2 c = 3 d= 4 e =5", "a:1 b:2 c:3 d:4 e:5"],
   ["ttl 5 s poll 1s", "ttl:5 s poll:1s"],
   ["a 1 c", undefined],
-])("`%s` is parsed into the pairs %s", (line, pairs) => {
+])("the words `%s` are parsed into the name-value pairs %s", (line, pairs) => {
   expect(
     parsePairs(line.split(" "))
       ?.map((pair) => pair.join(":"))
@@ -30,7 +30,7 @@ test.each([
   ["set site_failover", /^usage: set site_failover \{manual\|automatic\}/, /units/],
   ["set nonsense", /^usage: set \{policy /, /nonsense/],
   ["switch to db2", /^usage: switch /, /usage: set/],
-])("`help %s` explains that part of the command", async (words, shown, leftOut) => {
+])("`help %s` explains only the named command or setting", async (words, shown, leftOut) => {
   let said = "";
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print } as unknown as Screen;
@@ -58,7 +58,7 @@ test("a duration flag is in seconds, unless it has a unit", () => {
   expect(["0.5", "2min", "250MS"].map((text) => parseSeconds("--wait", text, 1))).toEqual([500, 120_000, 250]);
 });
 
-test("a setting can be a string or a list", () => {
+test("a setting of type string accepts only its choices, and one of type list accepts only a list", () => {
   const site = buildSettingSchema({ type: "string", default: "a", choices: ["a", "b"], meaning: "" });
   const sites = buildSettingSchema({ type: "list", default: [], meaning: "" });
   const tried = [site.safeParse("b"), site.safeParse("c"), sites.safeParse(["x"]), sites.safeParse("x")];

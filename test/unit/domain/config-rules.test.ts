@@ -17,7 +17,7 @@ test.each<[EngineName, string, string, Record<string, string>]>([
   ["mariadb", "Max-Allowed-Packet", "64MB", { max_allowed_packet: "64M" }],
   ["mysql", "require_secure_transport", "ON", { require_secure_transport: "ON" }],
   ["mysql", "skip-name-resolve", "ON", { skip_name_resolve: "ON" }],
-])("%s accepts %s = %s", (engine, name, value, settings) => {
+])("`config` for %s accepts the server setting %s = %s", (engine, name, value, settings) => {
   expect(applyConfigEdit(engine, NO_CONFIG, { settings: { [name]: value } })).toEqual({ settings, hba: [] });
 });
 
@@ -42,6 +42,6 @@ test.each<[EngineName, ConfigEdit, string]>([
   ["mysql", { settings: { admin_address: "10.0.0.1" } }, "belongs to one host"],
   ["mysql", { settings: { loose_log_bin: "0" } }, "depends on loose_log_bin"],
   ["mysql", { settings: { "read-only": "0" } }, "is set by the agent"],
-])("%s refuses %j", (engine, edit, why) => {
+])("`config` for %s refuses the change %j, and says why", (engine, edit, why) => {
   expect(applyConfigEdit(engine, NO_CONFIG, edit)).toEqual(expect.stringContaining(why));
 });

@@ -36,7 +36,7 @@ test.each([
   ["host shop all all md5; host all bob all reject", "host all bob all reject; host shop all all md5", true],
   ["host all bob all reject; host shop all all md5", "host shop all all md5", false],
   ["host all all all md5; host shop app all trust", "host all all all md5", false],
-])("whether a login that the rule '%s' admits is rejected by '%s' is %s", (before, after, isSo) => {
+])("if the pg_hba.conf rule '%s' is replaced by '%s', some logins are rejected: %s", (before, after, isSo) => {
   expect(findRejectedLogins(rulesOf(before), rulesOf(after), true).length > 0).toBe(isSo);
 });
 
@@ -75,14 +75,14 @@ test.each([
   ["mysql", "plugin:audit_log", "loaded", null, "results"],
   ["mysql", "audit_log_policy", "ALL", null, ""],
 ] as const)(
-  "on %s, %s = %s on the primary and %s on a member is classed as '%s'",
+  "on %s, the difference between %s = %s on the primary and %s on a member is classed as '%s'",
   (engine, name, first, second, effect) => {
     const having = (value: string | null) => ({ values: value === null ? {} : { [name]: value } });
     expect(effects(engine, having(first), having(second))).toBe(effect);
   },
 );
 
-test("another version's defaults and plugins are minor differences, unless they were chosen or are needed", () => {
+test("a member on another server version may differ in defaults and plugins, which is minor unless they were chosen or are needed", () => {
   const plugin = "plugin:mysql_native_password";
   const old = { values: { sql_mode: "A", removed: "1", [plugin]: "loaded" } };
   const upgraded = { version: "2", values: { sql_mode: "B", added: "1" } };
@@ -90,7 +90,7 @@ test("another version's defaults and plugins are minor differences, unless they 
   expect(effects("mysql", { ...old, chosen: ["sql_mode"], needed: [plugin] }, upgraded)).toBe("logins,results");
 });
 
-test("a missing ident map line counts as rejecting logins if a network rule uses the map", () => {
+test("a member that lacks a line of pg_ident.conf counts as rejecting logins if a network rule uses that map", () => {
   const values = { "ident:people CN=anna app": "" };
   const rules = rulesOf("hostssl all all all cert map=people");
   expect([effects("postgres", { values, rules }, { rules }), effects("postgres", { values }, {})]).toEqual([
@@ -99,7 +99,7 @@ test("a missing ident map line counts as rejecting logins if a network rule uses
   ]);
 });
 
-test("missing rules for the Unix socket or for replication are only minor differences", () => {
+test("it is only a minor difference if a member lacks pg_hba.conf rules for the Unix socket or for replication", () => {
   const rules = rulesOf("local all app  md5; host replication barman 10.0.0.9/32 md5");
   expect(effects("postgres", { rules }, {})).toBe("minor,minor");
 });

@@ -18,6 +18,9 @@ test.each([
   ["db1..example", false, false],
   ["db_1", false, false],
   ["", false, false],
-])("checks whether '%s' is a valid name, now and in protocol 1", (name, isValid, isFirst) => {
-  expect([isValidName(name), isValid && isProtocol1Name(name)]).toEqual([isValid, isFirst]);
-});
+])(
+  "'%s' is correctly accepted or refused as a name, by the current rules and by those of protocol version 1",
+  (name, isValid, isFirst) => {
+    expect([isValidName(name), isValid && isProtocol1Name(name)]).toEqual([isValid, isFirst]);
+  },
+);

@@ -103,7 +103,7 @@ function isSamePlace(a: Position, b: Position): boolean {
 }
 
 // Spec: CHOOSE-4
-describe("the order of positions", () => {
+describe("the comparison of log positions", () => {
   test("is reflexive", () => {
     expect(always((a) => comparePositions(a, a) === "equal")).not.toThrow();
   });
@@ -128,7 +128,7 @@ function at(timeline: number, place: string, history: [number, string][] = [], s
   return { engine: "postgres", systemId, timeline, lsn: place, history: ends };
 }
 
-describe("forked timelines", () => {
+describe("the comparison of positions on forked timelines", () => {
   const fork: [number, string][] = [[1, "0/3000000"]];
   const cases: [string, Position, Position, Coverage][] = [
     [
@@ -188,7 +188,7 @@ test("positions with the same timeline number but different histories have diver
   expect(comparePositions({ ...direct, history: [] }, direct)).toBe("equal");
 });
 
-describe("a log that is counted in transactions", () => {
+describe("a log that is counted in transactions (MariaDB, MySQL)", () => {
   const log = (transactions: number, more: Partial<Position> = {}): Position => ({
     ...at(2, lsn(transactions), [[1, lsn(100)]]),
     engine: "mariadb",

@@ -38,13 +38,13 @@ describe("two promotions from one position", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK)];
   const position = at(2, "0/3000100", AFTER);
 
-  test("the current primary is in the lineage", () => {
+  test("the current primary's log fits the cluster's history", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 3, position })).toBe(true);
   });
-  test("the other promoted member is not in the lineage, though its position looks the same", () => {
+  test("the log of the other promoted member does not fit the cluster's history, though its position looks the same", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position })).toBe(false);
   });
-  test("a replica that was never promoted is judged by its timeline", () => {
+  test("a replica that was never promoted fits the cluster's history or not according to its timeline and position", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position })).toBe(false);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(3, "0/3000100", AFTER) })).toBe(true);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000000") })).toBe(true);
@@ -52,7 +52,7 @@ describe("two promotions from one position", () => {
   });
 });
 
-test("a replica with writes of its own is in the lineage only if it is that epoch's primary", () => {
+test("a log with transactions written directly on its server fits the cluster's history only on that epoch's primary", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK)];
   const position: Position = { ...at(2, "0/3000100", AFTER), engine: "mariadb", own: "0-3-9" };
   expect(belongsToLineage(reigns, 2, { ownEpoch: 0, position })).toBe(false);
@@ -67,14 +67,14 @@ describe("a former primary", () => {
     ["stopped before the fork", at(1, "0/2000000"), true],
     ["wrote past the fork", at(1, "0/3000001"), false],
     ["has followed its successor since", at(2, "0/3000100", AFTER), true],
-  ])("is checked against the lineage if it %s", (_, position, expected) => {
+  ])("is correctly judged to fit the cluster's history or not if it %s", (_, position, expected) => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position })).toBe(expected);
   });
 
-  test("of an unknown epoch is not in the lineage", () => {
+  test("of an unknown epoch does not fit the cluster's history", () => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
   });
-  test("whose successor was adopted is in the lineage, because there is no fork point", () => {
+  test("fits the cluster's history if its successor was adopted without a promotion, so that no fork point is known", () => {
     expect(
       belongsToLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK }),
     ).toBe(true);
@@ -86,28 +86,28 @@ describe("a server that was promoted by hand", () => {
   const second = [...founded, reign(2, "db2", 1, FORK)];
   const own = { ownEpoch: 0 };
 
-  test("has left the lineage if it wrote", () => {
+  test("no longer fits the cluster's history if it wrote", () => {
     expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000001", AFTER) })).toBe(false);
     const position = at(3, "0/4000001", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(second, 2, { ...own, position })).toBe(false);
   });
-  test("is in the lineage if it wrote nothing on its new timeline", () => {
+  test("fits the cluster's history if it wrote nothing on its new timeline", () => {
     expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000000", AFTER) })).toBe(true);
     const position = at(3, "0/4000000", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(second, 2, { ...own, position })).toBe(true);
     // It had left before the newest reign began.
     expect(belongsToLineage(second, 2, { ...own, position: at(3, "0/2000000", [[1, "0/2000000"]]) })).toBe(true);
   });
-  test("is in the lineage if it is the last primary", () => {
+  test("fits the cluster's history if it is the last primary", () => {
     expect(belongsToLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
   });
-  test("is in the lineage only if the primary's timeline forked at the same position", () => {
+  test("fits the cluster's history if the primary is on the same timeline, but only if that forked at the same position", () => {
     const position = at(2, "0/3000100", AFTER);
     expect(belongsToLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", [[1, "0/2FFFF00"]]))).toBe(false);
   });
-  test("is in the lineage if it follows a later epoch whose promotion was never reported", () => {
+  test("fits the cluster's history if it follows a later epoch whose promotion was never reported", () => {
     const unseen = [...second, reign(3, "db3", 2, at(2, "0/4000000", AFTER), false)];
     const position = at(3, "0/4000100", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(unseen, 2, { ...own, position })).toBe(true);
@@ -118,22 +118,22 @@ describe("a member that was elected but never promoted", () => {
   // db2 was given epoch 2 and failed; db3 reigns in epoch 3.
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK)];
 
-  test("is judged by its log position", () => {
+  test("fits the cluster's history only if its log ends no later than where the current primary's timeline forked", () => {
     const member = { ownEpoch: 2, position: FORK, isWhole: true };
     expect(belongsToLineage(reigns, 3, member)).toBe(true);
     expect(belongsToLineage(reigns, 3, { ...member, position: at(1, "0/3000001") })).toBe(false);
   });
-  test("is not in the lineage until its log has been read to the end", () => {
+  test("does not count as fitting the cluster's history until its log has been read to the end", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: FORK, isWhole: false })).toBe(false);
   });
-  test("is not in the lineage if its log is on that epoch's timeline", () => {
+  test("does not fit the cluster's history if its log is on the timeline of the epoch that it was elected for", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: at(2, "0/3000100", AFTER), isWhole: true })).toBe(
       false,
     );
   });
 });
 
-describe("the last opened epoch", () => {
+describe("the last epoch whose primary was seen writable", () => {
   const reigns = [
     reign(1, "db1", 0, null),
     reign(2, "db2", 1, FORK, false),
@@ -147,21 +147,21 @@ describe("the last opened epoch", () => {
     [3, 1],
     [4, 4],
     [9, 9],
-  ])("for epoch %i is %i", (epoch, expected) => {
+  ])("up to epoch %i is %i", (epoch, expected) => {
     expect(lastOpenedEpoch(reigns, epoch)).toBe(expected);
   });
-  test("for a bootstrap that was never opened is that epoch itself", () => {
+  test("is the bootstrap's epoch if not even its primary was seen writable", () => {
     expect(lastOpenedEpoch([reign(1, "db1", 0, null, false)], 1)).toBe(1);
   });
 });
 
-describe("ancestry", () => {
+describe("the list of an epoch's ancestors", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK), reign(3, "db3", 1, FORK)];
 
   test("runs back to the bootstrap, and leaves out abandoned epochs", () => {
     expect(listAncestry(reigns, 3).map(({ epoch }) => epoch)).toEqual([3, 1]);
   });
-  test("of no epoch is empty", () => {
+  test("is empty before the first epoch", () => {
     expect(listAncestry(reigns, 0)).toEqual([]);
   });
   test("ends at a missing epoch or a cycle", () => {
@@ -174,7 +174,7 @@ describe("ancestry", () => {
 describe("the epochs whose promotion was never reported", () => {
   const founded = reign(1, "db1", 0, null);
 
-  test("are those since the last opened one, newest first", () => {
+  test("are those since the last epoch whose primary was seen writable, newest first", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db2", 2, FORK, false)];
     expect(listUnopenedEpochs(reigns, 3)).toEqual([3, 2]);
   });
@@ -190,7 +190,7 @@ describe("the epochs whose promotion was never reported", () => {
   });
 });
 
-describe("the exact fork point", () => {
+describe("the position at which a new primary's timeline forked", () => {
   test("is taken from the new primary's timeline history", () => {
     const primary = at(2, "0/3000100", [[1, "0/2FFFFA0"]]);
     expect(exactFork(at(1, "0/3000000"), primary)).toEqual(at(1, "0/2FFFFA0"));
@@ -198,18 +198,18 @@ describe("the exact fork point", () => {
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, exactFork(at(1, "0/3000000"), primary))];
     expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position: follower })).toBe(true);
   });
-  test("stays as reported while the new primary's history is unknown", () => {
+  test("stays the reported position while the new primary's timeline history is unknown", () => {
     expect(exactFork(FORK, at(2, "0/3000100"))).toEqual(FORK);
   });
 });
 
-describe("the number of the next timeline", () => {
+describe("the timeline number for the next promotion", () => {
   // Spec: OPEN-9
-  test("is above every assigned timeline, even that of an epoch that never opened", () => {
+  test("is above every assigned timeline, even that of an epoch whose primary never became writable", () => {
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false)];
     expect(nextTimeline(reigns, at(1, "0/3000000"))).toBe(3);
   });
-  test("is above the winner's own timeline", () => {
+  test("is above the elected member's own timeline", () => {
     expect(nextTimeline([], at(7, "0/3000000"))).toBe(8);
   });
   test("is above the highest reported timeline, up to a plausibility limit", () => {

@@ -51,7 +51,7 @@ test.each([
   "15h44m",
   "15 hours 44 minutes ago",
   "-944min",
-])("%s is 08:26 UTC on 14 March", (text) => {
+])("the typed time %s is parsed as 08:26 UTC on 14 March", (text) => {
   expect(read(text)).toBe("2026-03-14T08:26");
 });
 
@@ -77,11 +77,11 @@ test.each([
   ["2026-03-29 03:00 Europe/Berlin", "2026-03-29T01:00"],
   ["2026-10-25 02:30 CEST", "2026-10-25T00:30"],
   ["2026-10-25 02:30 CET", "2026-10-25T01:30"],
-])("'%s' is parsed as %s", (text, instant) => {
+])("the typed time '%s' is parsed as %s", (text, instant) => {
   expect(read(text)).toBe(instant);
 });
 
-test("the end of a period is not put before its beginning", () => {
+test("a time of day that ends a period is read as the first such time after the period's start", () => {
   expect(read("23:50", "2026-03-14T23:40Z")).toBe("2026-03-14T23:50");
   expect(read("01:00", "2026-03-14T23:40Z")).toBe("2026-03-15T01:00");
 });
@@ -109,6 +109,6 @@ test.each([
   ...["", "15", "1,5h", "9h11", "9.11", "03/04/26", "UTC", "monday", "monday 9:11", "2026-03-14 9", "3 months"].map(
     (text) => [text, "give an age such as 15min"],
   ),
-])("'%s' is refused: %s", (text, why) => {
+])("the typed time '%s' is refused: %s", (text, why) => {
   expect(read(text)).toContain(why);
 });

@@ -19,7 +19,7 @@ test.each([
   ["medium", "async", 8, 0, "medium", ["default"]],
   ["fast", "sync", 1, 3_000, "default", ["default"]],
 ] as const)(
-  "with timing %s, durability %s and, over %i days, a longest silence of %i ms, the affordable timing is %s",
+  "with timing %s, durability %s and, over %i days, a longest host silence of %i ms, the timing that the hosts can afford is %s",
   (timing, durability, days, ms, affordable, offered) => {
     const router = { ...member(0, 25_000), host: "app1", isMember: false };
     const commands = offered.map((name) => `set timing ${name}`);
@@ -30,7 +30,7 @@ test.each([
   },
 );
 
-test("the advice names the host, the time of the silence, the period observed and the longer failover", () => {
+test("the advice for a more tolerant timing names the silent host, the time, the period observed and the longer failover", () => {
   expect(evaluateTolerance(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
     detail:
       "The timing is medium: it tolerates a silence of 1.3 s. In the last 12 days, restarts and outages aside, the longest was 4.2 s, of db2 at 1970-01-01 00:00:00 UTC: 2.9 s too long.",

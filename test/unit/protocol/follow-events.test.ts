@@ -51,7 +51,7 @@ async function follow(log: EventLog, after: number, count: number): Promise<numb
   return ids.slice(0, count);
 }
 
-it("loses and repeats no event when streams are cut, end or are refused", async () => {
+it("a client that follows events loses and repeats none when streams are cut, end or are refused", async () => {
   const log = new GrowingLog();
   log.streams = ["cut", "ended", "refused", "cut"];
   expect(await follow(log, 0, 9)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9]);
@@ -86,32 +86,32 @@ async function listRequestsOfDay(streamMs: number, isUp = true): Promise<string[
   return asked;
 }
 
-it("opens one stream a minute while nothing happens, and makes no other request", async () => {
+it("a client that follows events opens one stream a minute while nothing happens, and makes no other request", async () => {
   expect(await listRequestsOfDay(60_000)).toEqual(Array.from({ length: 1_440 }, () => "stream"));
 });
 
 it.each([
   ["streams end at once", true],
   ["the coordinator fails", false],
-])("makes about one request a minute while %s", async (_, isUp) => {
+])("a client that follows events makes about one request a minute while %s", async (_, isUp) => {
   const { length } = await listRequestsOfDay(0, isUp);
   expect(length).toBeGreaterThan(1_440);
   expect(length).toBeLessThan(1_600);
 });
 
-it("returns to streaming after the first page arrives", async () => {
+it("a client whose event stream is refused fetches one page of events, and then streams again", async () => {
   const log = new GrowingLog();
   log.streams = ["refused"];
   expect(await follow(log, 3, 2)).toEqual([4, 5]);
   expect(log.asked.slice(0, 3)).toEqual(["stream 3", "page 3", "stream 4"]);
 });
 
-it("starts from the beginning when the event log has been reset", async () => {
+it("a client that follows events starts from the beginning when the event log has been reset", async () => {
   const log = new GrowingLog();
   expect(await follow(log, 500, 3)).toEqual([1, 2, 3]);
 });
 
-it("stops at an error that is not retryable", async () => {
+it("a client that follows events stops at an error that is not retryable", async () => {
   const log = new GrowingLog();
   log.page = () => Promise.reject(new Error("the token was revoked"));
   await expect(follow(log, 3, 1)).rejects.toThrow("the token was revoked");

@@ -32,7 +32,7 @@ const todays = (released: Shapes): Promise<Shapes> =>
 const without = (patterns: RegExp[], forms: string[]): string[] =>
   forms.filter((form) => !patterns.some((pattern) => pattern.test(form)));
 
-describe.each(RELEASED)("version %s", (version) => {
+describe.each(RELEASED)("the released version %s", (version) => {
   const { responses, requests } = JSON.parse(readFileSync(releasedPath(version, "shapes.json"), "utf8")) as ApiShapes;
 
   test("its console accepts every current response", async () => {
@@ -52,7 +52,10 @@ test.each<[string, Shapes, string[]]>([
   ["a field that has gone", {}, ["z.a absent"]],
   ["a longer text", { "z.a": ["=on"], "z.b": ["string maxLength=11"] }, ["z.b string maxLength=11"]],
   ["a shorter text and a new field", { "z.a": ["=on"], "z.b": ["string maxLength=9"], "z.c": ["number"] }, []],
-])("the schema comparison classifies %s", (_, fields, refused) => {
-  const released = { z: ["object"], "z.a": ["=on"], "z.b": ["string maxLength=10", "absent"] };
-  expect(refusedBy(released, { z: ["object"], ...fields }, false)).toEqual(refused);
-});
+])(
+  "the comparison with a released API schema decides whether this change is incompatible: %s",
+  (_, fields, refused) => {
+    const released = { z: ["object"], "z.a": ["=on"], "z.b": ["string maxLength=10", "absent"] };
+    expect(refusedBy(released, { z: ["object"], ...fields }, false)).toEqual(refused);
+  },
+);

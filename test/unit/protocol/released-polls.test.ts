@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { zPoll } from "#shared/protocol/wire.ts";
 import { readExchanges, RELEASED, replySchema } from "../../fixtures/released/read.ts";
 
-describe.each(RELEASED)("version %s", (version) => {
+describe.each(RELEASED)("the released version %s", (version) => {
   const exchanges = readExchanges(version);
 
   test("every recorded poll is parsed without losing a field", () => {

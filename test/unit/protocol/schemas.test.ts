@@ -192,7 +192,7 @@ describe("a poll", () => {
     ]);
   });
 
-  test("from an older agent without `place` is parsed with null", () => {
+  test("from an older agent that does not report its machine (`place`) is accepted, with null in that field", () => {
     const { place: _, ...poll } = POLL;
     expect(zPoll.parse(poll)).toEqual({ ...POLL, place: null });
   });

@@ -80,7 +80,7 @@ function recovered(op: number, member: string, primary: string): LogEvent[] {
   ];
 }
 
-describe("a transcript", () => {
+describe("the transcript that the console prints for an operation", () => {
   it("covers every event of the state machine that belongs to an operation", () => {
     expect([sameReasons, allReasons]).toEqual([true, true]);
     for (const kind of Object.keys(UNTOLD)) expect(renderTranscript([{ kind }], CONTEXT)).toEqual([]);
@@ -184,7 +184,7 @@ describe("the transcript of a rolled-back switch", () => {
   });
 
   // Spec: SWITCH-9
-  it("never calls a primary the master that has died meanwhile", () => {
+  it("does not name a master if none was seen serving after the switch failed", () => {
     const failed: LogEvent = {
       kind: "switch-rolled-back",
       op: 2,
@@ -289,7 +289,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     );
   });
 
-  it("says that no proof is waited for if it is forced", () => {
+  it("says that a forced failover does not wait for proof that the old master has stopped", () => {
     const events: LogEvent[] = [
       { kind: "operation-locked", op: 3, policy: "automatic" },
       { kind: "failover-started", op: 3, epoch: 1, deposed: "db2", cause: "operator-asserted" },
@@ -307,7 +307,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("names the members missing from the read quorum, and warns if an operator overrides it", () => {
+  it("names the awaited members that may have acknowledged the last writes, and warns if an operator promotes without them", () => {
     const events: LogEvent[] = [
       { kind: "read-quorum-awaited", op: 2, sets: [4], missing: ["db3"] },
       { kind: "read-quorum-overridden", op: 2, member: "db2", missing: ["db3"] },
@@ -389,7 +389,7 @@ REVERT POLICY: MAINTENANCE => AUTOMATIC`),
     );
   });
 
-  it("without a primary matches the reference text, with its missing apostrophe added", () => {
+  it("of a dataservice without a primary matches the reference text, apart from an added apostrophe", () => {
     const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
@@ -482,7 +482,7 @@ describe("the transcript of a datasource command", () => {
     ["datasource-recover", "host3", "offline", "DataSource 'host3' is now OFFLINE"],
     ["datasource-offline", "db3", "offline", "DataSource 'db3@alpha' is now OFFLINE"],
     ["datasource-online", "db3", "online", "DataSource 'db3@alpha' is now ONLINE"],
-  ])("reports %s of %s", (operation, member, to, line) => {
+  ])("reports the new state after %s of %s", (operation, member, to, line) => {
     expect(told([{ kind: "datasource-set", op: 4, member, to }], { operation })).toEqual([line]);
   });
 
@@ -497,7 +497,7 @@ describe("the transcript of a datasource command", () => {
   });
 });
 
-describe("the transcript of an unusual event", () => {
+describe("the transcript has the expected line for the unusual event", () => {
   it.each<[LogEvent, string]>([
     [
       { kind: "catching-up", op: 3, member: "db2", upstream: "db3" },

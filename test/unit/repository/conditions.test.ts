@@ -31,12 +31,12 @@ function bodyOf(rows: Rows, shown: Set<string>): string {
   return lines.join("") + (repeated.length === 0 ? "" : `| ${repeated.join(", ")} | As in the table above. | | |\n`);
 }
 
-test("each condition has a row in the table of problems", () => {
+test("each condition that an agent checks on its server has a row in the table of problems", () => {
   const rows = Object.values(TABLES).flatMap(({ everyProbe, periodic }) => everyProbe.concat(periodic));
   expect(rows.map(({ code }) => code).filter((code) => !Object.hasOwn(MEANINGS, code))).toEqual([]);
 });
 
-test("the reference page lists the same conditions as the code", async () => {
+test("the reference page lists the same server conditions as the code", async () => {
   let page = readFileSync(PAGE, "utf8");
   const shown = new Set<string>();
   for (const [title, { everyProbe, periodic }] of Object.entries(TABLES)) {

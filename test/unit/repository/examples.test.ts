@@ -46,7 +46,7 @@ test("every code block of the manual is run by a test, unless it is sample outpu
   expect(others.map(({ page, commands }) => `${page}: ${commands[0]}`)).toEqual([]);
 });
 
-test("no two blocks have the same name", () => {
+test("no two tested code blocks of the manual have the same name", () => {
   const names = BLOCKS.flatMap(({ marks }) => marks.test ?? []);
   expect(names).toEqual([...new Set(names)]);
 });

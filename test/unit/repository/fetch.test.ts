@@ -19,7 +19,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true });
 });
 
-test("a program is fetched once, and is readable by the servers' account whatever the umask", () => {
+test("a program that tests need is downloaded once, and is readable by the servers' account whatever the umask", () => {
   const fill = vi.fn((path: string) => mkdirSync(path));
   const umask = process.umask(0o077);
   const paths = [fetchOnce("server", fill), fetchOnce("server", fill), cached("server")];
@@ -40,12 +40,12 @@ test("an interrupted download is not used, and a failed one leaves no files", ()
   expect(existsSync(join(directory, "server"))).toBe(false);
 });
 
-test("a directory that others can write to is refused as the cache", () => {
+test("a directory that others can write to is refused as the download cache", () => {
   chmodSync(directory, 0o777);
   expect(cacheDirectory).toThrow(/cannot be the cache: .* INTERREX_CACHE/);
 });
 
-test("the cache is in the user's directory, unless root's test servers could not read it there", () => {
+test("the download cache is in the user's directory, unless root's test servers could not read it there", () => {
   vi.stubEnv("INTERREX_CACHE", "");
   vi.stubEnv("XDG_CACHE_HOME", directory);
   const own = join(directory, "interrex");
@@ -54,12 +54,12 @@ test("the cache is in the user's directory, unless root's test servers could not
   expect(cacheDirectory()).toBe(process.getuid?.() === 0 ? "/var/cache/interrex" : own);
 });
 
-test("without a package manager, fetching fails with an explanation", () => {
+test("without a package manager, downloading a database server fails with an explanation", () => {
   for (const variable of ["PATH", "MAMBA_EXE", "CONDA_EXE"]) vi.stubEnv(variable, directory);
   expect(() => fromConda("mysql-server=8.4")).toThrow("there is no micromamba, mamba or conda");
 });
 
-test("a wrong server directory fails a test instead of skipping it", () => {
+test("if INTERREX_MYSQL_BIN names a directory without mysqld, tests fail instead of being skipped", () => {
   const find = () => mysqlDirectory({ INTERREX_MYSQL_BIN: directory });
   expect(find).toThrow("no mysqld there");
   expect(find).not.toThrow(NotInstalled);

@@ -91,7 +91,7 @@ test.each([
   expect([...loaded].filter((file) => forbidden.test(file))).toEqual([]);
 });
 
-test("there are at most ten folders at the top", () => {
+test("the repository has at most ten top-level folders", () => {
   const folders = globSync("*/", { cwd: ROOT }).filter((name) => !["coverage", "dist", "node_modules"].includes(name));
   expect(folders.length).toBeLessThanOrEqual(10);
 });

@@ -13,7 +13,7 @@ async function isBlocked(port: number): Promise<boolean> {
   return !isDispatched;
 }
 
-test("fetch accepts every port that a server can be given", { timeout: 120_000 }, async () => {
+test("Node's fetch blocks none of the ports that a test server can be given", { timeout: 120_000 }, async () => {
   expect(await isBlocked(10_080)).toBe(true);
   const blocked = [];
   for (let port = LOWEST_PORT; port <= 65_535; port += 1) if (await isBlocked(port)) blocked.push(port);

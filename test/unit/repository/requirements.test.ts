@@ -69,14 +69,14 @@ function rowOf([title, table]: [string, Record<string, Rows>]): string {
   return `| ${title} | ${codes.map((code) => `\`${code}\`${stopping.has(code) ? "†" : ""}`).join(", ")} |\n`;
 }
 
-test("the reference page lists the codes of all requirements", async () => {
+test("the reference page lists the codes of all requirements that an agent checks", async () => {
   const page = `${REFERENCE}requirements.md`;
   const head = "| checked on | codes |\n|---|---|\n";
   const [introduction] = readFileSync(page, "utf8").split(head);
   await expect(introduction + head + Object.entries(TABLES).map(rowOf).join("")).toMatchFileSnapshot(page);
 });
 
-test("each code is well-formed and unique in its group", () => {
+test("each requirement's code is well-formed and unique in its group", () => {
   for (const rows of GROUPS) {
     const codes = rows.map(({ code }) => code);
     expect(codes.filter((code, at) => codes.indexOf(code) !== at || !/^[a-z][a-z\d-]*$/.test(code))).toEqual([]);
@@ -84,7 +84,7 @@ test("each code is well-formed and unique in its group", () => {
 });
 
 test.each(["fail", "warning"] as const)(
-  "a check at the level %s maps to the same problems as a released agent's check",
+  "a requirement that is checked with the result %s maps to the same problems as the same check by a released agent",
   (level) => {
     const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
     const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);

@@ -15,7 +15,7 @@ import { RECORDED_SECONDS } from "../../support/runner/times.ts";
 
 const { short, gate, rest, all } = suites();
 
-describe("the suites", () => {
+describe("the test suites", () => {
   test("contain every test file, and only files that need root run twice", () => {
     expect([...short, ...gate, ...rest].toSorted()).toEqual(
       [...matchTestFiles(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
@@ -30,10 +30,10 @@ describe("the suites", () => {
   });
 });
 
-describe("the shards", () => {
+describe("the shards of the long test suite", () => {
   const shards = buildShards(rest, SHARDS);
 
-  test("contain each remaining file once, and take at most half an hour", () => {
+  test("contain once each file that the quicker suites leave out, and take at most half an hour each", () => {
     expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
     expect(Math.max(...shards.map(({ seconds }) => seconds / 60))).toBeLessThanOrEqual(30);
   });
@@ -58,28 +58,31 @@ describe("the shards", () => {
   });
 });
 
-describe("the queue", () => {
+describe("the test runner's queue", () => {
   const queue = buildQueue(all);
 
-  test.each([1, 2, 4])("runs each file once in %i lanes, and never runs conflicting files together", async (lanes) => {
-    const running = new Set<Job>();
-    const moments: Job[][] = [];
-    const ended: string[] = [];
-    await runInLanes(queue, lanes, async (job) => {
-      const turns = (moments.push([...running.add(job)]) * 5) % 13;
-      for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
-      running.delete(job);
-      ended.push(...job.files);
-    });
-    expect(ended.toSorted()).toEqual(all);
-    const has = (name: RegExp) => (job: Job) => job.files.some((file) => name.test(file));
-    const most = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
-    expect(most(({ kind }) => kind !== "computing")).toBe(lanes);
-    expect(most(has(/servers.(postgres.packaged|setup|console.installed)/))).toBe(1);
-    expect(most(has(/^test.system.(hosts.chaos|packages)|servers.*-disk/))).toBe(1);
-    const besideLoad = moments.filter((jobs) => jobs.some(has(/under-load/))).map(({ length }) => length - 1);
-    expect(Math.max(...besideLoad)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
-  });
+  test.each([1, 2, 4])(
+    "runs each file once with %i parallel jobs, and never runs conflicting files together",
+    async (lanes) => {
+      const running = new Set<Job>();
+      const moments: Job[][] = [];
+      const ended: string[] = [];
+      await runInLanes(queue, lanes, async (job) => {
+        const turns = (moments.push([...running.add(job)]) * 5) % 13;
+        for (let turn = 0; turn <= turns; turn += 1) await new Promise(setImmediate);
+        running.delete(job);
+        ended.push(...job.files);
+      });
+      expect(ended.toSorted()).toEqual(all);
+      const has = (name: RegExp) => (job: Job) => job.files.some((file) => name.test(file));
+      const most = (counts: (job: Job) => boolean) => Math.max(...moments.map((jobs) => jobs.filter(counts).length));
+      expect(most(({ kind }) => kind !== "computing")).toBe(lanes);
+      expect(most(has(/servers.(postgres.packaged|setup|console.installed)/))).toBe(1);
+      expect(most(has(/^test.system.(hosts.chaos|packages)|servers.*-disk/))).toBe(1);
+      const besideLoad = moments.filter((jobs) => jobs.some(has(/under-load/))).map(({ length }) => length - 1);
+      expect(Math.max(...besideLoad)).toBeLessThanOrEqual(Math.max(0, lanes - 2));
+    },
+  );
 
   test("starts more jobs on an idle machine, but none beside a job that needs two cores or has the same lock", async () => {
     const running = new Set<Job>();
@@ -97,7 +100,7 @@ describe("the queue", () => {
   });
 });
 
-test("the journal keeps the files that passed completely, until they run again", () => {
+test("the test runner remembers which files passed completely, until they run again", () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const journal = () => new Journal(join(directory, "passed.json"));
@@ -114,7 +117,7 @@ test("the journal keeps the files that passed completely, until they run again",
   expect(journal().passed).toEqual([passed("e.test.ts")]);
 });
 
-describe("a run", () => {
+describe("a test run", () => {
   const passed = { file: "a.test.ts", ms: 2_000, passed: 2, failures: [], skipped: [] };
   const skipped = { ...passed, file: "b.test.ts", ms: 9_000, passed: 1, skipped: ["it fails over"] };
   const plain = { isChosen: false, isCi: false, lacking: ["install it"], leftToRoot: [] };
@@ -142,7 +145,7 @@ describe("a run", () => {
   });
 });
 
-test("a wait that times out fails with events and logs", async () => {
+test("a wait in a test that times out fails with the cluster's events and the agents' logs", async () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   mkdirSync(join(directory, "db1"));

@@ -50,7 +50,7 @@ test("the user agent of requests has the package's version", () => {
   expect(new Set(agents)).toEqual(new Set([packageJson.version]));
 });
 
-test("the manual has the list of tried versions; `npm run docs` rewrites it", async () => {
+test("the manual's table of tested server versions is up to date; `npm run docs` rewrites it", async () => {
   const page = new URL("../../../docs/reference/versions.md", import.meta.url).pathname;
   const rows = TESTED_VERSIONS.map(({ engine, series, release, from, suites, isPrerelease }) => {
     const files = isPrerelease
@@ -64,7 +64,7 @@ test("the manual has the list of tried versions; `npm run docs` rewrites it", as
   await expect(readFileSync(page, "utf8").replace(/^\| server \|.*\n(?:\|.*\n)*/m, table)).toMatchFileSnapshot(page);
 });
 
-describe("the PostgreSQL chosen by the environment variable", () => {
+describe("the PostgreSQL that an environment variable chooses for the tests", () => {
   test("is the only one that runs", () => {
     expect([named(undefined), named("")]).toEqual([null, null]);
     const found = allPostgres({
@@ -96,7 +96,7 @@ describe("the PostgreSQL chosen by the environment variable", () => {
   });
 });
 
-describe("without that environment variable", () => {
+describe("if no environment variable chooses a PostgreSQL for the tests", () => {
   test("the newest tested PostgreSQL is used, wherever it is on PATH", () => {
     const versions = ["19beta1", "18.6", "17.10"];
     const path = versions.map((version) => binaries(version, PROGRAMS, join(directory, version)));
@@ -106,7 +106,7 @@ describe("without that environment variable", () => {
 });
 
 // Spec: FOUND-7
-describe("a data directory", () => {
+describe("a PostgreSQL data directory", () => {
   test.each([
     ["12", "needs a restart"],
     ["25", "pg_controldata"],
@@ -128,7 +128,7 @@ describe("a data directory", () => {
   });
 });
 
-describe("a run on other versions", () => {
+describe("a test run on other PostgreSQL versions", () => {
   const passed = { status: "passed", fullName: "log has an end" };
 
   test("names what failed and what did not run", () => {
@@ -190,7 +190,7 @@ describe("a run on other versions", () => {
     expect(lines).toContain("  14 the server: tail");
   });
 
-  test("judges a scenario by its figures", () => {
+  test("fails a failover scenario that lost rows, had two writers or did not start", () => {
     const run = { major: 13, scenario: "kill-primary", status: 0, stderr: "" };
     const figures = { lost: 0, acked: 500, outageMs: 213, dualWriters: 0 };
     const told = (changes: object) =>

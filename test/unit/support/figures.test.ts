@@ -21,16 +21,16 @@ function probed(member: string, timeline: number, sentAtMs: number, ackedAtMs: n
   return { member, timeline, sentAtMs, ackedAtMs };
 }
 
-test("the outage runs from the last acknowledgement to the first by another server, in any list order", () => {
+test("a measured outage runs from the last acknowledged write to the first that another server acknowledged, in any list order", () => {
   expect(outageMs([ack(4, 2, 450), ack(1, 1, 100), ack(2, 1, 110), ack(3, 2, 430)], 1)).toBe(320);
   expect(outageMs([ack(1, 1, 100), ack(2, 1, 150), ack(3, 2, 430)], 1, 105)).toBe(330);
 });
 
-test("there is no outage figure without an acknowledgement by another server", () => {
+test("no outage is measured unless another server has acknowledged a write", () => {
   expect(outageMs([ack(1, 1, 100), ack(2, 1, 900)], 1)).toBeNull();
 });
 
-test("the longest pause is measured within the given period, including one that has not ended", () => {
+test("the longest pause between writes is measured within the given period, including a pause that has not ended", () => {
   const acks = [ack(1, 1, 0), ack(2, 1, 500), ack(3, 1, 510), ack(4, 1, 540)];
   expect(longestGapMs(acks, { sinceMs: 400, untilMs: 545 })).toBe(30);
   expect(longestGapMs(acks, { sinceMs: 0, untilMs: 545 })).toBe(500);
@@ -47,12 +47,12 @@ const errors = [
   { n: 3, openedAtMs: 200, atMs: 205, message: "refused" },
 ];
 
-test("a connection's error is counted by when the connection was opened", () => {
+test("the errors of connections that were opened in a period are selected by the opening time, not by the time of the error", () => {
   expect(errorsOpened(errors, { sinceMs: 100 }).map(({ n }) => n)).toEqual([2, 3]);
   expect(errorsOpened(errors, { sinceMs: 100, untilMs: 199 }).map(({ n }) => n)).toEqual([2]);
 });
 
-test("a cut is counted by when it happened", () => {
+test("the count of connection errors since a moment goes by the time of the error", () => {
   expect(countErrorsSince(errors, 102)).toBe(2);
 });
 
@@ -62,27 +62,27 @@ test("a late write on a replaced primary is also detected by its port and timeli
   expect(dualWrites(byServer(writes))).toEqual(byServer([late]));
 });
 
-test("writes on two primaries in sequence are not a dual write", () => {
+test("writes on two primaries in sequence do not count as a split brain", () => {
   expect(
     dualWrites([probed("a", 1, 0, 1), probed("a", 1, 20, 21), probed("b", 2, 300, 301), probed("b", 2, 320, 321)]),
   ).toEqual([]);
 });
 
-test("a write sent to the old primary after the new one's first acknowledgement is a dual write", () => {
+test("a write sent to the old primary after the new one's first acknowledgement counts as a split brain", () => {
   const late = probed("a", 1, 302, 303);
   expect(dualWrites([probed("a", 1, 0, 1), probed("b", 2, 300, 301), late])).toEqual([late]);
 });
 
-test("a write that was in flight at the new primary's first acknowledgement is not a dual write", () => {
+test("an old primary's write that was in flight at the new primary's first acknowledgement does not count as a split brain", () => {
   expect(dualWrites([probed("a", 1, 0, 1), probed("a", 1, 300, 305), probed("b", 2, 299, 301)])).toEqual([]);
 });
 
-test("writes by two members on the same timeline can still be a dual write", () => {
+test("a late write on the old primary counts as a split brain even if both members are on the same timeline", () => {
   const late = probed("a", 2, 310, 311);
   expect(dualWrites([probed("a", 2, 0, 1), probed("b", 2, 300, 301), late])).toEqual([late]);
 });
 
-test("a member that becomes the primary again on a new timeline is not a dual writer", () => {
+test("a member that becomes the primary again on a new timeline does not count as a second writer", () => {
   expect(dualWrites([probed("a", 1, 0, 1), probed("b", 2, 10, 11), probed("a", 3, 20, 21)])).toEqual([]);
 });
 

@@ -2,11 +2,14 @@
 import { expect, it } from "vitest";
 import { parseAccess } from "../../../worker/web/access.ts";
 
-it.each(["alpha", "shop-1", "shop.example.com"])("a token for %s selects that dataservice", (dataservice) => {
-  const token = `rex_viewer_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
-  expect(parseAccess(token)).toEqual({ token, kind: "viewer", dataservice });
-});
+it.each(["alpha", "shop-1", "shop.example.com"])(
+  "signing in to the status page with a token for %s selects that dataservice",
+  (dataservice) => {
+    const token = `rex_viewer_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
+    expect(parseAccess(token)).toEqual({ token, kind: "viewer", dataservice });
+  },
+);
 
-it("any other text is treated as the admin token", () => {
+it("the status page treats text that is no dataservice's token as the admin token", () => {
   expect(parseAccess("0123abcd")).toEqual({ token: "0123abcd", kind: "administrator", dataservice: null });
 });

@@ -22,7 +22,7 @@ const SHUNNED = status({
 });
 const words = (orders: { commandLine: string }[]) => orders.map((order) => order.commandLine);
 
-describe("the page offers", () => {
+describe("the status page offers", () => {
   it("switch and shun in a healthy dataservice", () => {
     expect(words(listServiceActions(HEALTHY))).toEqual(["switch"]);
     expect(words(listMemberActions("db1", HEALTHY))).toEqual([]);
@@ -68,7 +68,7 @@ describe("the page offers", () => {
 
 const problem = (code: ProblemCode, member: string | null = null) => ({ code, member, detail: "", remedy: "" });
 
-describe("the first line of the page", () => {
+describe("the headline of the status page", () => {
   it.each<[string, string, Partial<Status>]>([
     ["good", "Clients can write to db1", {}],
     ["good", "Clients can write to db1", { problems: [problem("disk-full", "db2")] }],
@@ -85,7 +85,7 @@ describe("the first line of the page", () => {
     ["busy", "Clients wait for a new primary", { primary: null, problems: [problem("failover-under-way")] }],
     ["bad", "Nobody can write", { primary: null, problems: [problem("no-candidate")] }],
     ["busy", "alpha has not started yet", { founded: false, primary: null }],
-  ])("is %s: %s", (tone, headline, given) => {
+  ])("has the tone %s and says: %s", (tone, headline, given) => {
     expect(computeWriteVerdict({ ...HEALTHY, ...given })).toEqual({ tone, headline });
   });
 });
@@ -104,7 +104,7 @@ it("the confirmation of a switch names the sessions that it would cut", () => {
   expect([cutBy("switch to db3")?.length, cutBy("switch")?.length]).toEqual([2, 2]);
 });
 
-describe("the summary of lost writes", () => {
+describe("the status page's summary of lost writes", () => {
   const { example } = MEMBER_PROBLEMS["writes-lost"];
   const withLoss = (facts: object): Status => ({
     ...HEALTHY,
@@ -147,7 +147,7 @@ describe("the summary of lost writes", () => {
     expect(lossLines({ ...HEALTHY, wallMs: 1_000, ...given }, incident("none", 0))).toEqual([]);
   });
 
-  it("otherwise shows the verdict on the last incident, for one day", () => {
+  it("says for one day whether the last incident lost writes, if no loss is listed as a problem", () => {
     const now = { ...HEALTHY, wallMs: 100_000_000 };
     expect(lossLines(now, incident("none", 99_820_000))).toEqual([
       { tone: "good", text: "Nothing was lost in the incident 3 min ago" },

@@ -63,7 +63,7 @@ function press(cluster: Cluster, label: string): void {
   liveUntil(cluster, () => cluster.state.durable.operation === null);
 }
 
-describe("every button works", () => {
+describe("every button of the status page gives a command that the coordinator accepts", () => {
   it.each(Object.entries({ ...phases, ...switchRows, ...recoverRows }))("in the state %s", (_, reach) => {
     const { state } = reach();
     const before = structuredClone(state);
@@ -106,13 +106,13 @@ describe("when the primary's server has died in MAINTENANCE", () => {
     ]);
   });
 
-  it("the page leaves out the failover that would be refused", () => {
+  it("the status page has no failover button, because the coordinator would refuse that command", () => {
     const { state } = deadPrimary();
     expect(brokenButtons(state, { ...shown(state), accepts: undefined })).toContain("failover: primary-is-healthy");
     expect(brokenButtons(state)).toEqual([]);
   });
 
-  it("the page's buttons can fail over to another primary", () => {
+  it("the status page's buttons can mark the primary as failed, and then fail over to another member", () => {
     const cluster = deadPrimary();
     press(cluster, "Mark db1 as failed");
     press(cluster, "Fail over");
@@ -126,7 +126,7 @@ describe("when the primary's server has died in MAINTENANCE", () => {
     expect(buttons(shown(cluster.state)).filter(({ command }) => command.command === "failover")).toEqual([]);
   });
 
-  it("the page's buttons can bring the same primary back", () => {
+  it("the status page's buttons can bring the same primary back", () => {
     const cluster = deadPrimary();
     press(cluster, "Recover db1");
     expect(shown(cluster.state)).toMatchObject({ primary: "db1", operation: null });

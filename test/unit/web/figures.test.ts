@@ -28,7 +28,7 @@ it.each([
   });
 });
 
-it("names the version of an agent while it reports", () => {
+it("the status page shows an agent's version only while that agent reports", () => {
   expect(figures({ manager: { state: "online", version: "0.2.0" } })["Agent"]).toBe("0.2.0");
   expect(figures({ manager: { state: "stopped", version: "0.2.0" } })["Agent"]).toBe("not reporting");
 });

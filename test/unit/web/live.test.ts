@@ -62,7 +62,7 @@ function open(): { live: LiveDataservice; shown: () => Snapshot; refused: string
   return { live, shown: () => picture, refused };
 }
 
-it("shows each event once, even if the page is paused in between", async () => {
+it("the status page shows each event once, even if it is paused in between", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   expect(shown().events.map(({ id }) => id)).toEqual([1, 2]);
@@ -75,7 +75,7 @@ it("shows each event once, even if the page is paused in between", async () => {
   expect(shown().events.map(({ id }) => id)).toEqual([1, 2, 3]);
 });
 
-it("makes no requests while the page is paused", async () => {
+it("the status page makes no requests while it is paused", async () => {
   const { live } = open();
   await vi.advanceTimersByTimeAsync(5_000);
   expect(asked.length).toBeGreaterThan(5);
@@ -98,7 +98,7 @@ async function countRequestsOfHour(): Promise<number> {
   return asked.length - before;
 }
 
-it("makes one request a minute at rest, and its status and charts stay current", async () => {
+it("the status page makes one request a minute while nothing happens, and its status and charts stay current", async () => {
   hasStreams = true;
   const { shown } = open();
   await vi.advanceTimersByTimeAsync(10_000);
@@ -108,7 +108,7 @@ it("makes one request a minute at rest, and its status and charts stay current",
   expect(shown().samples.length).toBeGreaterThan(500);
 });
 
-it("backs off while the coordinator fails, and is live again within a minute of its return", async () => {
+it("the status page backs off while the coordinator fails, and is live again within a minute of its return", async () => {
   const { shown } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   refusal = unavailable();
@@ -119,7 +119,7 @@ it("backs off while the coordinator fails, and is live again within a minute of 
   expect(shown()).toMatchObject({ errorText: null, isDelayed: false });
 });
 
-it("reports delayed updates if streaming fails, and refreshes at once when the visitor acts", async () => {
+it("the status page reports delayed updates if streaming fails, and refreshes at once when the visitor acts", async () => {
   const { live, shown } = open();
   await countRequestsOfHour();
   expect(await countRequestsOfHour()).toBeLessThan(190);
@@ -129,7 +129,7 @@ it("reports delayed updates if streaming fails, and refreshes at once when the v
   expect(shown()).toMatchObject({ receivedWallMs: Date.now(), isDelayed: false });
 });
 
-it("does not present an old status as current while a request hangs", async () => {
+it("the status page does not present an old status as current while a request hangs", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   live.stop();
@@ -140,7 +140,7 @@ it("does not present an old status as current while a request hangs", async () =
   expect(shown().errorText).toBe("Waiting for the coordinator…");
 });
 
-it("shows nothing that arrives after the visitor has left", async () => {
+it("the status page ignores responses that arrive after the visitor has left", async () => {
   const { live, shown } = open();
   live.stop();
   await vi.advanceTimersByTimeAsync(3_000);
@@ -148,7 +148,7 @@ it("shows nothing that arrives after the visitor has left", async () => {
   expect(shown()).toBe(EMPTY_SNAPSHOT);
 });
 
-it("keeps the last status while the coordinator is unavailable, and stops using a refused token", async () => {
+it("the status page keeps the last status while the coordinator is unavailable, and stops using a refused token", async () => {
   const { shown, refused } = open();
   await vi.advanceTimersByTimeAsync(3_000);
   refusal = unavailable();
@@ -163,7 +163,7 @@ it("keeps the last status while the coordinator is unavailable, and stops using 
   expect(asked.length).toBe(before);
 });
 
-it("keeps sampling when the coordinator's clock is set back, by a second or by an hour", async () => {
+it("the status page's charts keep getting samples when the coordinator's clock is set back, by a second or by an hour", async () => {
   const { live, shown } = open();
   await vi.advanceTimersByTimeAsync(20_000);
   const before = shown().samples;
@@ -181,13 +181,16 @@ it("keeps sampling when the coordinator's clock is set back, by a second or by a
   expect(times.at(-1)).toBeLessThanOrEqual(Date.now() + aheadMs);
 });
 
-it.each(["/interrex", "/interrex/"])("a page at %s sends its token only below that path", async (pathname) => {
-  const paths: string[] = [];
-  vi.stubGlobal("location", { pathname });
-  vi.stubGlobal("fetch", async (url: string) => {
-    paths.push(new URL(url, `https://ops.test${pathname}`).pathname);
-    return Response.json({});
-  });
-  await createApi("token").status("alpha");
-  expect(paths).toEqual(["/interrex/v1/dataservices/alpha"]);
-});
+it.each(["/interrex", "/interrex/"])(
+  "a status page that is served at %s sends its token only to addresses below that path",
+  async (pathname) => {
+    const paths: string[] = [];
+    vi.stubGlobal("location", { pathname });
+    vi.stubGlobal("fetch", async (url: string) => {
+      paths.push(new URL(url, `https://ops.test${pathname}`).pathname);
+      return Response.json({});
+    });
+    await createApi("token").status("alpha");
+    expect(paths).toEqual(["/interrex/v1/dataservices/alpha"]);
+  },
+);

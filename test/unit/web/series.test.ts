@@ -10,7 +10,7 @@ const sample = (seconds: number, logBytes: number | null, primary: string | null
   latencyMs: {},
 });
 
-describe("the growth of the log", () => {
+describe("the growth of the database log in the status page's chart", () => {
   it("is the amount written between samples, per second", () => {
     expect(logGrowth([sample(0, 100), sample(10, 5_100), sample(12, 5_100)])).toEqual([null, 500, 0]);
   });

@@ -19,7 +19,7 @@ function renderText(node: unknown): string {
 
 const renderLines = (node: unknown) => renderText(node).trimEnd().split("\n");
 
-test("sessions that bypass the connectors are named, with the remedy", () => {
+test("the status page names the sessions that bypass the connectors, with the remedy", () => {
   const directSessions = [
     { address: "", users: "cron", count: 1, total: 1 },
     { address: "10.0.0.5", users: "app,report", count: 3, total: 12 },
@@ -32,12 +32,12 @@ test("sessions that bypass the connectors are named, with the remedy", () => {
   ]);
 });
 
-test("the section on bypassing sessions is omitted if there are none, or if an older coordinator does not report them", () => {
+test("the status page omits the section on sessions that bypass the connectors if none are reported", () => {
   expect(CutForecast({ status: statusWith({ directSessions: [] }) })).toBeNull();
   expect(CutForecast({ status: statusWith({}) })).toBeNull();
 });
 
-test("the jobs that a switch waits for are named", () => {
+test("the status page names the open transactions of scheduled jobs that a switch waits for", () => {
   const job = { user: "app", database: "shop", isIdle: false };
   const oldest = [
     { ...job, session: 7, client: "pg_cron", ageMs: 12_500 },

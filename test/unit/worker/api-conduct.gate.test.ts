@@ -81,7 +81,7 @@ describe("a paginated list", () => {
   });
 });
 
-describe("an Idempotency-Key", () => {
+describe("the HTTP header Idempotency-Key", () => {
   const headers = { "Idempotency-Key": "7e57-1" };
   const viewer = { kind: "viewer", label: "once" };
 
@@ -126,7 +126,7 @@ describe("an Idempotency-Key", () => {
     await refusedWith(await ask("/v1/dataservices", { body: CREATE }), "dataservice-exists");
   });
 
-  it("still gets the normal response if that response cannot be stored", async () => {
+  it("does not make a request fail if its response cannot be stored for a repetition", async () => {
     await createService();
     await runInDurableObject(stub(), (_, { storage }) =>
       storage.sql.exec(
@@ -200,7 +200,7 @@ it("a dataservice is created with the requested location hint", async () => {
 it.each([
   ["Exceeded the account's spending cap for Durable Objects", "reached a spending limit"],
   ["Exceeded allowed volume of requests in Durable Objects free tier.", "free plan's allowance"],
-])("the platform's error '%s' is explained", async (message, explanation) => {
+])("the API explains Cloudflare's error '%s'", async (message, explanation) => {
   const reached = vi.spyOn(Object.getPrototypeOf(env.COORDINATOR) as typeof env.COORDINATOR, "getByName");
   reached.mockImplementation(() => {
     throw new Error(message);

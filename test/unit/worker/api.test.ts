@@ -45,7 +45,7 @@ async function mint(kind: TokenKind, dataservice = "alpha"): Promise<string> {
   return text;
 }
 
-describe("routes", () => {
+describe("the API's routes", () => {
   it("answer in the documented shapes from creation to failover", async () => {
     const created = await ask("/v1/dataservices", { body: { ...CREATE, name: "beta" } });
     expect(created.status).toBe(201);
@@ -74,7 +74,7 @@ describe("routes", () => {
     ]);
   });
 
-  it("accept an operator's command with the operation to follow", async ({ service }) => {
+  it("answer an operator's command with 202 and the operation that it has started", async ({ service }) => {
     const response = await ask(`${ALPHA}/commands`, { body: { command: "datasource-fail", member: "db1" } });
     expect(response.status).toBe(202);
     const { operation } = await response.json<{ operation: OperationStatus }>();
@@ -150,7 +150,7 @@ describe("routes", () => {
   });
 
   // Spec: SWITCH-7
-  it("switch to another primary, which the members carry out", async ({ service }) => {
+  it("accept a switch to a named member, which then becomes the primary", async ({ service }) => {
     const response = await ask(`${ALPHA}/commands`, { body: { command: "switch", to: "db3" } });
     const { operation } = await response.json<{ operation: OperationStatus }>();
     const { db1, db2, db3 } = service.members;
@@ -179,7 +179,7 @@ describe("routes", () => {
   });
 
   // Spec: PROVISION-1
-  it("provision a member whose agent supports it, reported as an operation kind that older consoles know", async ({
+  it("accept `provision` only if the member's agent supports it, and report it as a recovery, which older consoles know", async ({
     service,
   }) => {
     const order = () => ask(`${ALPHA}/commands`, { body: { command: "datasource-provision", member: "db3" } });
@@ -276,7 +276,7 @@ describe("tokens", () => {
     expect(detail).toContain(unknown.token.id);
   });
 
-  it("with the id of a known one but another secret, or another kind, are refused by the object", async ({
+  it("with a known id but another secret or kind are refused by the Durable Object", async ({
     unfounded: { tokens },
   }) => {
     const before = await stored();
@@ -524,7 +524,9 @@ it("every request is refused with a remedy while a secret is missing", async () 
   }
 });
 
-it("the voucher in a reply is signed with a per-dataservice key, and is not kept in storage", async ({ service }) => {
+it("the state summary (voucher) in a poll's reply is signed with a per-dataservice key, and is not kept in storage", async ({
+  service,
+}) => {
   const { reply } = service.members.db1;
   expect(createMacs(env.SECRET).verifyVoucher("alpha", reply?.mac ?? "")).toMatchObject({
     version: reply?.version,

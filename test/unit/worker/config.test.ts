@@ -7,7 +7,7 @@ import { ask, foundedService, refusedWith } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 
-it("a viewer can read the configuration, and a change is refused for a wrong token, a bad name, its size or old agents", async () => {
+it("a viewer can read the server settings, and a change is refused from a viewer, if unsafe or invalid, or with old agents", async () => {
   await foundedService();
   const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>();
   const change = (settings: object, as = {}) =>

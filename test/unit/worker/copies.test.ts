@@ -56,8 +56,8 @@ async function copied() {
 }
 
 // Spec: STANDBY-1
-describe("a standby", () => {
-  it("holds every row after a full copy and the changes since", async () => {
+describe("a standby coordinator", () => {
+  it("holds every row of the active coordinator after a full copy and the changes since", async () => {
     const service = await foundedService();
     const webhook = await subscribe();
     await pair();
@@ -81,7 +81,7 @@ describe("a standby", () => {
     expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
   });
 
-  it("receives the end of a configuration change that outlasted a later operation", async () => {
+  it("is told when a configuration change ends, even if a later operation has been copied to it before", async () => {
     const service = await foundedService();
     for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
     await round(service);
@@ -133,7 +133,7 @@ describe("a standby", () => {
 });
 
 // Spec: PROBLEM-6
-describe("the alerts of a standby", { timeout: 120_000 }, () => {
+describe("the alerts of a standby coordinator", { timeout: 120_000 }, () => {
   /** The active coordinator, with a pager and a receiver of problems that have had all their messages. */
   async function active() {
     const service = await foundedService();
@@ -181,19 +181,22 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
     ]);
   }
 
-  it.for(["returns", "is given up"])("page once while it waits, until the other coordinator %s", async (end) => {
-    const scene = await standby();
-    await wait(scene.service, 25);
-    await received(scene.pager, 2);
-    await untilTried();
-    await evictDurableObject(stub());
-    await wait(scene.service, 20);
-    if (end === "returns") {
-      await pair(scene.side);
-      await take(scene.whole);
-    } else await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
-    await expectOneIncident(scene, "standby-waits");
-  });
+  it.for(["returns", "is given up"])(
+    "open one PagerDuty incident while it waits to take over, and resolve it when the other coordinator %s",
+    async (end) => {
+      const scene = await standby();
+      await wait(scene.service, 25);
+      await received(scene.pager, 2);
+      await untilTried();
+      await evictDurableObject(stub());
+      await wait(scene.service, 20);
+      if (end === "returns") {
+        await pair(scene.side);
+        await take(scene.whole);
+      } else await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
+      await expectOneIncident(scene, "standby-waits");
+    },
+  );
 
   it("are not sent while it is in contact with the active coordinator", async () => {
     const { service, own, side } = await standby();
@@ -216,7 +219,7 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
     expect(second?.headers["webhook-id"]).toBe(first?.headers["webhook-id"]);
   });
 
-  it("resolve a problem that it raised while active and that its successor never knew", async () => {
+  it("resolve a problem that it raised while it was active, and that the coordinator that replaced it never knew", async () => {
     const scene = await active();
     await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
     const [successor, successorsCopy] = [await (await pair()).json<object>(), await give()];
@@ -238,7 +241,7 @@ describe("the alerts of a standby", { timeout: 120_000 }, () => {
 });
 
 // Spec: STORAGE-1
-describe("a backup", () => {
+describe("a coordinator backup", () => {
   it("needs the admin token", async () => {
     await foundedService();
     const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "operator" } })).json<{ token: string }>();
@@ -260,7 +263,7 @@ describe("a backup", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("with an older schema is migrated, drops the standby pairing, and waits for the members", async () => {
+  it("with an older schema is migrated when restored, loses its standby, and waits for the members", async () => {
     await foundedService();
     await pair();
     const whole = await give();
@@ -283,7 +286,7 @@ describe("a backup", () => {
   });
 });
 
-describe("a copy", () => {
+describe("an exported copy of a dataservice's state", () => {
   const inPieces = (text: string, size: number): ReadableStream<Uint8Array> => {
     const bytes = new TextEncoder().encode(text);
     return new ReadableStream({

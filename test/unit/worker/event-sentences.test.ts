@@ -23,12 +23,14 @@ test("every recorded event is rendered as a complete sentence", () => {
 test.each([
   [{}, true],
   [{ isUnacknowledged: true }, false],
-] as const)("whether a possible-loss event with %o warns that writes may be lost is %s", (more, isAlarm) => {
+] as const)("the text of a possible-loss event with %o warns that writes may be lost: %s", (more, isAlarm) => {
   const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
   expect(toEventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
 });
 
-it("a primary that loses its lease in the bootstrap is not said to have stopped", async ({ unfounded }) => {
+it("if the primary loses its lease during the bootstrap, the event says that it was fenced, not that its server stopped", async ({
+  unfounded,
+}) => {
   const { db1 } = unfounded.members;
   await round(unfounded);
   await db1.speak(send);

@@ -12,16 +12,16 @@ async function deliver(url: string, { allowInsecure = true } = {}): Promise<stri
   return failed?.error;
 }
 
-test("a delivery error says that the host name does not resolve", async () => {
+test("a webhook's delivery error says that the host name does not resolve", async () => {
   expect(await deliver(`https://${NO_NAME}/hook`)).toBe(`not delivered: the name ${NO_NAME} does not resolve`);
   expect(await deliver(`https://${NO_NAME}/hook`, { allowInsecure: false })).toMatch(/or leads to no public address$/);
 });
 
-test("a delivery error says that TLS failed", async () => {
+test("a webhook's delivery error says that TLS failed", async () => {
   const { host } = new URL(inject("receiverUrl"));
   expect(await deliver(`https://${host}/hook`)).toMatch(`not delivered: no TLS with ${host}: `);
 });
 
-test("a delivery error says that a closed port cannot be reached", async () => {
+test("a webhook's delivery error says that a closed port cannot be reached", async () => {
   expect(await deliver("http://127.0.0.1:1/hook")).toBe("not delivered: 127.0.0.1:1 cannot be reached");
 });

@@ -5,7 +5,7 @@ import { ask, refusedWith, stored } from "./service.ts";
 
 const HOSTS = "/v1/dataservices/alpha/hosts";
 
-it("gives an agent its host's details and the members' addresses, and changes nothing", async ({
+it("GET hosts/HOST gives an agent its host's details and the members' addresses, and changes nothing", async ({
   service: { tokens, members },
 }) => {
   const before = await stored();
@@ -27,7 +27,9 @@ it("gives an agent its host's details and the members' addresses, and changes no
   expect(await stored()).toEqual(before);
 });
 
-it("is served before any host has polled, and to a host without a server too", async ({ unfounded: { tokens } }) => {
+it("GET hosts/HOST is answered before any host has polled, also for a host without a database server", async ({
+  unfounded: { tokens },
+}) => {
   const view = zHostView.parse(await (await ask(`${HOSTS}/app1`, { token: tokens["app1"]! })).json());
   expect(view.isMember).toBe(false);
   expect(view).not.toHaveProperty("replicationPassword");
@@ -38,7 +40,7 @@ it("is served before any host has polled, and to a host without a server too", a
   ]);
 });
 
-it("is refused to another host's token, and to a viewer's", async ({ unfounded: { tokens } }) => {
+it("GET hosts/HOST is refused to another host's token, and to a viewer's", async ({ unfounded: { tokens } }) => {
   const detail = await refusedWith(await ask(`${HOSTS}/db2`, { token: tokens["db1"]! }), "forbidden");
   expect(detail).toContain("the token belongs to 'db1'");
   const made = await ask("/v1/dataservices/alpha/tokens", { body: { kind: "viewer" } });

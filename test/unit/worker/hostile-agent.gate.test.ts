@@ -104,7 +104,9 @@ describe("a replica's agent that lies", () => {
     expect(service.members.db1.obeyed.map(({ kind }) => kind)).not.toContain("fence");
   });
 
-  it("about a later epoch, without a valid voucher, cannot block a failover", async ({ service }) => {
+  it("about a later epoch, without the coordinator's signature for it, cannot block a failover", async ({
+    service,
+  }) => {
     pass(20);
     const lie = lieOf(service, { version: 1_000_000, epochSeen: 99, opSeen: 99, mac: "f".repeat(64) });
     expect((await send(lie, tokenOf(service))).status).toBe(200);

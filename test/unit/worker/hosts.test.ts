@@ -63,7 +63,7 @@ describe("a member", () => {
     });
   });
 
-  it("gets a stream tag only if another host has had its name", async () => {
+  it("gets a tag that sets its replication stream apart, only if another host has had its name before", async () => {
     await foundedService();
     const viewOf = async (name: string) => (await ask(`${ALPHA}/hosts/${name}`, await add({ name }))).json();
     expect((await remove("members/db3")).status).toBe(200);

@@ -91,7 +91,9 @@ describe.each(Object.entries(ENDINGS))("%s of the Durable Object", (_, end) => {
 });
 
 // Spec: LEASE-5
-it("waits the whole lease of a silent primary again after the object was restarted", async ({ service }) => {
+it("after a restart, the coordinator waits a whole lease again before it replaces a silent primary", async ({
+  service,
+}) => {
   const elsewhere = { silent: ["db1"], apartMs: 500 };
   for (let count = 0; count < 6; count += 1) await round(service, elsewhere);
   await evictDurableObject(stub());
@@ -103,7 +105,7 @@ it("waits the whole lease of a silent primary again after the object was restart
 });
 
 // Spec: LEASE-7
-it("extends the lease across an eviction without a new epoch", async ({ service }) => {
+it("the primary keeps its lease and its epoch across an eviction of the Durable Object", async ({ service }) => {
   await evictDurableObject(stub());
   for (let count = 0; count < 10; count += 1) {
     await round(service, { apartMs: 400 });
@@ -113,7 +115,9 @@ it("extends the lease across an eviction without a new epoch", async ({ service 
 });
 
 // Spec: ID-8
-it("a replaced instance answers 503, and writes nothing", async ({ service }) => {
+it("an instance of the Durable Object that a newer one has replaced answers 503, and writes nothing", async ({
+  service,
+}) => {
   await runInDurableObject(stub(), (_, { storage }) => {
     storage.sql.exec("UPDATE meta SET generation = generation + 1");
   });
@@ -126,7 +130,7 @@ it("a replaced instance answers 503, and writes nothing", async ({ service }) =>
 });
 
 // Spec: ID-8
-it("an old instance writes nothing into a newer dataservice of the same name", async () => {
+it("an old instance of the Durable Object writes nothing into a newer dataservice of the same name", async () => {
   await foundedService();
   await runInDurableObject(stub(), async (_, state) => {
     const storedMembers = () => {
@@ -150,7 +154,7 @@ it("an old instance writes nothing into a newer dataservice of the same name", a
 });
 
 // Spec: ID-11
-it("answers 500 and keeps the last state when a step breaks an invariant", async ({ service }) => {
+it("the coordinator answers 500 and keeps its last state when a step breaks an invariant", async ({ service }) => {
   await runInDurableObject(stub(), (_, { storage }) => {
     // No event can lead here: the newest reign is missing.
     storage.sql.exec("DELETE FROM reigns");
@@ -169,7 +173,7 @@ it("answers 500 and keeps the last state when a step breaks an invariant", async
 });
 
 // Spec: POLL-7
-it("sets the alarm again if it was lost during an operation", async ({ service }) => {
+it("the Durable Object sets its alarm again if the alarm was lost during an operation", async ({ service }) => {
   killPrimary(service);
   await service.members.db1.speak(send);
   await runInDurableObject(stub(), (_, { storage }) => storage.deleteAlarm());
@@ -191,7 +195,7 @@ it("a status request marks silent replicas as failed, even if no host polls", as
   ]);
 });
 
-it("survives an alarm whose step throws, and stays armed", async () => {
+it("the Durable Object sets its next alarm even if handling the current one throws", async () => {
   await foundedService();
   await runInDurableObject(stub(), (_, { storage }) => {
     storage.sql.exec("DELETE FROM reigns");
@@ -204,7 +208,9 @@ it("survives an alarm whose step throws, and stays armed", async () => {
 });
 
 // Spec: ID-9
-it("does not believe a member's higher version without a valid voucher", async ({ service }) => {
+it("the coordinator does not believe a member that claims a newer coordinator state without a valid signature", async ({
+  service,
+}) => {
   const { db2 } = service.members;
   db2.poll = { ...db2.poll, version: 999_999, mac: "f".repeat(64) };
   await db2.speak(send);
@@ -251,7 +257,9 @@ it("the coordinator recognises that its storage was restored to an earlier state
 });
 
 // Spec: ID-12
-it("takes over a running dataservice after its storage was lost", async ({ service }) => {
+it("a coordinator that lost its storage takes over the running dataservice when that is created again as restored", async ({
+  service,
+}) => {
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]));
   await runInDurableObject(stub(), (_, { storage }) => storage.deleteAll());

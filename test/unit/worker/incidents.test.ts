@@ -53,7 +53,9 @@ it("neither the bootstrap nor a late agent is an incident", async ({ service }) 
   await refusedWith(await ask(`${ALPHA}/incidents/1`), "not-found");
 });
 
-it("the incident list says how short a pause can be missed with a long poll interval", async ({ service }) => {
+it("with a long poll interval, the incident list says up to what length pauses in writes can be missing from it", async ({
+  service,
+}) => {
   await rest(service, 3);
   expect(await list()).not.toHaveProperty("resolutionMs");
   const changed = ask(`${ALPHA}/settings`, { method: "PATCH", body: TIMINGS.economy });
@@ -130,7 +132,9 @@ it("the notification that `writes-lost` is resolved contains the corrected incid
   });
 });
 
-it("after the old primary's host is replaced, the report no longer expects it to return", async ({ service }) => {
+it("after the old primary's host is replaced, the incident report no longer expects that member to return", async ({
+  service,
+}) => {
   await rest(service, 2);
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
@@ -140,7 +144,9 @@ it("after the old primary's host is replaced, the report no longer expects it to
   expect((await report(1)).loss).toMatchObject({ verdict: "possible", text: expect.stringMatching(/not known\.$/) });
 });
 
-it("an old primary whose log has become shorter cannot correct the report", async ({ service }) => {
+it("an old primary that returns with part of its log missing leaves the incident's loss of writes reported as possible", async ({
+  service,
+}) => {
   await rest(service, 2);
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
@@ -170,7 +176,7 @@ it("time in which no host polled is reported as unobserved", async ({ service })
   expect((await list()).availability?.unobservedMs).toBe(60_020);
 });
 
-it("a pause in a busy log is an incident only during a disturbance, and ends when the log grows again", async ({
+it("a pause in steady writes is an incident only if a host is disturbed too, and ends when the primary's log grows again", async ({
   service,
 }) => {
   await write(service, 5);
@@ -191,7 +197,9 @@ it("a pause in a busy log is an incident only during a disturbance, and ends whe
   );
 });
 
-it("a late poll is no incident if the applications often pause for as long", async ({ service }) => {
+it("a late poll during a pause in writes is no incident if the applications often pause for as long", async ({
+  service,
+}) => {
   await write(service, 5);
   await rest(service, 6);
   await write(service, 5);
@@ -201,7 +209,7 @@ it("a late poll is no incident if the applications often pause for as long", asy
   expect((await list()).incidents).toEqual([]);
 });
 
-it("polls that repeat an old observation do not show that writes have paused", async ({ service }) => {
+it("polls that only repeat an earlier probe of the server do not count as a pause in writes", async ({ service }) => {
   await write(service, 5);
   const repeat: Send = (poll, token) =>
     send({ ...poll, server: poll.server && { ...poll.server, lookedAfter: null } }, token);
@@ -213,7 +221,7 @@ it("polls that repeat an old observation do not show that writes have paused", a
   expect((await list()).incidents).toEqual([]);
 });
 
-it("an outage that began while the coordinator was away counts from the last write", async ({ service }) => {
+it("an outage that began while the coordinator was away is counted from the last write", async ({ service }) => {
   await rest(service, 2);
   pass(40_000);
   killPrimary(service);
@@ -246,7 +254,9 @@ it("a primary that refuses all writes is an incident for as long as it does", as
   expect((await list()).incidents).toMatchObject([{ kind: "interruption", toWallMs: expect.any(Number) }]);
 });
 
-it("a possible loss is withdrawn even if its member has an earlier loss", async ({ service }) => {
+it("an incident's possible loss is withdrawn when the old primary returns with nothing lost, even if it has an earlier loss", async ({
+  service,
+}) => {
   await rest(service, 2);
   const { db1 } = service.members;
   const losses = [{ incarnation: "earlier", wallMs: Date.now() - 60_000, paths: [] }];

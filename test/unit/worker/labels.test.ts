@@ -13,7 +13,7 @@ it.each([
   ["Łukasz.Żak@example-1", "Łukasz.Żak@example-1"],
   ["田中", "田中"],
   ["प्रिया", "प्रिया"],
-])("the label %j is accepted and shown in full", async (label, shown) => {
+])("the token label %j is accepted and shown in full", async (label, shown) => {
   await createService();
   const response = await ask(TOKENS, { body: { kind: "operator", label } });
   const { id, token } = zTokenCreated.parse(await response.json());
@@ -22,7 +22,7 @@ it.each([
 });
 
 it.each(["", " Jörg", "Jörg\n", "Jörg:admin", "J\u202Erg", "ö".repeat(65)])(
-  "the label %j is refused",
+  "the token label %j is refused",
   async (label) => {
     await createService();
     const detail = await refusedWith(await ask(TOKENS, { body: { kind: "viewer", label } }), "invalid-request");

@@ -61,7 +61,7 @@ function reboot(member: ScriptedMember): void {
   member.poll = { ...member.poll, startCount, seq: 0, nonce: null, nonceClocks: null, place: `boot-${startCount}` };
 }
 
-it("a power failure of all hosts counts in full although the coordinator returns by a takeover", async () => {
+it("a power failure of all hosts is counted as downtime in full, even if the coordinator returns by a takeover", async () => {
   const pair = await foundPair();
   const cutMs = Date.now();
   Object.values(pair.members).forEach(reboot);
@@ -80,7 +80,7 @@ it("a power failure of all hosts counts in full although the coordinator returns
   expect((await list()).availability?.unplannedMs).toBeGreaterThan(43_000);
 });
 
-it("an outage that the primary could not report at once counts from its previous poll", async () => {
+it("an outage that the primary's agent could not report at once is counted from its previous poll", async () => {
   const pair = await foundPair();
   const diedMs = Date.now();
   killPrimary(pair);
@@ -92,7 +92,7 @@ it("an outage that the primary could not report at once counts from its previous
   expect(diedMs - found.fromWallMs).toBe(20);
 });
 
-it("refused writes count from the last poll that did not show them", async () => {
+it("an incident in which the primary refuses writes starts at the last poll that did not report the refusal", async () => {
   const pair = await foundPair();
   const troubles = [{ code: "wraparound" as const, detail: "database app", names: ["transaction"] }];
   const refusedMs = Date.now();
@@ -122,7 +122,7 @@ it("time in which only the replica reports is not counted as available", async (
   expect((await list()).availability?.unobservedMs).toBeCloseTo(66_000, -3);
 });
 
-it("an eviction between two polls costs no availability", async () => {
+it("an eviction of the Durable Object between two polls does not lower the reported availability", async () => {
   const pair = await foundPair();
   await evictDurableObject(stub());
   await rest(pair, 3);
@@ -133,7 +133,7 @@ for (const [silent, cause] of [
   ["db1", "agent-silent"],
   ["db2", "commits-wait"],
 ] as const)
-  it(`writes are in doubt a second after the poll of ${silent} was due`, async () => {
+  it(`the status says that writes are in doubt once the poll of ${silent} is a second overdue`, async () => {
     const pair = await foundPair();
     expect(await status()).not.toHaveProperty("writesInDoubt");
     await rest(pair, 1, [silent]);
@@ -144,7 +144,7 @@ for (const [silent, cause] of [
   });
 
 for (const hosts of [["db2"], ["db1", "db2"]] as const)
-  it(`a quick reboot of ${hosts.join(" and ")} is not reported as two agents`, async () => {
+  it(`a quick reboot of ${hosts.join(" and ")} is not mistaken for a second agent with the same name`, async () => {
     const pair = await foundPair();
     for (const host of hosts) reboot(pair.members[host]);
     if (hosts.length === 2) await evictDurableObject(stub());
@@ -162,7 +162,7 @@ for (const [when, isEvicted] of [
   ["restarted", true],
   ["unreachable", false],
 ] as const)
-  it(`the sessions that were cut while the coordinator was ${when} are not counted`, async () => {
+  it(`an incident report gives no number for the sessions that were cut while the coordinator was ${when}`, async () => {
     const pair = await foundPair();
     killPrimary(pair);
     if (isEvicted) await evictDurableObject(stub());
@@ -180,7 +180,7 @@ async function loseWrites(): Promise<Service> {
   return pair;
 }
 
-it("a loss names the incident's time window, and its remedy recovers the member before acknowledging", async () => {
+it("the problem `writes-lost` names the time of the lost writes, and advises `recover` before `acknowledge`", async () => {
   await loseWrites();
   const { fromWallMs = 0, toWallMs = 0 } = (await report(1)).loss.window ?? {};
   const problem = (await status()).problems?.find(({ code }) => code === "writes-lost");
@@ -189,7 +189,7 @@ it("a loss names the incident's time window, and its remedy recovers the member 
   expect(problem?.commands).toEqual(["datasource db1 recover", "datasource db1 acknowledge"]);
 });
 
-it("a restarted coordinator does not put the whole epoch's writes in doubt", async () => {
+it("after a coordinator restart, a failover reports only the last seconds of writes as possibly lost, not the whole epoch", async () => {
   const pair = await foundPair({});
   await rest(pair, 10);
   const lostMs = Date.now();
@@ -201,7 +201,7 @@ it("a restarted coordinator does not put the whole epoch's writes in doubt", asy
   expect(fromWallMs).toBeGreaterThan(lostMs - 15_000);
 });
 
-it("a loss stays listed while no member reports, and during a takeover", async () => {
+it("the problem `writes-lost` stays listed while no member reports, and during a coordinator's takeover", async () => {
   await loseWrites();
   pass(60_000);
   expect(await codes()).toEqual(["no-member-heard", "writes-lost"]);

@@ -119,7 +119,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual([]);
   });
 
-  it("of a former primary is announced once, however long its recovery takes, and its return is announced too", async ({
+  it("about a former primary is announced once, however long its recovery takes, and so is the member's return", async ({
     service,
   }) => {
     const slack = await subscribe({ template: "slack" });
@@ -139,7 +139,9 @@ describe("a problem", { timeout: 120_000 }, () => {
   });
 
   // Spec: PROBLEM-5
-  it("that no member could take over is listed after a delay, and is sent to Slack", async ({ service }) => {
+  it("saying that no member could replace the primary is listed after a delay, and is sent to Slack", async ({
+    service,
+  }) => {
     const slack = await subscribe({ template: "slack" });
     const codes = async () => (await status()).problems?.map(({ code }) => code);
     for (const member of ["db2", "db3"]) {
@@ -161,7 +163,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await story()).toEqual([]);
   });
 
-  it("of blocked commits triggers a page, and is resolved when commits continue", async ({ service }) => {
+  it("of blocked commits opens a PagerDuty incident, and is resolved when commits continue", async ({ service }) => {
     await command({ command: "set-durability", durability: "sync" });
     await roundsUntil(service, async () => (await status()).operation === null);
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
@@ -181,7 +183,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await story()).toEqual(["raised primary-silent db1 critical"]);
   });
 
-  it("of an outage joins the PagerDuty incident that the primary's failure opened", async ({ service }) => {
+  it("raised during an outage joins the PagerDuty incident that the primary's failure opened", async ({ service }) => {
     await command({ command: "set-policy", policy: "manual" });
     await run(service, 3);
     const pager = await subscribe({ routingKey: ROUTING_KEY });

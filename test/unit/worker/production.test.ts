@@ -9,7 +9,7 @@ import { ALPHA, causeEvent, isEmpty, isTried, setAnswers, subscribe, until } fro
 const items = async () => zProduction.parse(await (await ask(`${ALPHA}/production`)).json()).items;
 const lacks = async (topic: string) => (await items()).find((item) => item.topic === topic)?.lacks;
 
-it("the production advice for a new dataservice merges settings into one command, and sets up the primary last", async () => {
+it("the production advice for a new dataservice merges settings into one command, and sets up backups on the primary last", async () => {
   await foundedService();
   const lines = mergeProductionCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
   expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
@@ -40,7 +40,7 @@ it("a webhook that was never sent anything is reported as untested, not as faili
   expect(await lacks("alerts")).toBe("untested");
 });
 
-it("a coordinator backup is outdated by a new token, and no longer counts once a standby is paired", async () => {
+it("the production check calls a coordinator backup outdated after a new token, and missing after a standby is paired", async () => {
   await foundedService();
   const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });
   await ask("/v1/copies/alpha");
@@ -58,7 +58,7 @@ it("a coordinator backup is outdated by a new token, and no longer counts once a
   expect(await lacks("coordinator-backup")).toBe("no-backup");
 });
 
-it("plain `validate` warns of a coordinator backup that would lock an agent out", async () => {
+it("plain `validate` warns if the last coordinator backup lacks the token of a host that was added since", async () => {
   await foundedService();
   const isWarned = async () => (await (await ask(`${ALPHA}/readiness`)).text()).includes("coordinator-backup-outdated");
   const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });

@@ -76,7 +76,7 @@ describe("the list of dataservices", () => {
   });
 });
 
-describe("a dataservice that is created while another of its name is deleted is listed,", () => {
+describe("a dataservice that is created while another of its name is being deleted appears in the list", () => {
   type Registry = ReturnType<typeof env.REGISTRY.getByName>;
 
   /** A request whose Worker does something else before or after it asks the list for a change. */
@@ -88,7 +88,7 @@ describe("a dataservice that is created while another of its name is deleted is 
     return worker.fetch(new Request(`http://coordinator${request.path}`, { ...request, headers }), changed);
   }
 
-  it("if the name is removed after the creation", async () => {
+  it("if the deletion updates the list after the creation", async () => {
     await createService();
     const list = env.REGISTRY.getByName("registry");
     const response = await asked(
@@ -106,7 +106,7 @@ describe("a dataservice that is created while another of its name is deleted is 
     expect(await listed()).toMatchObject({ dataservices: [{ name: "alpha" }], deleted: [{ name: "alpha" }] });
   });
 
-  it("if the name is removed before the creation", async () => {
+  it("if the deletion updates the list before the creation is complete", async () => {
     await createService();
     const list = env.REGISTRY.getByName("registry");
     const deletions: number[] = [];
@@ -121,7 +121,7 @@ describe("a dataservice that is created while another of its name is deleted is 
   });
 });
 
-describe("a deletion", () => {
+describe("the deletion of a dataservice", () => {
   // Spec: TOKEN-2
   it("must be confirmed by name, and needs the admin token", async () => {
     await createService();

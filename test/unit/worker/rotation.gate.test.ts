@@ -75,7 +75,9 @@ async function reach(stage: string, agents: Agent[]): Promise<void> {
 
 // Spec: TOKEN-7
 describe("a rotation of secrets", () => {
-  it("replaces tokens and keys across a restart, and a spare token never sees the new ones", async ({ service }) => {
+  it("replaces tokens and keys across a coordinator restart, and a host's unused second token cannot fetch the new ones", async ({
+    service,
+  }) => {
     const agents = await agentsOf(service);
     const [db1] = agents;
     const [before, old] = [await keysOf(db1), db1.token];
@@ -150,7 +152,7 @@ describe("a rotation of secrets", () => {
     await finish([db1, db2, db3]);
   });
 
-  it("offers no new token before the standby has a copy of it", async ({ service }) => {
+  it("gives agents no new token before the standby coordinator has a copy of it", async ({ service }) => {
     const agents = await agentsOf(service);
     const pair = {
       id: 1,
@@ -226,7 +228,9 @@ describe("a join line's token", () => {
     await refusedWith(await joining("db2"), "unauthorized");
   });
 
-  it("once expired does not keep its host from being barred", async ({ service }) => {
+  it("does not, once expired, keep the other agents from being told to refuse a host whose last valid token is revoked", async ({
+    service,
+  }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const spare = await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db3" } });
     await expire(zTokenCreated.parse(await spare.json()).token);
@@ -237,7 +241,7 @@ describe("a join line's token", () => {
     expect(db1.member.reply?.barred).toContain("db3");
   });
 
-  it("is exchanged by the first agent that uses it, but an older agent keeps it permanently", async ({
+  it("is exchanged for a permanent token by the first agent that uses it, and stays valid for an agent too old to exchange it", async ({
     unfounded: { members },
   }) => {
     for (const { token } of [members.db1, members.db2]) await expire(token);

@@ -10,7 +10,9 @@ const SAMPLES = "/v1/dataservices/alpha/samples";
 const EVERY_MS = 10_000;
 const samplesIn = (sql: SqlStorage): Samples => new Samples(sql, (write) => write());
 
-it("a sample is taken every ten seconds while agents poll, and only then", async ({ service }) => {
+it("a sample for the status page's charts is taken every ten seconds while agents poll, and only then", async ({
+  service,
+}) => {
   for (let count = 0; count < 20; count += 1) await round(service, { apartMs: 500 });
   const { samples } = await (await ask(SAMPLES)).json<Listed>();
   const times = samples.map(({ wallMs }) => wallMs);
@@ -22,7 +24,7 @@ it("a sample is taken every ten seconds while agents poll, and only then", async
   expect(Object.keys(last?.latencyMs ?? {})).toEqual(["db2", "db3"]);
 });
 
-it("sampling continues if the clock is set back a little, and starts over after a large step", async () => {
+it("sampling for the charts continues if the clock is set back a little, and starts over if it is set back far", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {
@@ -36,7 +38,7 @@ it("sampling continues if the clock is set back a little, and starts over after 
   });
 });
 
-it("samples are written once a minute, and survive a restart except for the last minute", async () => {
+it("chart samples are stored once a minute, and survive a restart except for the last minute", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {
@@ -54,14 +56,14 @@ it("samples are written once a minute, and survive a restart except for the last
   });
 });
 
-it("samples are deleted with their dataservice, and a new one of the same name has none", async ({ service }) => {
+it("chart samples are deleted with their dataservice, and a new one of the same name has none", async ({ service }) => {
   await service.members.db1.speak(send);
   await ask("/v1/dataservices/alpha?confirm=alpha&force=true", { method: "DELETE" });
   await createService();
   expect(await (await ask(SAMPLES)).json()).toEqual({ samples: [] });
 });
 
-it("samples are forbidden to an agent's token", async ({ service }) => {
+it("chart samples cannot be read with an agent's token", async ({ service }) => {
   await refusedWith(await ask(SAMPLES, { token: service.tokens["db1"] ?? "" }), "forbidden");
 });
 

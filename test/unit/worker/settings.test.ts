@@ -63,7 +63,7 @@ describe("settings", () => {
     expect(await (await ask("/v1/dataservices/alpha/operations")).json()).toEqual(before);
   });
 
-  it("are answered once the hosts have confirmed them, naming a host that has long been silent", async () => {
+  it("are reported as changed once the hosts have confirmed them, and the response names a host that has long been silent", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
@@ -73,18 +73,22 @@ describe("settings", () => {
     expect(answer?.headers.get("Interrex-Unconfirmed")).toBe("db3");
   });
 
-  it("wait longer for hosts that poll rarely, if the client allows that", { timeout: 60_000 }, async () => {
-    const service = await foundedService();
-    let answer: Response | undefined;
-    const request = { method: "PATCH", body: TIMINGS.economy, headers: { Prefer: "wait=30" } };
-    void ask(SETTINGS, request).then((given) => (answer = given));
-    // Without the header, the response would come after 4.5 s.
-    await new Promise((resolve) => setTimeout(resolve, 5_000));
-    await roundsUntil(service, () => answer !== undefined);
-    expect([answer?.status, answer?.headers.get("Interrex-Unconfirmed")]).toEqual([200, null]);
-  });
+  it(
+    "that are being changed wait longer for the hosts' confirmation, if the client asks for that with `Prefer: wait`",
+    { timeout: 60_000 },
+    async () => {
+      const service = await foundedService();
+      let answer: Response | undefined;
+      const request = { method: "PATCH", body: TIMINGS.economy, headers: { Prefer: "wait=30" } };
+      void ask(SETTINGS, request).then((given) => (answer = given));
+      // Without the header, the response would come after 4.5 s.
+      await new Promise((resolve) => setTimeout(resolve, 5_000));
+      await roundsUntil(service, () => answer !== undefined);
+      expect([answer?.status, answer?.headers.get("Interrex-Unconfirmed")]).toEqual([200, null]);
+    },
+  );
 
-  it("wait for the same hosts when the request is repeated, even after a coordinator restart", async () => {
+  it("that are changed by a repeated request wait for the same hosts to confirm, even after a coordinator restart", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);

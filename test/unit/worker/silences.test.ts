@@ -49,7 +49,9 @@ async function kept(): Promise<string[]> {
 }
 
 describe("a host's silence is recorded", () => {
-  it("apart from the state, survives a restart, and is shown by `validate` and the metrics", async ({ service }) => {
+  it("outside the cluster's state, survives a coordinator restart, and is shown by `validate` and the metrics", async ({
+    service,
+  }) => {
     const live = await atRest(service);
     const { state } = await stored();
     await live(6_000, { paused: ["db1"] });
@@ -128,7 +130,7 @@ describe("no silence of a host is recorded for", () => {
     expect(await kept()).toEqual([]);
   });
 
-  it("the pause after a reply that came too late", async ({ service }) => {
+  it("a pause in its polls that follows a late reply from the coordinator", async ({ service }) => {
     const live = await atRest(service);
     await service.members.db2.speak(async (poll, token) => {
       const response = await send(poll, token);

@@ -5,7 +5,7 @@ import { zStatus } from "#shared/protocol/api.ts";
 import { it } from "./fixtures.ts";
 import { ask, round, status } from "./service.ts";
 
-it("is served without a token, and its content security policy allows only its own script and style", async () => {
+it("the status page is served without a token, and its content security policy allows only its own script and style", async () => {
   const response = await ask("/", { token: null });
   const page = await response.text();
   expect(response.headers.get("Content-Type")).toMatch(/^text\/html/);
@@ -34,7 +34,7 @@ it("is served without a token, and its content security policy allows only its o
   expect(page.match(/(?:src|href)="[^"]*"/g)).toEqual(['href="data:,"']);
 });
 
-it("can ask which commands would be accepted, and asking changes nothing", async ({ service }) => {
+it("the status page can ask which commands would be accepted, and asking changes nothing", async ({ service }) => {
   await round(service);
   const events = async () => (await ask("/v1/dataservices/alpha/events")).json();
   const before = await events();

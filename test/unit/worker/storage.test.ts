@@ -34,7 +34,7 @@ async function lease(): Promise<{ serial: number; confirmations: number }> {
   return { serial: body.serial, confirmations: row?.confirmations ?? -1 };
 }
 
-describe("rows written", () => {
+describe("the rows that the coordinator writes to its storage", () => {
   // Spec: LEASE-7
   it("are about one per lease renewal while idle", async ({ service }) => {
     await rest(service, 2);
@@ -77,7 +77,7 @@ describe("rows written", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("include the setting of an alarm, as the tests count them", async () => {
+  it("are counted by the tests with one row for each setting of the alarm", async () => {
     await createService();
     const before = await rowsChanged();
     await runInDurableObject(stub(), (_, { storage }) => storage.setAlarm(Date.now() + 100_000));
@@ -117,7 +117,7 @@ describe("the cached tokens and keyring", () => {
   });
 
   // Spec: ID-8
-  it("give no secrets to a token that a newer instance has revoked", async ({ service }) => {
+  it("give no secrets to a token that a newer instance of the Durable Object has revoked", async ({ service }) => {
     await runInDurableObject(stub(), (_, { storage }) => {
       storage.sql.exec("UPDATE meta SET generation = generation + 1");
       storage.sql.exec("DELETE FROM tokens WHERE host = 'db1'");
@@ -127,10 +127,8 @@ describe("the cached tokens and keyring", () => {
 });
 
 // Spec: POLL-4
-describe("a reply that grants authority", () => {
-  it("is confirmed by its own storage write (leases, commands and ends of leases), and other replies are not", async ({
-    service,
-  }) => {
+describe("a reply that carries a lease, a command or the end of a lease", () => {
+  it("is sent only after a storage write of its own, which other replies do not need", async ({ service }) => {
     const seen = { authoritative: 0, other: 0 };
     const speakAndCompare = async (member: (typeof service.members)["db1"]): Promise<void> => {
       pass(250);
@@ -158,7 +156,7 @@ describe("a reply that grants authority", () => {
   });
 
   // Spec: POLL-6
-  it("is confirmed by a write even if it only repeats a command", async ({ service }) => {
+  it("is sent only after a storage write, even if it just repeats a command", async ({ service }) => {
     killPrimary(service);
     const { db1, db2, db3 } = service.members;
     await db1.speak(send);
@@ -330,7 +328,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("gets the switch target added to a pending session block, which is dropped if its switch is gone", () => {
+  it("gets the switch's target added to a pending command to block sessions, or loses that command if the switch is gone", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };
     const plan = { kind: "switch", op: 7, primary: "db1", target: "db2", step: { kind: "draining" } };
     const old = (patch: object) =>
@@ -463,7 +461,7 @@ describe("storage limits", () => {
   });
 });
 
-it("each new instance increments the generation, and logs it", async () => {
+it("each new instance of the Durable Object increments the stored generation number, and logs it", async () => {
   await createService();
   await evictDurableObject(stub());
   await ask("/v1/dataservices/alpha");

@@ -46,7 +46,7 @@ it("only a dataservice in watch mode can be created without a primary", async ()
   );
 });
 
-it("the host view, status, validate and metrics show the observed primary and watch mode", async () => {
+it("in watch mode, a host's details, the status, `validate` and the metrics show that mode and the observed primary", async () => {
   const { members, tokens } = await watchedService();
   expect(zReply.parse(members.db1.reply)).toMatchObject({ watched: true, commands: [], lease: null });
   const view = zHostView.parse(await (await ask(`${ALPHA}/hosts/db1`, { token: tokens["db1"]! })).json());
@@ -69,7 +69,7 @@ it("requests that would change a server are refused in watch mode", async () => 
   expect((await ask(`${ALPHA}/rotation`, { body: { secrets: ["peer-key"] } })).status).toBe(202);
 });
 
-it("a move of the primary is an event, and the new one is adopted", async () => {
+it("in watch mode, a change of primary is logged as an event, and `adopt` takes control of the new primary", async () => {
   const service = await watchedService();
   await lead(service, "db3");
   const { events } = await (await ask(`${ALPHA}/events?limit=1000`)).json<Events>();
@@ -94,7 +94,7 @@ it("a move of the primary is an event, and the new one is adopted", async () => 
   await refusedWith(await ask(`${ALPHA}/commands`, { body: { command: "adopt" } }), "wrong-state");
 });
 
-it("a loss of the primary in watch mode sends a notification, but no page", () => {
+it("a loss of the primary in watch mode sends a notification, but pages nobody", () => {
   const loss = { member: "db1", how: "stopped", seenWallMs: 0, couldActWallMs: 300, wouldChoose: "db2", whyNobody: "" };
   const [news] = buildNotification({ id: 1, event: { kind: "watched-loss", ...loss }, dataservice: "alpha" }, null);
   expect(news).toEqual({ text: expect.stringContaining("Interrex would have chosen db2"), incident: null });

@@ -5,7 +5,7 @@ import { createService, eventsOf, pass, stub } from "./service.ts";
 import { alarm, causeEvent, deliveries, isTried, received, setTries, subscribe, until } from "./subscriber.ts";
 
 // Spec: HOOK-2
-it("a coordinator start that only a webhook's retry caused is not sent to that webhook", async () => {
+it("a webhook's retry that wakes the coordinator does not queue another coordinator-started message for that webhook", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500] });
   // No agent polls: between two tries the platform gives the object up, and the alarm starts it again.

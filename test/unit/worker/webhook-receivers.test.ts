@@ -40,7 +40,9 @@ const bodies = async (webhook: Made, count: number): Promise<Record<string, unkn
   (await received(webhook, count)).letters.map(({ body }) => JSON.parse(body) as Record<string, unknown>);
 
 // Spec: HOOK-5
-it("a heartbeat is sent each minute in which members poll, even if the last one failed", async ({ service }) => {
+it("a heartbeat webhook is called in each minute in which members poll, even if the last call failed", async ({
+  service,
+}) => {
   const advice = async () => (await ask("/v1/dataservices/alpha/production")).text();
   expect(await advice()).toContain("--template heartbeat");
   const webhook = await subscribe({ template: "heartbeat", answers: [{ status: 503, retryAfter: "3600" }, 204] });
@@ -57,7 +59,9 @@ it("a heartbeat is sent each minute in which members poll, even if the last one 
   expect(await bodies(webhook, 2)).toEqual([beat, beat]);
 });
 
-it("a heartbeat is stored only if its outcome differs from the last one's", async ({ service }) => {
+it("the delivery of a heartbeat is stored only if its outcome differs from that of the previous one", async ({
+  service,
+}) => {
   const webhook = await subscribe({ template: "heartbeat", answers: [204, 204, 503, 503, 204, 410] });
   await until(isEmpty, webhook);
   const beat = async (count: number): Promise<void> => {
@@ -79,21 +83,24 @@ it("a heartbeat is stored only if its outcome differs from the last one's", asyn
   expect(await eventsOf("webhook-disabled")).toHaveLength(1);
 });
 
-test.each(["slack", "teams"] as const)("%s gets no escape sequences of a tool's error", (template) => {
-  const webhook = { id: "1", template, events: null, routingKey: null, outage: null } as StoredWebhook;
-  const detail = "pgbackrest: \u001B[1;31mERROR\u001B[0m [082]\u0007: no archive";
-  const event = {
-    kind: "problem-raised",
-    code: "x",
-    member: null,
-    cause: "x",
-    severity: "warning",
-    detail,
-    remedy: "",
-  };
-  const { body } = composeDelivery(webhook, { id: 1, event, dataservice: "alpha", wallMs: 0 });
-  expect(body).toContain("Warning in alpha: pgbackrest: ERROR [082] : no archive.");
-});
+test.each(["slack", "teams"] as const)(
+  "a message to %s does not contain the escape sequences from a tool's error output",
+  (template) => {
+    const webhook = { id: "1", template, events: null, routingKey: null, outage: null } as StoredWebhook;
+    const detail = "pgbackrest: \u001B[1;31mERROR\u001B[0m [082]\u0007: no archive";
+    const event = {
+      kind: "problem-raised",
+      code: "x",
+      member: null,
+      cause: "x",
+      severity: "warning",
+      detail,
+      remedy: "",
+    };
+    const { body } = composeDelivery(webhook, { id: 1, event, dataservice: "alpha", wallMs: 0 });
+    expect(body).toContain("Warning in alpha: pgbackrest: ERROR [082] : no archive.");
+  },
+);
 
 it("Teams gets its messages as an Adaptive Card", async () => {
   await createService();
@@ -104,7 +111,7 @@ it("Teams gets its messages as an Adaptive Card", async () => {
 });
 
 // Spec: HOOK-4
-describe("a receiver that answers", () => {
+describe("a webhook receiver that answers", () => {
   it("410 disables its webhook: it gets nothing more until an operator enables it", async () => {
     await createService();
     const gone = await subscribe({ answers: [410], events: ["token-created"] });
@@ -155,7 +162,7 @@ describe("a receiver that answers", () => {
 });
 
 // Spec: HOOK-1
-it("a message that fails for an hour lets newer ones pass, and is delivered when its receiver is back", async () => {
+it("a webhook message that has failed for an hour lets newer ones pass, and is delivered when its receiver is back", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500, 500, 500, 204], events: ["token-created"] });
   await causeEvent("one");
@@ -294,7 +301,7 @@ describe("an outage", () => {
     ]);
   });
 
-  test("is not announced if an operator has taken the primary out, or another has replaced it", () => {
+  test("is not announced if an operator has taken the primary out of service, or another member has replaced it", () => {
     expect(
       story(
         changed("manually-shunned", { to: "shunned" }),

@@ -140,7 +140,7 @@ describe("a webhook", () => {
 });
 
 // Spec: HOOK-1
-describe("a receiver that fails", () => {
+describe("a webhook receiver that fails", () => {
   it("gets the same message again later, then the rest in order, and other webhooks are not delayed", async () => {
     await createService();
     const failing = await subscribe({ answers: [500, 503, 204], events: ["token-created"] });
@@ -169,7 +169,7 @@ describe("a receiver that fails", () => {
     expect(d!.id).not.toBe(a!.id);
   });
 
-  it("keeps its retry time across an eviction", async () => {
+  it("is retried at the planned time even after an eviction of the Durable Object", async () => {
     await createService();
     const webhook = await subscribe({ answers: [500, 204], events: ["token-created"] });
     await causeEvent("one");
@@ -210,7 +210,7 @@ describe("a receiver that fails", () => {
   });
 
   // Spec: HOOK-3
-  it("with a redirect is not followed", async () => {
+  it("by answering with a redirect has that recorded as its error, and the redirect is not followed", async () => {
     await createService();
     const webhook = await subscribe({ answers: [307], events: ["token-created"] });
     await causeEvent("one");
@@ -229,7 +229,7 @@ describe("a receiver that fails", () => {
 });
 
 // Spec: HOOK-2
-describe("a receiver that hangs", () => {
+describe("a webhook receiver that hangs", () => {
   it(
     "delays no poll and no command, and is given up after fifteen seconds",
     { timeout: 60_000 },
@@ -299,7 +299,7 @@ describe("a receiver that hangs", () => {
   });
 });
 
-describe("between commit and delivery", () => {
+describe("between storing an event and delivering it to a webhook", () => {
   it.each([
     ["abort", () => abortAllDurableObjects()],
     ["eviction", () => evictDurableObject(stub())],
@@ -355,21 +355,25 @@ describe("between commit and delivery", () => {
     expect((await deliveries(webhook)).pending).toHaveLength(1);
   });
 
-  it("a replaced instance does not record the outcome of its deliveries", { timeout: 60_000 }, async () => {
-    await createService();
-    const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
-    await causeEvent("one");
-    await received(webhook, 1);
-    await runInDurableObject(stub(), (_, { storage }) => {
-      storage.sql.exec("UPDATE meta SET generation = generation + 1");
-    });
-    const silenced = vi.spyOn(console, "error").mockImplementation(() => {});
-    // The letter fails when its receiver has hung for fifteen seconds.
-    await vi.waitFor(async () => expect((await received(webhook, 1)).open).toBe(0), { timeout: 30_000 });
-    await scheduler.wait(200);
-    expect((await deliveries(webhook)).pending).toMatchObject([{ tries: 0, lastError: null }]);
-    silenced.mockRestore();
-  });
+  it(
+    "an instance of the Durable Object that a newer one has replaced does not record the outcome of its deliveries",
+    { timeout: 60_000 },
+    async () => {
+      await createService();
+      const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
+      await causeEvent("one");
+      await received(webhook, 1);
+      await runInDurableObject(stub(), (_, { storage }) => {
+        storage.sql.exec("UPDATE meta SET generation = generation + 1");
+      });
+      const silenced = vi.spyOn(console, "error").mockImplementation(() => {});
+      // The letter fails when its receiver has hung for fifteen seconds.
+      await vi.waitFor(async () => expect((await received(webhook, 1)).open).toBe(0), { timeout: 30_000 });
+      await scheduler.wait(200);
+      expect((await deliveries(webhook)).pending).toMatchObject([{ tries: 0, lastError: null }]);
+      silenced.mockRestore();
+    },
+  );
 });
 
 describe("while idle", () => {
@@ -488,7 +492,7 @@ describe("webhook URLs", () => {
   });
 });
 
-describe("the delays between retries", () => {
+describe("the delays between a webhook's retries", () => {
   it("double from two seconds up to an hour, with 20% jitter, and end after three days", () => {
     const middle = Array.from({ length: MAX_TRIES }, (_, index) => backoffMs(index + 1, 0.5));
     expect(middle.slice(0, 4)).toEqual([2_000, 4_000, 8_000, 16_000]);

@@ -128,7 +128,7 @@ export function testHistories(database: Database, own: Histories, seeds: number)
   });
 
   // Spec: DOOR-5
-  test("a saved session outwaits hold_timeout_ms while others are being saved", async () => {
+  test("in a switch, a session that is ready to move is kept beyond hold_timeout_ms while other sessions still become ready", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
     onTestFinished(() => void vi.useRealTimers());
     const rig = await Rig.start({ database, server: subject.server, passwords: ["*:*:*:plain:"] });
@@ -155,10 +155,14 @@ export function testHistories(database: Database, own: Histories, seeds: number)
     expect(await answer).toEqual(before);
   });
 
-  test(`${seeds} generated histories do not differ`, { timeout: 300_000 }, async () => {
-    const { tally, differences } = await sample(subject, seeds);
-    expect(differences).toEqual([]);
-    // A connector that cuts everything would have no differences either.
-    expect(tally.counts.same).toBeGreaterThan(seeds / 5);
-  });
+  test(
+    `${seeds} generated sessions that the connector moves get the same answers as direct ones, unless they are cut`,
+    { timeout: 300_000 },
+    async () => {
+      const { tally, differences } = await sample(subject, seeds);
+      expect(differences).toEqual([]);
+      // A connector that cuts everything would have no differences either.
+      expect(tally.counts.same).toBeGreaterThan(seeds / 5);
+    },
+  );
 }
