@@ -138,7 +138,7 @@ export function testAlone(database: Database): void {
   );
 
   test(
-    "without a coordinator, three members resume after a power cut, and can fail over once it returns",
+    "without a coordinator, three members resume after a power cut, and can fail over once the coordinator returns",
     TIMEOUT,
     async () => {
       const alone = await Alone.start(database, 3, "block");
@@ -188,7 +188,7 @@ export function testAlone(database: Database): void {
   );
 
   test(
-    "with `degrade`, an operator can let commits continue without the replica, and they wait for it again once it returns",
+    "with `degrade` and no coordinator, an operator can let commits continue without the replica, until the replica returns",
     TIMEOUT,
     async () => {
       const alone = await Alone.start(database, 2);

@@ -8,26 +8,30 @@ import { Alone, testAlone, TIMEOUT } from "./cases.ts";
 testAlone(POSTGRES);
 
 // Spec: ALONE-12
-test("a replica that has more WAL than a forced primary acknowledges none of its commits", TIMEOUT, async () => {
-  const alone = await Alone.start(POSTGRES, 2, "block");
-  const [primary, replica] = alone.members;
-  await primary!.freeze();
-  const putBack = alone.takeImage("db1");
-  primary!.thaw();
-  await alone.writer.more(50);
-  await Promise.all([primary!.crash(), replica!.crash()]);
-  putBack();
-  await primary!.start();
-  await until("the order to succeed", async () =>
-    (await alone.agent("db1", "continue", "--without", "db2")).stdout.includes("the primary again"),
-  );
-  await alone.untilStatus("db1", /WAITING for db2/);
-  const { lastWriteMs } = alone.writer;
-  await replica!.start();
-  // The replica connects again every five seconds.
-  await pause(15_000);
-  expect(alone.writer.lastWriteMs).toBe(lastWriteMs);
-});
+test(
+  "a primary forced to continue from an old disk image gets no commit acknowledged by a replica that has more WAL",
+  TIMEOUT,
+  async () => {
+    const alone = await Alone.start(POSTGRES, 2, "block");
+    const [primary, replica] = alone.members;
+    await primary!.freeze();
+    const putBack = alone.takeImage("db1");
+    primary!.thaw();
+    await alone.writer.more(50);
+    await Promise.all([primary!.crash(), replica!.crash()]);
+    putBack();
+    await primary!.start();
+    await until("the order to succeed", async () =>
+      (await alone.agent("db1", "continue", "--without", "db2")).stdout.includes("the primary again"),
+    );
+    await alone.untilStatus("db1", /WAITING for db2/);
+    const { lastWriteMs } = alone.writer;
+    await replica!.start();
+    // The replica connects again every five seconds.
+    await pause(15_000);
+    expect(alone.writer.lastWriteMs).toBe(lastWriteMs);
+  },
+);
 
 test("`rex agent status` says that the coordinator refuses the agent's protocol version", TIMEOUT, async () => {
   const alone = await Alone.start(POSTGRES, 2);

@@ -44,7 +44,7 @@ function figures(applications: Application[], pauses: number[][]): string {
   return lines.join("");
 }
 
-test("every example on the manual's page is run by this test", () => {
+test("every example application in the manual is covered by this test file", () => {
   expect([...EXAMPLES.keys()].join(" ")).toBe(
     "schema.sql postgres.url mariadb.url Orders.java orders-pg.mjs orders-mysql2.mjs orders.py pgbouncer.ini",
   );
@@ -82,7 +82,7 @@ describe.skipIf(!hasDrivers()).each([POSTGRES, MARIADB, MYSQL])("$title", (datab
     process.stdout.write(`${database.title}, a crowd of ${SESSIONS} sessions\n${figures(all, pauses)}`);
   });
 
-  test("the examples continue after a failover, and each of their orders is stored once", async () => {
+  test("the manual's example applications continue after a failover, and each of their orders is stored once", async () => {
     const { cluster, examples } = shop;
     expect(await cluster.rex(["set", "durability", "sync", "1", "--yes"])).toMatchObject({ status: 0 });
     const { primary, epoch } = await cluster.untilSettled();

@@ -89,7 +89,7 @@ test("a restored backup commits without waiting for replicas, and keeps the sett
   await cluster.sql(copy, "INSERT INTO kept VALUES (2)");
 });
 
-test("a copy of a replica does not inherit its primary_conninfo", async () => {
+test("a server started from a replica's base backup does not inherit that replica's primary_conninfo", async () => {
   await copyOf(cluster.node(1));
   await launchServer(copy.member, cluster);
   expect(await shown(copy, "primary_conninfo")).toBe("");

@@ -103,7 +103,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("no row is lost when the former primary catches up over a rotation of its log, and takes over again", async () => {
+  test("the archive lacks no row after a former primary catches up across a binary log rotation and becomes the primary again", async () => {
     await write(10);
     await story.rex("switch to db2");
     await story.untilWhole();

@@ -101,7 +101,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("a dropped table is recovered completely, after the primary has caught up over rotations of its log", async () => {
+  test("a dropped table is recovered completely, even if the primary rotated its binary log while it was still a lagging replica", async () => {
     await write(10);
     await story.rex("backup");
     await story.rex("switch to db2");
@@ -155,7 +155,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await type(restored.advice.stop);
   });
 
-  test("unusual transactions are replayed on a spare host, by a server that writes nothing outside its directory", async () => {
+  test("a recovery on a spare host replays unusual transactions, and its server writes nothing outside its own directory", async () => {
     // On one machine both members would have the same DATA DIRECTORY.
     await story.cluster.host("db2").endAgent();
     await database.stop(story.member("db2"), "immediate");

@@ -129,7 +129,7 @@ test("an archived file keeps its name as it grows, survives a failed upload, and
   await expect(text(reader.content(confirmed))).rejects.toMatchObject({ code: "ENOENT" });
 });
 
-test("an archived file that is cut short counts as damaged", async () => {
+test("a truncated file in the bucket's log archive is reported as damaged", async () => {
   const store = openArchive("2");
   const segment = await store.write({ partial: "" }, chunks("rows"), SEGMENT);
   await shell(`printf x | rclone rcat ${store.segmentPath(segment)}`);

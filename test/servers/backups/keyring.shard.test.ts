@@ -22,7 +22,7 @@ test("only the member that made an encrypted backup can verify it, and other mem
   expect(await verifyOn(copies.source)).toMatchObject({ tables: expect.any(Number) });
 });
 
-test("other members give no verdict either if the restored server starts without the key", async () => {
+test("a member without the key gives no verdict on an encrypted backup, even if the restored server starts without that key", async () => {
   await copies.source.engine.fence({ ...KILL, fastMs: STEP_MS, killMs: STEP_MS, deadlineMs: STEP_MS });
   await copies.source.engine.start(STEP_MS);
   expect(await sql(copies.source, "SELECT 1 FROM app.secret LIMIT 1")).toHaveLength(1);

@@ -53,7 +53,7 @@ test("old backups expire, unless the operator has turned that off", async () => 
   expect([stanza.warnings, await findings()]).toEqual([[], []]);
 });
 
-test("configured options for an in-place restore are ignored", async () => {
+test("restoring a replica ignores pgBackRest's configured options for an in-place restore, such as delta and link-all", async () => {
   const elsewhere = stanza.own("elsewhere");
   const links = ["link-all=y", `link-map=pg_wal=${elsewhere}`, `tablespace-map-all=${elsewhere}`, "delta=y"];
   stanza.configure([...usual, ...links, "db-include=template1", "archive-mode=off"]);
@@ -134,7 +134,7 @@ test("a tablespace created after the last backup requires a new backup", async (
 });
 
 // Like pg_upgrade, this leaves a cluster with another system identifier. The tests have no older server that pgBackRest knows.
-test("backups from before a major upgrade do not count, and the remedy of --check works", async () => {
+test("backups from before a major upgrade are not restored, and --check asks for stanza-upgrade and a new backup", async () => {
   const { cluster, primary } = stanza;
   for (const node of cluster.nodes) mustBeOk(await cluster.fence(node));
   const data = primary.member.dataDirectory;

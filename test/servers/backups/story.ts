@@ -141,7 +141,7 @@ export function tellStory(plot: Plot): Story {
     await story.untilWhole();
   });
 
-  test("the timers of all members together produce only one backup, while clients write", async () => {
+  test("backup timers that fire on all members at once produce only one backup, while clients write", async () => {
     for (const name of MEMBERS) writeFileSync(join(story.stateOf(name), DUE_FILE), "");
     await untilSo("the backup", async () => {
       await story.write();

@@ -160,7 +160,7 @@ afterAll(async () => {
 });
 
 // Spec: SLOT-2
-test("a former primary archives the segments that it still owes, but none from after the timeline fork", async () => {
+test("a former primary archives its remaining WAL segments, but none that it wrote after the timeline fork", async () => {
   const former = await story.untilWhole();
   const successor = otherThan(former);
   await untilArchived(await endSegment());
@@ -239,7 +239,7 @@ test("a segment whose file is empty is archived again", async () => {
 
 // Spec: SLOT-2
 test.for(["recover", "provision"])(
-  "%s first archives the missing segments that only the old data directory has",
+  "`%s` of a former primary first archives the WAL segments that the archive lacks and only its old data directory has",
   async (how) => {
     const former = await story.untilWhole();
     const successor = otherThan(former);

@@ -43,7 +43,7 @@ beforeAll(async () => {
 
 afterAll(() => pair.cluster.remove());
 
-test("a copy reports its command's warnings, and warns of unlogged tables", async () => {
+test("provisioning a replica reports the clone command's warnings, and warns of unlogged tables", async () => {
   const cloneCommand = `echo 'WARNING: slow link' >&2; ${CLONE_COMMAND}`;
   expect(await pair.provision({ cloneCommand })).toMatchObject({ ok: true });
   expect(pair.warnings).toEqual(["WARNING: slow link", UNLOGGED]);
@@ -66,7 +66,7 @@ test.each([
   ["pg_basebackup", CLONE_COMMAND],
   ["a command that hides its exit status", `${CLONE_COMMAND}; true`],
   ["a command that checks nothing", `${CLONE_COMMAND} --no-verify-checksums`],
-])("a copy by %s is refused if pages are damaged, and names their relations", async (_, cloneCommand) => {
+])("provisioning by %s is refused if pages are damaged, and names their relations", async (_, cloneCommand) => {
   for (const relation of ["orders", "by_n"]) await pair.damage(relation);
   const before = pair.directories;
   const outcome = await pair.provision({ cloneCommand });

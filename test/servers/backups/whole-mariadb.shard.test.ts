@@ -122,7 +122,7 @@ test.each([
   },
 );
 
-test("an encrypted copy is prepared with this host's keys, and is refused if the keys differ", async () => {
+test("provisioning from an encrypted server uses this host's keys, and is refused if the keys differ", async () => {
   expect(await copies.provision()).toMatchObject({ ok: true });
   expect(await copies.counts(TABLES)).toEqual(WHOLE);
   const path = join(copies.place("keys"), "db2");
@@ -152,7 +152,7 @@ test("a backup fails and names the table if an option of mariadb-backup excludes
   expect(await copies.refusal(() => copies.provision())).toContain("leave out app.csv:");
 });
 
-test("a damaged page fails a backup or copy, even if mariadb-backup is configured to continue", async () => {
+test("a damaged page fails a backup or a clone, even if mariadb-backup is configured to continue", async () => {
   await copies.fill("damaged", "");
   await sql(copies.source, "FLUSH TABLES app.damaged FOR EXPORT", "UNLOCK TABLES");
   const file = openSync(join(copies.source.member.dataDirectory, "app/damaged.ibd"), "r+");

@@ -21,7 +21,7 @@ const TABLES = ENGINES.map((engine) => `of_${engine.toLowerCase()}`);
 
 const lineOf = async (name: string) => (await copies.source.engine.check()).find((line) => line.name === name)?.found;
 
-test("--check reports tables of engines other than InnoDB, and no backup or copy begins", async () => {
+test("tables of engines other than InnoDB are reported by --check, and make Interrex refuse backups and clones", async () => {
   for (const [index, engine] of ENGINES.entries()) await copies.fill(TABLES[index]!, `ENGINE = ${engine}`);
   expect(await copies.refusal(() => copies.provision())).toContain(
     `'db1' is not copied, because a copy lacks the rows of ${NAMED}`,
@@ -52,14 +52,14 @@ test("a version 0.3 backup that lacks the rows of non-InnoDB tables fails provis
   expect(warnings).toContain(`the backup lacks the rows of ${NAMED.slice(0, -1)}`);
 });
 
-test("a non-InnoDB table created after the source was checked is detected in the copy", async () => {
+test("provisioning is refused if a non-InnoDB table is created on the source between its check and the clone", async () => {
   for (const table of TABLES) await sql(copies.source, `ALTER TABLE app.${table} ENGINE=InnoDB`);
   const saving = { ensureSpace: () => copies.fill("late", "ENGINE = MyISAM"), register: async () => {} };
   expect(await copies.refusal(() => copies.provision({ saving }))).toContain("lacks the rows of app.late (MyISAM):");
   await sql(copies.source, "ALTER TABLE app.late COMMENT 'interrex: may be empty'");
 });
 
-test("a table outside the data directory is named, and the remedy moves it", async () => {
+test("a table outside the data directory is reported, and blocks backups and clones until the remedy moves it", async () => {
   await copies.fill("elsewhere", `DATA DIRECTORY = '${copies.place("outside")}'`);
   expect(await lineOf("tablespaces")).toContain("app.elsewhere");
   await expect(copies.backUp()).rejects.toMatchObject({

@@ -59,7 +59,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   }
 
   // Spec: RECOVER-1
-  test("a replica whose errant transactions changed no data follows again without a copy", async () => {
+  test("a replica whose errant transactions changed no data is recovered without a clone", async () => {
     await asAdministrator(
       db2,
       "FLUSH STATUS",
@@ -84,7 +84,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a crashed primary's lost transactions are listed without values and saved by the rebuild, and its events run on db2", async () => {
+  test("a crashed primary's lost transactions are listed without values and saved, and its scheduled events run on its successor", async () => {
     const inUtc = `CONVERT_TZ(last_altered, ${kind === "mysql" ? "@@time_zone" : "time_zone"}, '+00:00')`;
     const every = "ON SCHEDULE EVERY 1 SECOND";
     const run = (name: string) =>
@@ -156,7 +156,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: SWITCH-4
-  test("a switch to db1 carries over an event that was created a moment before, also with an encrypted log", async () => {
+  test("a scheduled event created just before a switch is enabled on the new primary, also with an encrypted binary log", async () => {
     if (kind === "mysql") for (const server of [db1, db2]) await server.sql("SET PERSIST binlog_encryption = ON");
     const lines = (await db2.engine.check()).filter(({ name }) => name === "binlog_encryption");
     expect(lines.map(({ level }) => level)).toEqual(kind === "mysql" ? ["warning"] : []);

@@ -67,7 +67,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   }
 
   // Spec: PROVISION-1
-  test("data files outside the data directory are named, and a copy is refused until they are moved", async () => {
+  test("data files outside the data directory are reported, and provisioning is refused until they are moved", async () => {
     const optionFile = optionFilePath(db2.member);
     const before = readFileSync(optionFile, "utf8");
     expect(await db2.engine.fence(STOP)).toEqual(OK);
@@ -99,7 +99,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: PROVISION-1
-  test("a copy reuses none of the old server's files: neither its binary log, nor a table with a DATA DIRECTORY", async () => {
+  test("provisioning reuses none of the old server's files: neither its binary log, nor a table with a DATA DIRECTORY", async () => {
     if (kind === "mariadb") await putTableElsewhere();
     await db2.sql(...(kind === "mysql" ? ["SET GLOBAL super_read_only = 0"] : []), "INSERT INTO app.kept VALUES (-1)");
     expect((await db2.engine.observe()).position?.own).toBeDefined();
@@ -191,7 +191,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: CHOOSE-10
   test.each([kind].filter((one) => one === "mysql"))(
-    "a replica whose only channel has a name can be frozen, completed and promoted",
+    "a replica whose only replication channel is a named one can be frozen, fetch the dead primary's last log, and be promoted",
     async () => {
       await replicateAs("main");
       await follow(db2, db1);

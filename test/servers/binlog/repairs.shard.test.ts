@@ -28,7 +28,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     `${kind === "mysql" ? "CHANGE REPLICATION SOURCE TO SOURCE_DELAY" : "CHANGE MASTER TO MASTER_DELAY"} = ${seconds}`;
 
   // Spec: CHOOSE-9
-  test("the agent does not start replication between the statements of a procedure", async () => {
+  test("the agent does not restart replication right after an operator's STOP REPLICA, so the operator can change the replica's delay", async () => {
     await untilLevel(db2, db1);
     await db2.engine.observe();
     await db2.sql("STOP REPLICA");
@@ -65,7 +65,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a primary that dies before any replica has its first transaction rejoins without a clone", async () => {
+  test("a new primary that dies before its first transaction is replicated rejoins as a replica without a clone", async () => {
     expect(await db1.engine.fence(KILL)).toEqual(OK);
     expect(await db2.engine.promote(3, STEP_MS)).toEqual(OK);
     await db2.engine.observe();
@@ -85,7 +85,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     expect(await db2.sql(row)).toEqual(await db1.sql(row));
   });
 
-  test("an administrator's change of Interrex's service row on a replica is not treated as harmless", async () => {
+  test("an administrator's update of the table interrex.service on a replica is errant, and not treated as harmless", async () => {
     await db2.sql(
       ...(kind === "mysql" ? ["SET GLOBAL super_read_only = 0"] : []),
       "UPDATE interrex.service SET timeline = 9",

@@ -414,7 +414,7 @@ function untilTrouble({ engine }: Node, code: string, isWanted: boolean): Promis
   });
 }
 
-test("the remedy in `ls` fixes own-standby-names", async () => {
+test("the remedy in `ls` clears a synchronous_standby_names that an operator has set", async () => {
   await configure(db3, ["synchronous_standby_names = 'other'"]);
   psql(db3, statementsIn(await remedyOfTrouble(db3, "own-standby-names")).join(";"));
   await untilTrouble(db3, "own-standby-names", false);
@@ -491,33 +491,36 @@ test.runIf(server.major >= 17)(
   },
 );
 
-test.runIf(server.major >= 17)("a failover slot passes the check only once the replica has a copy of it", async () => {
-  psql(db1, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', failover => true);");
-  psql(db1, "CREATE PUBLICATION changes FOR TABLE kept;");
-  const name = "logical slots on db2";
-  const remedy = await remedyOf(db1, name, "sync_replication_slots");
-  // The settings alone copy nothing.
-  await configure(db2, ["sync_replication_slots = on", "hot_standby_feedback = on"]);
-  await untilLine(db1, name, (line) => line?.found.startsWith("it has no copy of cdc") === true);
-  expect(remedy).toContain((await remedyOf(db2, "dbname for copying slots")).replace("in psql: ", ""));
-  await configure(db2, ["sync_replication_slots = off"]);
-  await type(remedy, phrasesOn(db1));
-  await until("the copy", POLL_LIMITS, async () => {
-    // The copy needs a consumer that continues.
-    psql(db1, "INSERT INTO kept VALUES (1); SELECT pg_log_standby_snapshot();");
-    psql(
-      db1,
-      "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes');",
-    );
-    const line = (await check(db1)).find((each) => each.name === name);
-    return line?.level === "ok" || notYet(JSON.stringify(line));
-  });
-  const copies = await stage.sql(db2, "SELECT slot_name FROM pg_replication_slots WHERE synced AND NOT temporary");
-  expect(copies).toEqual([{ slot_name: "cdc" }]);
-  await untilEnded(db2, "dbname for copying slots");
-  rules(db1, [LOCAL, STREAM]);
-  await expectRemedyToWork(db2, "login for copying slots", "host postgres replicator");
-});
+test.runIf(server.major >= 17)(
+  "a logical failover slot passes --check only once it has been synchronized to the replica",
+  async () => {
+    psql(db1, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', failover => true);");
+    psql(db1, "CREATE PUBLICATION changes FOR TABLE kept;");
+    const name = "logical slots on db2";
+    const remedy = await remedyOf(db1, name, "sync_replication_slots");
+    // The settings alone copy nothing.
+    await configure(db2, ["sync_replication_slots = on", "hot_standby_feedback = on"]);
+    await untilLine(db1, name, (line) => line?.found.startsWith("it has no copy of cdc") === true);
+    expect(remedy).toContain((await remedyOf(db2, "dbname for copying slots")).replace("in psql: ", ""));
+    await configure(db2, ["sync_replication_slots = off"]);
+    await type(remedy, phrasesOn(db1));
+    await until("the copy", POLL_LIMITS, async () => {
+      // The copy needs a consumer that continues.
+      psql(db1, "INSERT INTO kept VALUES (1); SELECT pg_log_standby_snapshot();");
+      psql(
+        db1,
+        "SELECT FROM pg_logical_slot_get_binary_changes('cdc', NULL, NULL, 'proto_version', '1', 'publication_names', 'changes');",
+      );
+      const line = (await check(db1)).find((each) => each.name === name);
+      return line?.level === "ok" || notYet(JSON.stringify(line));
+    });
+    const copies = await stage.sql(db2, "SELECT slot_name FROM pg_replication_slots WHERE synced AND NOT temporary");
+    expect(copies).toEqual([{ slot_name: "cdc" }]);
+    await untilEnded(db2, "dbname for copying slots");
+    rules(db1, [LOCAL, STREAM]);
+    await expectRemedyToWork(db2, "login for copying slots", "host postgres replicator");
+  },
+);
 
 /** Has db2 follow db1 again, and waits for a stream that has logged in since. */
 async function untilStreamsAgain(): Promise<void> {

@@ -72,7 +72,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test(
-  "an asynchronous loss is reported with the path of the saved data, even by a coordinator restored from an earlier backup",
+  "writes lost in an asynchronous failover are reported with the path of the saved data, even by a restored coordinator",
   { timeout: 400_000 },
   async () => {
     const stage = await Stage.open(() => {}, POSTGRES);

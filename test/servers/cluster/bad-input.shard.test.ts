@@ -108,12 +108,12 @@ test("a misspelt configuration key is reported with the likely intended key", as
   expect(existsSync(join(place, "state"))).toBe(false);
 });
 
-test("a forged token is refused", async () => {
+test("an agent with a forged token is refused", async () => {
   const host = new RealHost(routerPlan({ token: `rex_agent_${DATASERVICE}_forged_${"0".repeat(43)}` }));
   expect((await changesNothing(() => refusalTo(host))).code).toBe("unauthorized");
 });
 
-test("a token of another host is refused", async () => {
+test("an agent with another host's token is refused", async () => {
   const { token } = cluster.host("db2").plan;
   const host = new RealHost(routerPlan({ token }));
   expect((await changesNothing(() => refusalTo(host))).code).toBe("forbidden");
@@ -146,7 +146,7 @@ test("a second agent of one host, with a state directory of its own, is refused"
   expect(detail).toContain(ROUTER);
 });
 
-test("a full disk under the state file is named, and the agent does not start", async () => {
+test("an agent whose state file is on a full disk reports that, and does not start", async () => {
   const host = new RealHost(routerPlan({}));
   const state = host.stateDirectory;
   mkdirSync(state, { mode: 0o700 });
@@ -165,7 +165,7 @@ test("a full disk under the state file is named, and the agent does not start", 
   expect(stderr).toContain(`state file ${join(state, "state.json")} cannot be written ${complaint}`);
 });
 
-test("an older protocol is refused before anything else is read", async () => {
+test("a poll with an older protocol version is refused as unsupported before its other fields are validated", async () => {
   const { url } = cluster.coordinator;
   const response = await changesNothing(() =>
     fetch(`${url}/v1/dataservices/${DATASERVICE}/poll`, {
@@ -192,7 +192,7 @@ test("a failover without confirmation is refused when there is no terminal to as
   expect(codeOf(ended)).toBe("needs-confirmation");
 });
 
-test("a member that does not exist is refused", async () => {
+test("a command that names an unknown member is refused", async () => {
   for (const words of [
     ["datasource", "db9", "fail", "--yes"],
     ["failover", "to", "db9", "--yes"],
@@ -255,7 +255,7 @@ test("a server with another system identifier is refused as a member, and the or
 
 // The last of all, because today the second agent really takes the server over; `fails` goes when it is refused.
 // Spec: ID-7
-test("a data directory that another agent manages is refused", async () => {
+test("an agent exits if another agent already manages its data directory", async () => {
   const { client, tokens } = await newDataservice("gamma", ["m1"]);
   const { server } = cluster.host("db2").plan;
   const host = new RealHost({ ...hostPlan("gamma", "m1", tokens), server });

@@ -29,7 +29,7 @@ test.each(["db1", "db2"])("--check on %s compares it with the other members, and
   expect(stdout).toMatch(new RegExp(`^ok    clock against ${other}: `, "m"));
 });
 
-test("--check works on a host without a server, and its JSON keeps its keys", async () => {
+test("--check passes on a host without a server, and each check in its JSON has the keys code, name, ok and detail", async () => {
   const { status, stdout } = await check("app1", "--json");
   expect(status).toBe(0);
   const told = JSON.parse(stdout) as { ok: boolean; checks: Record<string, unknown>[] };

@@ -14,7 +14,7 @@ import { stageForTest } from "../../support/servers/fixtures.ts";
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 
 test.for([POSTGRES, MARIADB, MYSQL])(
-  "an operator makes a stopped primary of $title writable without the coordinator, which accepts it on its return",
+  "without the coordinator, an operator makes a stopped $title primary writable, and the returning coordinator accepts that",
   { timeout: 400_000 },
   async (database) => {
     const stage = await stageForTest(database);

@@ -189,24 +189,28 @@ test("MariaDB: `ls` shows what the next primary still has to apply", LONG, async
   expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ primary: "db2" });
 });
 
-test("PostgreSQL: a replica with an older package of an installed extension is elected last", LONG, async () => {
-  const { cluster, run } = await clusterOf(POSTGRES, 3);
-  // Each member gets the extension's package in a directory of its own.
-  for (const [name, version] of Object.entries({ db1: "2", db2: "1", db3: "2" })) {
-    const share = join(cluster.member(name).dataDirectory, "share");
-    mkdirSync(join(share, "extension"), { recursive: true, mode: 0o755 });
-    writeFileSync(join(share, "extension/shop.control"), `default_version = '${version}'`, { mode: 0o644 });
-    writeFileSync(join(share, `extension/shop--${version}.sql`), "SELECT 1;", { mode: 0o644 });
-    await run(name, `ALTER SYSTEM SET extension_control_path = '$system:${share}'`, "SELECT pg_reload_conf()");
-  }
-  await run("db1", "CREATE EXTENSION shop");
-  await untilProblem(cluster, "db2", /extension:shop: '1, which lacks the installed 2' on db2/);
-  expect(await typed(cluster, "switch", "to", "db2")).toEqual({
-    status: 1,
-    screen: expect.stringMatching(/lacks the files of an installed extension.*--force/),
-  });
-  const { epoch } = await cluster.status();
-  await cluster.host("db1").stopServer("immediate");
-  await cluster.untilPrimary({ afterEpoch: epoch });
-  expect(await servedBy(cluster, cluster.connectorPort)).toBe("db3");
-});
+test(
+  "PostgreSQL: a replica with an older package of an installed extension is refused in a switch, and passed over in a failover",
+  LONG,
+  async () => {
+    const { cluster, run } = await clusterOf(POSTGRES, 3);
+    // Each member gets the extension's package in a directory of its own.
+    for (const [name, version] of Object.entries({ db1: "2", db2: "1", db3: "2" })) {
+      const share = join(cluster.member(name).dataDirectory, "share");
+      mkdirSync(join(share, "extension"), { recursive: true, mode: 0o755 });
+      writeFileSync(join(share, "extension/shop.control"), `default_version = '${version}'`, { mode: 0o644 });
+      writeFileSync(join(share, `extension/shop--${version}.sql`), "SELECT 1;", { mode: 0o644 });
+      await run(name, `ALTER SYSTEM SET extension_control_path = '$system:${share}'`, "SELECT pg_reload_conf()");
+    }
+    await run("db1", "CREATE EXTENSION shop");
+    await untilProblem(cluster, "db2", /extension:shop: '1, which lacks the installed 2' on db2/);
+    expect(await typed(cluster, "switch", "to", "db2")).toEqual({
+      status: 1,
+      screen: expect.stringMatching(/lacks the files of an installed extension.*--force/),
+    });
+    const { epoch } = await cluster.status();
+    await cluster.host("db1").stopServer("immediate");
+    await cluster.untilPrimary({ afterEpoch: epoch });
+    expect(await servedBy(cluster, cluster.connectorPort)).toBe("db3");
+  },
+);

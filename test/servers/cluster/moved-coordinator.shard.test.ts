@@ -35,7 +35,7 @@ async function split(cluster: RealCluster): Promise<RealCoordinator> {
 }
 
 // Spec: ONE-1, ONE-2, ONE-3, ONE-4
-test("only one of two coordinator copies stays in control, and clients keep writing in the same epoch", async ({
+test("if a coordinator and a copy of it both run, only one stays in control, and clients keep writing in the same epoch", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster();

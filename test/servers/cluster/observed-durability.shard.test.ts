@@ -165,7 +165,7 @@ test("after ALTER SYSTEM RESET ALL the agent makes commits wait again, and recor
 });
 
 // Spec: SYNC-10
-test("a replica's copy that streams under the member's name is reported, and cannot acknowledge a commit alone", async () => {
+test("a copied replica that streams under the original's name is reported, and cannot acknowledge a commit alone", async () => {
   const software = serverOf(shared, "db3");
   const copy = await copyOfReplica(shared);
   appendFileSync(join(copy.dataDirectory, "postgresql.auto.conf"), "primary_slot_name = ''\n");
@@ -196,7 +196,7 @@ test("a replica's copy that streams under the member's name is reported, and can
 });
 
 // Spec: SYNC-10
-test("a copy that takes a replica's slot during its reboot does not lock the replica out", async () => {
+test("a rebooted replica returns to ONLINE even if a server copied from it has taken its replication slot meanwhile", async () => {
   const copy = await copyOfReplica(shared);
   await shared.host("db3").crash();
   await launchServer(copy, serverOf(shared, "db3"));
@@ -211,7 +211,7 @@ test("a copy that takes a replica's slot during its reboot does not lock the rep
 });
 
 // Spec: WATCH-3, WATCH-4
-test("a role with synchronous_commit = off marks sync as not in effect, and a later failover warns of lost commits", async () => {
+test("if a role has synchronous_commit = off, `ls` says that sync is not in effect, and a later failover warns of lost commits", async () => {
   await query(primary, "ALTER ROLE postgres SET synchronous_commit = off");
   await untilProblem(shared, "commits-do-not-wait");
   const { stderr } = await shared.rex(["ls"]);

@@ -140,7 +140,7 @@ test("restarts and crashes under load are not mistaken for a return to older dat
 });
 
 test(
-  "a replica reverted to an older copy is reported, and returns once it has streamed past its former position",
+  "a replica reverted to older data is reported, and is ONLINE again once it has streamed past its former position",
   { timeout: TEST_MS },
   async () => {
     const [name = ""] = await replicaNames();
@@ -166,7 +166,7 @@ test(
 );
 
 test(
-  "the only remaining member is not promoted if it was reverted to an older copy, until another member returns",
+  "the only running member is not promoted if it was reverted to older data, until another member returns",
   { timeout: TEST_MS },
   async () => {
     const names = await replicaNames();
@@ -202,7 +202,7 @@ test(
 );
 
 test(
-  "a primary reverted to an older copy in MAINTENANCE is replaced by a replica that has every row",
+  "a primary reverted to older data in MAINTENANCE is replaced in AUTOMATIC by a replica that has every row",
   { timeout: TEST_MS },
   async () => {
     await cluster.rex(["recover"]);

@@ -94,7 +94,7 @@ test("a primary that was shut down after its replicas' streams had ended rejoins
 });
 
 // Spec: CHOOSE-8
-test("a hanging restore_command does not keep replicas from the new primary, and is reported when it delays a stream", async () => {
+test("a hanging restore_command does not keep replicas from following the new primary, and is reported when it delays streaming", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const replicas = cluster.servers.map(({ member }) => member).filter((name) => name !== primary);
   for (const name of replicas) writeFileSync(join(cluster.member(name).dataDirectory, HANGS), "");

@@ -109,7 +109,7 @@ test("a paused replica's lag grows even without writes, and `validate` names the
 });
 
 // Spec: STATE-6
-test("`ls` and `validate` say before the primary's restart that the replicas need its max_connections first", async () => {
+test("when a raised max_connections waits for the primary's restart, `ls` and `validate` say to raise it on the replicas first", async () => {
   await ask(FIRST_PRIMARY, "alter system set max_connections = 321");
   await ask(FIRST_PRIMARY, "select pg_reload_conf()");
   await untilProblem("restart-pending");
@@ -146,7 +146,7 @@ test("a primary that refuses its agent's login stays the primary, and `ls` and `
 });
 
 // Spec: STATE-5
-test("no replica is promoted beyond the loss limit, and the returning primary ends the outage with every row", async () => {
+test("no replica is promoted if that would lose more than the loss limit, and the returning primary resumes with every row", async () => {
   const { epoch } = await cluster.untilOnline();
   expect(await crashAfterUnsent("insert into kept select generate_series(1, 40000)")).toBeGreaterThan(maxLossBytes);
   expect(await untilProblem("loss-exceeds-limit")).toMatchObject({ primary: null, epoch });

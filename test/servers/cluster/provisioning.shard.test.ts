@@ -69,7 +69,7 @@ test("a new member with an empty data directory is filled from a replica, and be
 });
 
 // Spec: PROVISION-1, PROVISION-2, CANCEL-1
-test("a copy is shown with its progress, and can be cancelled and repeated; the old server continues", async () => {
+test("provisioning shows its progress, and can be cancelled and repeated; a cancel leaves the member's old server running", async () => {
   const { dataDirectory } = cluster.host("db4").plan.server?.member ?? { dataDirectory: "" };
   const beside = () => readdirSync(dirname(dataDirectory)).filter((name) => name.startsWith("data."));
   const started = await startOf("db4");

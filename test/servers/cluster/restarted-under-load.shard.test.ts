@@ -131,7 +131,7 @@ test("after setup announces an agent restart, a synchronous primary keeps writin
 
 // Spec: LEASE-11
 test(
-  "an agent obtains the long lease itself if its unit is restarted, and not if it is stopped",
+  "an exiting agent obtains a longer lease if systemd is restarting its unit, but not if systemd is stopping it",
   { skip: process.getuid?.() !== 0 },
   async ({ ownStage }) => {
     const cluster = await ownStage.cluster({ count: 2 });

@@ -164,7 +164,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
 
 // Spec: TOKEN-7
 test(
-  "MariaDB: a replica that has logged the new password and lost it sets it again",
+  "MariaDB: after `rotate replication`, the agent sets the new password again on a replica that has logged the change but lost it",
   { timeout: 200_000 },
   async () => {
     const stage = await Stage.open(() => {}, MARIADB);

@@ -47,7 +47,7 @@ async function stopSenders(port: number): Promise<number> {
   });
 }
 
-test("every acknowledged row reaches the new primary, including rows that no replica had received", async () => {
+test("after the primary's server dies, every acknowledged row reaches the new primary, including rows that no replica had received", async () => {
   const port = cluster.servers.find(({ member }) => member === FIRST_PRIMARY)?.port ?? 0;
   const { epoch } = await cluster.untilPrimary({ afterEpoch: 0 });
   await untilAcks(BEFORE, () => clients.ackCount);
@@ -75,7 +75,7 @@ test("every acknowledged row reaches the new primary, including rows that no rep
   );
 });
 
-test("the old primary comes back as a replica, and is not rebuilt", async () => {
+test("an old primary whose unsent log was fetched in the failover is recovered as a replica without a rebuild", async () => {
   const { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   const { status, stderr, stdout } = await cluster.rex(["datasource", FIRST_PRIMARY, "recover"]);
   expect([status, stderr, stdout]).toEqual([0, "", expect.any(String)]);

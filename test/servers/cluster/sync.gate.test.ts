@@ -39,7 +39,7 @@ async function theRest(): Promise<number[]> {
 }
 
 describe("with synchronous replication to two replicas, no acknowledged write is lost", () => {
-  test("when the primary's server is killed, and its successor's right after it", async ({ stage }) => {
+  test("when the primary's server is killed, and then at once the server of its successor", async ({ stage }) => {
     const cluster = await loaded(stage, { durability: "sync" });
     await cluster.host("db1").kill();
     const first = await cluster.untilPrimary({ afterEpoch: 1 });
@@ -68,7 +68,7 @@ describe("with synchronous replication to two replicas, no acknowledged write is
     await cluster.untilOnline(() => ["db1"]);
   });
 
-  test("when the primary and a replica are killed together, and the failover waits for the read quorum", async ({
+  test("when the primary and a replica are killed together, and the failover waits until enough replicas have reported", async ({
     stage,
   }) => {
     const cluster = await loaded(stage, { durability: "sync" });
@@ -79,7 +79,7 @@ describe("with synchronous replication to two replicas, no acknowledged write is
   });
 });
 
-test("when the primary and a replica are killed with `sync 2`, and the remaining replica takes over at once", async ({
+test("with `sync 2`, no acknowledged write is lost when the primary and a replica are killed, and the other takes over at once", async ({
   stage,
 }) => {
   const cluster = await loaded(stage, { durability: "sync", sync: { k: 2, onLoss: "degrade" } });
@@ -89,7 +89,7 @@ test("when the primary and a replica are killed with `sync 2`, and the remaining
 });
 
 // Spec: SYNC-5
-test("when both replicas crash, and writes wait until they return", async ({ stage }) => {
+test("with synchronous replication, writes wait when both replicas crash, until they return", async ({ stage }) => {
   const cluster = await loaded(stage, { durability: "sync", settings: SHORTER_TIMING });
   await Promise.all(["db2", "db3"].map((name) => cluster.host(name).crash()));
   const before = writers?.acks.length ?? 0;

@@ -45,7 +45,7 @@ test.each([
   { database: MARIADB, needs: MARIADB_NEEDS, executed: "gtid_binlog_state" },
   { database: MYSQL, needs: MYSQL_NEEDS, executed: "gtid_executed" },
 ])(
-  "the statements that $needs.engine lacks are detected without executing any",
+  "the version check finds out which statements $needs.engine lacks without executing any of them",
   async ({ database, needs, executed }) => {
     const cluster = await (await stageForTest(database)).cluster();
     const { primary } = await cluster.untilOnline();
@@ -67,7 +67,7 @@ test.each([
   },
 );
 
-test("PostgreSQL's control data is read through pg_controldata, and unreadable WAL fails the check", async () => {
+test("for an untested PostgreSQL version, control data is read through pg_controldata, and unreadable WAL fails the check", async () => {
   const { binDirectory, directory, members } = await createServers(POSTGRES);
   onTestFinished(() => removeDirectory(directory));
   const [{ dataDirectory }] = members;

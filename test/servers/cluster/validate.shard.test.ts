@@ -31,7 +31,7 @@ async function validate() {
   };
 }
 
-test("a warning that all hosts share is shown once, and does not change the exit status", async () => {
+test("`validate` shows a warning that all hosts share only once, and still exits with 0", async () => {
   await query(cluster.member("db1"), "CREATE UNLOGGED TABLE scratch (n int)");
   // On a busy machine a late poll is a finding for a moment.
   const screen = await until("no finding", POLL_LIMITS, async () => {
@@ -43,7 +43,7 @@ test("a warning that all hosts share is shown once, and does not change the exit
   await query(cluster.member("db1"), "DROP TABLE scratch");
 });
 
-test("reports a replica that could not log in to a future primary", async () => {
+test("`validate` reports a replica whose pg_hba.conf would reject the other members once it is the primary", async () => {
   const hba = join(cluster.member("db3").dataDirectory, "pg_hba.conf");
   const rules = readFileSync(hba, "utf8");
   writeFileSync(hba, rules.replaceAll(/^host\s+replication.*$/gm, ""));
@@ -61,7 +61,7 @@ test("reports a replica that could not log in to a future primary", async () => 
   expect(await validate()).toMatchObject({ failures: [], warnings: [] });
 });
 
-test("reports a primary whose agent cannot reach its server, until the agent runs with the corrected file", async () => {
+test("`validate` reports a primary whose agent cannot reach its server, until the agent runs with a corrected agent.toml", async () => {
   const host = cluster.host("db1");
   const restart = async () => {
     await host.endAgent();
@@ -88,7 +88,7 @@ test("reports a primary whose agent cannot reach its server, until the agent run
   expect((await validate()).failures).toEqual([]);
 });
 
-test("reports a wrong token that the agent's next start would use, with a command that creates the right one", async () => {
+test("`validate` reports a wrong token that the agent's next start would use, with a command that creates the right one", async () => {
   const path = join(cluster.host("app1").plan.directory, "token");
   writeFileSync(path, cluster.host("db2").plan.token);
   const { failures } = await validate();
@@ -98,7 +98,7 @@ test("reports a wrong token that the agent's next start would use, with a comman
   expect(await validate()).toMatchObject({ failures: [], warnings: [{ member: "app1", check: "configuration file" }] });
 });
 
-test("does not wait for a silent agent, and warns that its last check is old", async () => {
+test("`validate` does not wait for a silent agent, and warns that its last check is old", async () => {
   await cluster.host("app1").endAgent();
   await until("the silence", POLL_LIMITS, async () => {
     const { warnings = [] } = await cluster.client.readiness("alpha");
@@ -109,7 +109,7 @@ test("does not wait for a silent agent, and warns that its last check is old", a
   );
 });
 
-test("on MariaDB, reports sync_binlog = 0 only once, and includes findings that only --check has", async ({
+test("on MariaDB, `validate` reports sync_binlog = 0 only once, and includes findings that only --check has", async ({
   onTestFinished,
 }) => {
   await cluster.end();

@@ -87,35 +87,43 @@ export function changeConfiguration(database: Database): void {
     expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
   });
 
-  test.each(ifPostgres)("`config` names a setting that a member overrides later", async () => {
-    const { port = 0 } = cluster.servers.find(({ member }) => member === "db2") ?? {};
-    const alter = (words: string) =>
-      withClient(database, { port, deadlineMs: 30_000 }, async (client) => {
-        await client.query(`ALTER SYSTEM ${words}`);
-        await client.query("SELECT pg_reload_conf()");
-      });
-    await rex(["config", "set", "maintenance_work_mem", "48MB"]);
-    await alter("SET maintenance_work_mem = '8MB'");
-    await cluster.rex(["config", "diff"]);
-    expect((await cluster.rex(["config"])).stderr).toContain("Not every server has this value of maintenance_work_mem");
-    await alter("RESET maintenance_work_mem");
-    await rex(["config", "undo"]);
-  });
+  test.each(ifPostgres)(
+    "`config` reports a managed setting that ALTER SYSTEM has overridden on one member",
+    async () => {
+      const { port = 0 } = cluster.servers.find(({ member }) => member === "db2") ?? {};
+      const alter = (words: string) =>
+        withClient(database, { port, deadlineMs: 30_000 }, async (client) => {
+          await client.query(`ALTER SYSTEM ${words}`);
+          await client.query("SELECT pg_reload_conf()");
+        });
+      await rex(["config", "set", "maintenance_work_mem", "48MB"]);
+      await alter("SET maintenance_work_mem = '8MB'");
+      await cluster.rex(["config", "diff"]);
+      expect((await cluster.rex(["config"])).stderr).toContain(
+        "Not every server has this value of maintenance_work_mem",
+      );
+      await alter("RESET maintenance_work_mem");
+      await rex(["config", "undo"]);
+    },
+  );
 
-  test.each(ifPostgres)("a rule that locks the clients out is refused, and another one is applied", async () => {
-    const refused = await rex(["config", "hba", "-"], { status: 1, stdin: "host all all all reject\r\n" });
-    expect(refused).toContain("NOTHING WAS CHANGED");
-    const rule = "host all reports 192.0.2.0/24 scram-sha-256";
-    await rex(["config", "hba", "-"], { stdin: `\ufeff${rule}\r\n` });
-    expect(await rex(["config", "hba"])).toBe(`${rule}\n`);
-    for (const { port } of cluster.servers) {
-      const sql = "SELECT 1 FROM pg_hba_file_rules WHERE address = '192.0.2.0' AND error IS NULL";
-      expect(
-        await withClient(database, { port, deadlineMs: 30_000 }, async (client) => (await client.query(sql)).rows),
-      ).toHaveLength(1);
-    }
-    expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
-  });
+  test.each(ifPostgres)(
+    "`config hba` refuses a rule that would lock clients out, and applies a harmless rule on every server",
+    async () => {
+      const refused = await rex(["config", "hba", "-"], { status: 1, stdin: "host all all all reject\r\n" });
+      expect(refused).toContain("NOTHING WAS CHANGED");
+      const rule = "host all reports 192.0.2.0/24 scram-sha-256";
+      await rex(["config", "hba", "-"], { stdin: `\ufeff${rule}\r\n` });
+      expect(await rex(["config", "hba"])).toBe(`${rule}\n`);
+      for (const { port } of cluster.servers) {
+        const sql = "SELECT 1 FROM pg_hba_file_rules WHERE address = '192.0.2.0' AND error IS NULL";
+        expect(
+          await withClient(database, { port, deadlineMs: 30_000 }, async (client) => (await client.query(sql)).rows),
+        ).toHaveLength(1);
+      }
+      expect([...clients.perWrite.errors, ...clients.kept.errors]).toEqual([]);
+    },
+  );
 
   test("--restart applies a setting that needs a restart, and restarts the primary after a switch", async () => {
     const { epoch } = await cluster.untilOnline();

@@ -81,10 +81,14 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     await removeDirectory(directory);
   });
 
-  test.for([...BAD, ...bad])("the trial run rejects %s = %s", slow, async ([name, value, code, said]) => {
-    const outcome = await tryOn(engine, documentOf({ [name]: value }));
-    expect(outcome).toEqual({ ok: false, code, detail: expect.stringContaining(said) });
-  });
+  test.for([...BAD, ...bad])(
+    "the trial run of a new configuration rejects %s = %s",
+    slow,
+    async ([name, value, code, said]) => {
+      const outcome = await tryOn(engine, documentOf({ [name]: value }));
+      expect(outcome).toEqual({ ok: false, code, detail: expect.stringContaining(said) });
+    },
+  );
 
   test(
     "applied values are read back, a pending restart is reported, and a reset restores the host's own value",
@@ -157,18 +161,22 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
   });
 
   // Spec: APPLY-1
-  test("a later override is reported, and its removal brings the value back", slow, async () => {
-    await applyOn(engine, documentOf({ lock_wait_timeout: "93", wait_timeout: "600" }));
-    const options = readFileSync(optionFilePath(member), "utf8");
-    await runAsAgent(member, `SET ${canPersist ? "PERSIST" : "GLOBAL"} wait_timeout = 700`);
-    if (!canPersist) appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
-    const overridden = () => overriddenOn(engine, "replica");
-    await expect.poll(overridden, { timeout: 30_000 }).toEqual(["wait_timeout"]);
-    if (canPersist) await runAsAgent(member, "RESET PERSIST IF EXISTS wait_timeout");
-    else writeFileSync(optionFilePath(member), options);
-    await expect.poll(overridden, { timeout: STEP_MS }).toEqual([]);
-    expect(await shown("wait_timeout")).toEqual(["600"]);
-  });
+  test(
+    "a managed setting that an operator overrides on the server is reported, and applies again once the override is removed",
+    slow,
+    async () => {
+      await applyOn(engine, documentOf({ lock_wait_timeout: "93", wait_timeout: "600" }));
+      const options = readFileSync(optionFilePath(member), "utf8");
+      await runAsAgent(member, `SET ${canPersist ? "PERSIST" : "GLOBAL"} wait_timeout = 700`);
+      if (!canPersist) appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
+      const overridden = () => overriddenOn(engine, "replica");
+      await expect.poll(overridden, { timeout: 30_000 }).toEqual(["wait_timeout"]);
+      if (canPersist) await runAsAgent(member, "RESET PERSIST IF EXISTS wait_timeout");
+      else writeFileSync(optionFilePath(member), options);
+      await expect.poll(overridden, { timeout: STEP_MS }).toEqual([]);
+      expect(await shown("wait_timeout")).toEqual(["600"]);
+    },
+  );
 
   test(
     "a setting that overrides a managed value is reported, and removing Interrex leaves the values as plain options",

@@ -83,7 +83,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   const newer: typeof BAD = [["wal_sender_shutdown_timeout", "0", "harmful-value", "a switch is then undone"]];
 
   test.for(server.major >= 19 ? [...BAD, ...newer] : BAD)(
-    "the trial run rejects %s = %s",
+    "the trial run of a new configuration rejects %s = %s",
     { timeout: STEP_MS },
     async ([name, value, code, said]) => {
       const outcome = await tryOn(primary.engine, documentOf({ [name]: value }));
@@ -155,18 +155,22 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   // Spec: APPLY-1
-  test("a later override is reported, and its removal brings the value back", { timeout: STEP_MS }, async () => {
-    await applyOn(replica.engine, documentOf({ work_mem: "7MB", lock_timeout: "1min" }));
-    await query(replica.member, "ALTER SYSTEM SET work_mem = '6MB'");
-    await query(replica.member, "ALTER SYSTEM SET lock_timeout = '60s'");
-    await query(replica.member, "SELECT pg_reload_conf()");
-    const overridden = () => overriddenOn(replica.engine, "replica");
-    await expect.poll(overridden, { timeout: 30_000 }).toEqual(["work_mem"]);
-    for (const name of ["work_mem", "lock_timeout"]) await query(replica.member, `ALTER SYSTEM RESET ${name}`);
-    await expect.poll(overridden, { timeout: 30_000 }).toEqual([]);
-    expect(await shown(replica, "work_mem")).toBe("7MB");
-    expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
-  });
+  test(
+    "a managed setting that ALTER SYSTEM overrides is reported, and applies again after ALTER SYSTEM RESET",
+    { timeout: STEP_MS },
+    async () => {
+      await applyOn(replica.engine, documentOf({ work_mem: "7MB", lock_timeout: "1min" }));
+      await query(replica.member, "ALTER SYSTEM SET work_mem = '6MB'");
+      await query(replica.member, "ALTER SYSTEM SET lock_timeout = '60s'");
+      await query(replica.member, "SELECT pg_reload_conf()");
+      const overridden = () => overriddenOn(replica.engine, "replica");
+      await expect.poll(overridden, { timeout: 30_000 }).toEqual(["work_mem"]);
+      for (const name of ["work_mem", "lock_timeout"]) await query(replica.member, `ALTER SYSTEM RESET ${name}`);
+      await expect.poll(overridden, { timeout: 30_000 }).toEqual([]);
+      expect(await shown(replica, "work_mem")).toBe("7MB");
+      expect(await applyOn(replica.engine, NO_CONFIG)).toEqual(IN_FORCE);
+    },
+  );
 
   test(
     "values are also read back from a standby whose default isolation is serializable",
@@ -259,7 +263,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   });
 
   test(
-    "the managed files are restored after a copy, before a start, and while the server runs",
+    "the agent rewrites its managed configuration files after provisioning, before a start, and while the server runs",
     { timeout: STEP_MS },
     async () => {
       const rule = "host all nobody 192.0.2.0/24 md5";
@@ -285,7 +289,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     },
   );
 
-  test("a fence aborts a trial run, which leaves no files behind", async () => {
+  test("a fence aborts the trial run of a new configuration, which leaves no files behind", async () => {
     const parent = dirname(dirname(replica.member.dataDirectory));
     vi.stubEnv("TMPDIR", parent);
     onTestFinished(() => void vi.unstubAllEnvs());

@@ -141,7 +141,7 @@ describe("PostgreSQL", () => {
 
   // Spec: COMMIT-1, SIGNAL-1
   test.each(["a cancel request", "a parameter", "a literal"])(
-    "other statements are cancelled as usual by %s, also after the session has moved",
+    "a statement that is not waiting for a replica is cancelled as usual by %s, also after its session has moved",
     async (way) => {
       const victim = await connect();
       await victim.query(QUIET);
@@ -156,7 +156,7 @@ describe("PostgreSQL", () => {
     },
   );
 
-  test("a success after a cancel reaches the client if the server would have warned of an interrupted commit", async () => {
+  test("a statement that succeeds despite a cancel returns its result, if the server would have warned of an interrupted commit", async () => {
     const victim = await connect();
     const answer = victim.query("select stubborn() + $1 as n", [1]);
     await untilWaiting("PgSleep");
@@ -186,7 +186,7 @@ describe("PostgreSQL", () => {
   });
 
   // Spec: SIGNAL-1
-  test("a moved session's old pid is refused as ambiguous if a direct session has it now", async () => {
+  test("pg_terminate_backend with a moved session's old pid is refused as ambiguous if a direct session now has that pid", async () => {
     // Two processes of one host never have the same pid, so the move is made up.
     const [direct, moved] = [await connect(server.port), await connect(server.port)];
     const [ids, shownId] = [new SessionIds(), keyOf(direct).processID];

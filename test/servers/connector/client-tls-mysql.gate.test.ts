@@ -149,7 +149,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test("a session without TLS is kept if the connector can get its password or needs none, and still logs in otherwise", async () => {
+  test("a session without TLS is kept in a switch if the connector can get its password or needs none; if not, it can still log in", async () => {
     const [user, listed] = [await account(), await account()];
     const rig = await start(terminate, [`*:*:*:${listed}:${PASSWORD}`, `*:*:*:${await account()}:outdated`]);
     await expectKept(rig, await connect(rig, listed));
@@ -177,7 +177,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
   });
 
-  test("after a password change, one new login lets the older sessions move", async () => {
+  test("after a password change, one login with the new password lets the connector move that account's older sessions in a switch", async () => {
     const [rig, user] = [await start(terminate), await account()];
     const older = await connect(rig, user, TLS);
     await admin.query(`alter user ${user} identified by 'new'`);

@@ -102,7 +102,7 @@ test("sessions return to a primary whose switch is cancelled", async ({ ownStage
 });
 
 // Spec: KEEP-3, KEEP-4
-test("sessions that cannot move are cut and reported, and a failover moves none", async ({ ownStage }) => {
+test("in a switch, sessions that cannot move are cut and reported, and a failover moves none", async ({ ownStage }) => {
   const { cluster, connect, switchOver, passwordFile } = await startKeeping(ownStage, 5_000);
   await expect(connect({ login: { password: "wrong" } })).rejects.toMatchObject({ code: "28P01" });
   const plain = await connect();

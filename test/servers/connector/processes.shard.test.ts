@@ -87,7 +87,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   // Spec: SIGNAL-1, COMMIT-1
-  test("a cancel through the new connector process reaches a moved session of the old one, and reports no false commit", async () => {
+  test("a cancel through a new connector process reaches a session of the old process, whose commit then reports no success", async () => {
     const isPostgres = database === POSTGRES;
     const victim = await clientAt(database, cluster.connectorPort);
     const { rows } = await victim.query(`SELECT ${isPostgres ? "pg_backend_pid()" : "CONNECTION_ID()"} AS id`);

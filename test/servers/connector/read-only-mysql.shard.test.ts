@@ -50,7 +50,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   const rowsWritten = async () => (await pair.db1.sql(`select n from ${CLIENT}.fallback`)).length;
 
-  test("a reader reads, also long statements and rows, and cannot write; a writer can", async () => {
+  test("a session on the read-only port runs long statements and reads long rows, but cannot write; one on the read-write port can", async () => {
     const reader = await connect({ compress: true });
     const long = "x".repeat(3_000_000);
     expect((await reader.query("select ? as text", [long]))[0]).toEqual([{ text: long }]);

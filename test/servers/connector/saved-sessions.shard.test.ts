@@ -47,18 +47,18 @@ const elections = (kinds: string) => async (rig: Rig) => {
   }
 };
 
-test("saved sessions survive several switches in a row", async () => {
+test("sessions that are waiting to be moved survive several switches in a row", async () => {
   expect(await namesAfter(elections("switch switch switch"))).toEqual(NAMES);
 });
 
 test.each(["switch failover", "switch failover switch"])(
-  "saved sessions are cut by the sequence: %s",
+  "sessions that are waiting to be moved are cut if a failover follows the switch: %s",
   async (kinds) => {
     expect(await namesAfter(elections(kinds))).toEqual(NAMES.map(() => "cut"));
   },
 );
 
-test("the timeout of saved sessions restarts with the next switch", async () => {
+test("the timeout of sessions that are waiting to be moved restarts with the next switch", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const names = await namesAfter(async (rig) => {

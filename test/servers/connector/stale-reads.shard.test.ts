@@ -75,40 +75,43 @@ function findPeerPort({ plan }: RealHost): number {
 test.skipIf(!hasNft).each([
   ["drops the replicas' packets", "drop"],
   ["refuses the replicas", "reject with tcp reset"],
-])("a session that is cut off together with a primary that %s misses no commit", async (_, verdict) => {
-  const cluster = await startCluster(POSTGRES);
-  const lines = await Promise.all([FIRST_PRIMARY, ROUTER].map((name) => pollThroughLine(cluster, name)));
-  const { epoch } = await cluster.untilOnline();
-  const client = await connect(cluster);
-  const own = String((await client.query("select inet_client_port() as port")).rows[0]?.["port"]);
+])(
+  "a session cut off together with a primary that %s gets no stale read once the new primary has committed",
+  async (_, verdict) => {
+    const cluster = await startCluster(POSTGRES);
+    const lines = await Promise.all([FIRST_PRIMARY, ROUTER].map((name) => pollThroughLine(cluster, name)));
+    const { epoch } = await cluster.untilOnline();
+    const client = await connect(cluster);
+    const own = String((await client.query("select inet_client_port() as port")).rows[0]?.["port"]);
 
-  // All hosts have one address, so they are told apart by ports. Agents would reach the coordinator through their peers.
-  const { port } = cluster.member(FIRST_PRIMARY);
-  const peerPorts = ["db2", "db3"].map((name) => findPeerPort(cluster.host(name)));
-  onTestFinished(() => void nft(`delete table ${TABLE}`));
-  const cut = nft(`table ${TABLE} {
+    // All hosts have one address, so they are told apart by ports. Agents would reach the coordinator through their peers.
+    const { port } = cluster.member(FIRST_PRIMARY);
+    const peerPorts = ["db2", "db3"].map((name) => findPeerPort(cluster.host(name)));
+    onTestFinished(() => void nft(`delete table ${TABLE}`));
+    const cut = nft(`table ${TABLE} {
     chain input {
       type filter hook input priority 0
       iif lo tcp dport { ${peerPorts.join()} } drop
       iif lo tcp dport ${port} tcp sport != ${own} ${verdict}
     }
   }`);
-  expect(cut).toMatchObject({ status: 0, stderr: "" });
-  for (const line of lines) line.cut();
-  // The replicas' agents have idle connections to the primary, and try its port only when these have ended.
-  await client.query(`select pg_terminate_backend(pid) from pg_stat_activity where client_port not in (-1, ${own})`);
+    expect(cut).toMatchObject({ status: 0, stderr: "" });
+    for (const line of lines) line.cut();
+    // The replicas' agents have idle connections to the primary, and try its port only when these have ended.
+    await client.query(`select pg_terminate_backend(pid) from pg_stat_activity where client_port not in (-1, ${own})`);
 
-  const reads: { sentMs: number; rows: number }[] = [];
-  const keepReading = async (): Promise<void> => {
-    for (; ; await pause(10)) reads.push({ sentMs: performance.now(), ...(await read(cluster, client)) });
-  };
-  const ended = keepReading().catch(() => {});
-  await commitOnSuccessor(cluster, epoch);
-  const acknowledgedMs = performance.now();
-  await Promise.race([ended, pause(HELD_MS)]);
-  expect(reads.length).toBeGreaterThan(0);
-  expect(reads.filter(({ sentMs, rows }) => sentMs > acknowledgedMs && rows === 0).length).toBe(0);
-});
+    const reads: { sentMs: number; rows: number }[] = [];
+    const keepReading = async (): Promise<void> => {
+      for (; ; await pause(10)) reads.push({ sentMs: performance.now(), ...(await read(cluster, client)) });
+    };
+    const ended = keepReading().catch(() => {});
+    await commitOnSuccessor(cluster, epoch);
+    const acknowledgedMs = performance.now();
+    await Promise.race([ended, pause(HELD_MS)]);
+    expect(reads.length).toBeGreaterThan(0);
+    expect(reads.filter(({ sentMs, rows }) => sentMs > acknowledgedMs && rows === 0).length).toBe(0);
+  },
+);
 
 // Spec: G9, DOOR-2
 test("a connector that was paused during a failover passes no read to the old primary", async () => {
@@ -132,7 +135,7 @@ test("a connector that was paused during a failover passes no read to the old pr
 
 // Spec: G9, READ-5
 test.each([POSTGRES, MARIADB])(
-  "$title: a connector that has missed a crash leads no new session to the recovered old primary",
+  "$title: a connector that has missed the primary's crash sends no new session to that server once it is recovered",
   async (database) => {
     const cluster = await startCluster(database);
     const { epoch } = await cluster.status();

@@ -29,7 +29,7 @@ describe("the primary's server is killed", () => {
   });
 
   // Spec: RECOVER-1
-  it("recovers db1 as a slave of db2, printing each step, and db1 is ONLINE with every row", async () => {
+  it("`recover` makes db1 a replica of db2, printing each step, and db1 is ONLINE with every row", async () => {
     expect(await story.play("recover-former-primary")).toBe(0);
     await story.untilPage("db2-master");
     await story.untilRow("db1", 101);
@@ -39,13 +39,13 @@ describe("the primary's server is killed", () => {
 describe("the primary is failed by hand", () => {
   beforeAll(() => story.calm());
 
-  it("sets db1 to FAILED and fails over as if its server had died", async () => {
+  it("`datasource db1 fail` sets db1 to FAILED, and a failover follows as if its server had died", async () => {
     expect(await story.play("fail-primary")).toBe(0);
     await story.untilPage("failed-over");
   });
 });
 
-describe("a former primary and a shunned replica are out", () => {
+describe("a former primary and a shunned replica are out of service", () => {
   beforeAll(() => story.calm());
 
   // Spec: RECOVER-4

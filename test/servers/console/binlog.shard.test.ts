@@ -23,7 +23,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   afterAll(() => story.close());
 
-  describe("the commands of Tungsten's console for replication", () => {
+  describe("the replication commands taken from Tungsten's console", () => {
     tellOfReplicators(() => story);
   });
 
@@ -59,7 +59,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       await story.untilPage("db3-master");
     });
 
-    it("the primary's host is lost, returns, and is recovered", async () => {
+    it("a primary whose host is lost is replaced, returns read-only, and is made a replica by `recover`", async () => {
       await story.calm();
       await story.cluster.host("db1").crash();
       await story.untilPage("host-lost");
@@ -78,7 +78,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     });
   });
 
-  describe("Recover a failed Primary", () => {
+  describe("recovering from a failed primary by hand", () => {
     it("works in MAINTENANCE with `expert`, `datasource db1 fail` and `failover`", async () => {
       await calmAndLevel();
       expect(await story.play("set-policy-maintenance")).toBe(0);
@@ -91,9 +91,9 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     });
   });
 
-  describe("SLONIK FAILOVER", () => {
+  describe("a failover to a named replica, as with Slony's FAILOVER", () => {
     // Spec: CHOOSE-5, REPLICATOR-2
-    it("the named replica first catches up from one that is ahead, the others follow it, and the failed one is dropped", async () => {
+    it("the named replica first catches up from one that is ahead, which then follows it, and the failed primary can be removed", async () => {
       await story.calm();
       expect((await story.type("set policy manual", "replicator db2 offline")).status).toBe(0);
       await story.sql("insert into story values (601)");

@@ -42,7 +42,7 @@ describe("in MAINTENANCE the primary's server is killed", () => {
   });
 
   // Spec: POLICY-1
-  it("is back to normal after `set policy automatic` and `recover`", async () => {
+  it("after the manual failover, `set policy automatic` and `recover` bring db1 back as a replica", async () => {
     await story.type("set policy automatic");
     expect(await story.play("recover-former-primary")).toBe(0);
     await story.untilPage("db2-master");
@@ -81,7 +81,7 @@ describe("in MANUAL the primary's server is killed", () => {
     expect((await story.cluster.status()).epoch).toBe(epoch);
   });
 
-  it("fails over on the operator's command", async () => {
+  it("`failover` promotes db2, which accepts writes", async () => {
     expect(await story.play("failover-in-manual")).toBe(0);
     expect((await story.cluster.status()).primary).toBe("db2");
     await story.sql("insert into story values (203)");
@@ -107,7 +107,7 @@ describe("in MANUAL the primary's server is killed, and the operator wants no fa
 describe("the primary's server was killed in MAINTENANCE, and the policy is AUTOMATIC again", () => {
   beforeAll(() => story.calm());
 
-  it("fails over by itself", async () => {
+  it("the coordinator fails over without a further command", async () => {
     await story.type("set policy maintenance");
     await story.cluster.host("db1").kill();
     await story.until("nobody reigns", ({ primary }) => primary === null);

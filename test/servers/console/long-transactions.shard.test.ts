@@ -100,7 +100,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(Number(await job.count())).toBe(0);
   });
 
-  it("during the drain, --no-kill spares a long transaction, and a plain switch terminates and names it", async () => {
+  it("while a switch drains sessions, --no-kill spares a long transaction, and a plain switch terminates and names it", async () => {
     const job = await beginJob(2);
     await story.type("set transaction_wait_ms 0 drain 300ms flush 2s");
     expect((await story.type("switch --no-kill")).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");

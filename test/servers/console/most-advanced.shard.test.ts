@@ -24,7 +24,7 @@ describe.each(ENGINES)("$title", (database) => {
   afterAll(() => story.close());
 
   // Spec: CHOOSE-4
-  it("promotes the most advanced slave, whatever its name", async () => {
+  it("a failover promotes the most advanced replica, not the first by name", async () => {
     await loseDb1WithDb2Behind(story, "automatic");
     const { primary } = await story.until(
       "a successor",
@@ -35,7 +35,7 @@ describe.each(ENGINES)("$title", (database) => {
   });
 
   // Spec: CHOOSE-5
-  it("lets the named slave first catch up from the one that is ahead, so that it has every row", async () => {
+  it("a failover to a named replica that lags lets it first catch up from the other replica, so that it has every row", async () => {
     await loseDb1WithDb2Behind(story, "manual");
     await story.until("db1 is FAILED", (status) => isIn(status, "db1", "failed"));
     expect(await story.play("failover-to-the-one-behind")).toBe(0);

@@ -9,7 +9,7 @@ export function tellOfReplicators(storyOf: () => Story): void {
   beforeAll(() => storyOf().calm());
 
   // Spec: REPLICATOR-1, REPLICATOR-3
-  it("stops the replication of db3, shows it, and does not wait for it in a heartbeat", async () => {
+  it("`replicator db3 offline` stops db3's replication, `ls` shows that, and a heartbeat does not wait for db3", async () => {
     const story = storyOf();
     expect(await story.play("replicator-offline")).toBe(0);
     await story.sql("insert into story values (501)");
@@ -19,7 +19,7 @@ export function tellOfReplicators(storyOf: () => Story): void {
   });
 
   // Spec: REPLICATOR-2
-  it("restarts replication from a script, whose `flush` returns once the replica has the row", async () => {
+  it("a console script restarts db3's replication, and its `cluster flush` returns once db3 has caught up", async () => {
     const script = "cd ..; use alpha; replicator db3 online; cluster flush; replicator db3 status";
     const { status, stdout, stderr } = await storyOf().cluster.rex([], { stdin: script });
     expect({ status, stderr }).toEqual({ status: 0, stderr: "" });

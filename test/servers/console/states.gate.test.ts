@@ -34,7 +34,7 @@ describe("a replica is shunned by hand", () => {
     await story.cluster.untilOnline();
   });
 
-  it("leaves it SHUNNED through a failover: the other slave is promoted", async () => {
+  it("it stays SHUNNED through a failover, and the other replica is promoted", async () => {
     await story.type("datasource db3 shun");
     await story.cluster.host("db1").kill();
     await story.untilPage("two-out");
@@ -42,7 +42,7 @@ describe("a replica is shunned by hand", () => {
     expect((await story.cluster.status()).primary).toBe("db2");
   });
 
-  it("puts it OFFLINE by `welcome`, and AUTOMATIC brings it ONLINE behind the new master", async () => {
+  it("`welcome` sets it to OFFLINE, and AUTOMATIC brings it ONLINE as a replica of the new primary", async () => {
     expect(await story.play("welcome-shunned")).toBe(0);
     await story.cluster.untilOnline(() => ["db1"]);
     await story.sql("insert into story values (402)");
@@ -53,7 +53,7 @@ describe("a replica is shunned by hand", () => {
 describe("both slaves are shunned by hand and the primary's server is killed", () => {
   beforeAll(() => story.calm());
 
-  it("leaves them SHUNNED, restarts the primary's server, and makes it writable in a new epoch", async () => {
+  it("the replicas stay SHUNNED, and the primary's server is restarted and made writable in a new epoch", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("datasource db2 shun", "datasource db3 shun");
     await story.cluster.host("db1").kill();
@@ -116,7 +116,7 @@ describe("a replica's server is killed", () => {
   });
 });
 
-describe("the commands of Tungsten's console for replication", () => {
+describe("the replication commands taken from Tungsten's console", () => {
   tellOfReplicators(() => story);
 });
 

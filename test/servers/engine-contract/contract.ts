@@ -184,7 +184,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: FREEZE-2
-    test("freezes a replica, also across a restart", async () => {
+    test("freezes a replica so that it receives no more log, also after a restart", async () => {
       const frozen = node(2);
       await freeze(frozen);
       const before = await positionOf(frozen);
@@ -211,7 +211,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: OPEN-7
-    test("aborts a copy when the server is fenced, and keeps the old data", async () => {
+    test("aborts a running clone when the server is fenced, and keeps the old data", async () => {
       const { engine, member } = node(2);
       const link = await stallingLinkTo(node(0).engine.endpoint);
       onTestFinished(link.close);

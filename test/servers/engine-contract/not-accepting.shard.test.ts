@@ -65,7 +65,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
     await probe(isWanted);
   }
 
-  test("reports how long new connections have gone unanswered, until they are answered again", async () => {
+  test("the agent's probe reports how long a server has left new connections unanswered, until it answers again", async () => {
     const { dataDirectory } = member;
     const pid = database === POSTGRES ? findRunningPostmaster(dataDirectory)?.pid : serverProcesses(dataDirectory)[0];
     const tracer = spawn("perl", ["-e", TRACER, String(pid)], { stdio: ["pipe", "pipe", "inherit"] });
@@ -83,7 +83,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
     expect(readFileSync(member.logFile, "utf8")).not.toMatch(/unauthenticated|startup packet|SSL negotiation/);
   });
 
-  test("a refusal for too many connections counts as an answer", async () => {
+  test("the agent's probe counts a refusal for too many connections as an answer, not as a hang", async () => {
     const sessions: SqlSession[] = [];
     try {
       await expect(async () => {

@@ -87,7 +87,7 @@ function lease() {
 
 // Spec: KERNEL-1, KERNEL-5
 describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
-  test("MariaDB acknowledges no write at an extra_port that it got after its agent's start", async () => {
+  test("once the lease expires, MariaDB acknowledges no write at an extra_port that was configured after its agent's start", async () => {
     const { member, others, launch, find, check } = await prepare(MARIADB);
     await launch([]);
     const { port: firewall, asFound } = await find();

@@ -174,7 +174,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
   });
 
   // Spec: KERNEL-2
-  test("reset a client when it next sends, if packets cannot be rewritten", async () => {
+  test("reset a client's connection at its next send after the lease expires, where the kernel cannot rewrite packets", async () => {
     const line = await converse();
     await wake(SECOND_MS, false);
     await isKeptIn(line);
@@ -183,7 +183,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
   });
 
   // Spec: KERNEL-2
-  test("do not release packets in the next epoch that were held back after the host was suspended", async () => {
+  test("never deliver, in the next epoch, packets that they held back after the host was suspended", async () => {
     let sleptMs = 0;
     firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
     const { client, host } = await converse();
@@ -281,7 +281,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
       expect(await listed()).toContain("timeout 1m ");
     });
 
-    test("get a new nft process before the old one's history grows large", async () => {
+    test("replace that nft process after many extensions, before its command history grows large", async () => {
       const pid = await untilItStays();
       for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
       await untilItStays();
@@ -289,7 +289,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     });
   });
 
-  test("also block a client's data after the lease expires", async () => {
+  test("block data from a client to the server after the lease expires", async () => {
     const { client, host } = await converse();
     const lease = leaseOf(LEASE_MS);
     await firewall.set({ kind: "lease", lease });
@@ -422,7 +422,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     expect(await listFirewalls()).toContain(table);
   });
 
-  test("replace a table that somebody has restored meanwhile", async () => {
+  test("replace an expired nftables table that somebody has restored since they were removed", async () => {
     await firewall.set({ kind: "none" });
     const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
     const script = claimScript({ table, port }, "agent_1") + installScript({ table, port }, "agent_1", over);

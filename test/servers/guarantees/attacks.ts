@@ -76,7 +76,7 @@ export function attackGuarantees(database: Database): void {
     );
     // Spec: RECOVER-1
     test(
-      "G5, G6: a primary that crashed with an unreplicated commit starts read-only, is reported, and is saved before it follows",
+      "G5, G6: a primary that crashed with an unreplicated commit starts read-only, is reported as diverged, and rejoins after `recover`",
       divergePrimary,
     );
     // Spec: STATE-1

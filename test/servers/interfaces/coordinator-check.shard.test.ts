@@ -79,7 +79,7 @@ async function proxy(meddle: Meddle): Promise<string> {
 const isPoll = ({ url }: IncomingMessage) => url?.endsWith("/poll") === true;
 
 test(
-  "a successful check simulates both failovers, deletes an old check's dataservice, and leaves nothing behind",
+  "a successful coordinator check simulates two failovers, deletes an earlier check's dataservice, and leaves nothing behind",
   { timeout: LONG_MS },
   async () => {
     const leftover = buildCheckDataserviceName(Date.now() - 2 * 3_600_000, "00ff");
@@ -110,36 +110,44 @@ test(
   },
 );
 
-test("slow polls fail the check, and the printed remedy is a valid command", { timeout: LONG_MS }, async () => {
-  const url = await proxy((asked, _, pass) => (isPoll(asked) ? setTimeout(pass, 620) : pass()));
-  const { status, report, lines } = await check("--timing default", url);
-  expect([status, report.verdict, lines["poll"]?.verdict]).toEqual([1, "failed", "failed"]);
-  expect(lines["poll"]?.latency?.marginMs).toBeLessThan(0);
-  expect(await ofChecks()).toEqual([]);
+test(
+  "slow polls fail the coordinator check, and the printed remedy is a valid command",
+  { timeout: LONG_MS },
+  async () => {
+    const url = await proxy((asked, _, pass) => (isPoll(asked) ? setTimeout(pass, 620) : pass()));
+    const { status, report, lines } = await check("--timing default", url);
+    expect([status, report.verdict, lines["poll"]?.verdict]).toEqual([1, "failed", "failed"]);
+    expect(lines["poll"]?.latency?.marginMs).toBeLessThan(0);
+    expect(await ofChecks()).toEqual([]);
 
-  const [, remedy = ""] = /`rex (set poll_timeout_ms [^`]+)`/.exec(lines["poll"]?.remedy ?? "") ?? [];
-  await client.create({ name: "beta", ...ONE_MEMBER });
-  onTestFinished(async () => void (await ask("/v1/dataservices/beta?confirm=beta", "DELETE")));
-  expect(await rex(`--service beta ${remedy}`)).toMatchObject({ status: 0 });
-  expect((await client.settings("beta")).pollTimeoutMs).toBeGreaterThan(620);
-});
-
-test("dropped polls fail the check, and a dropped event stream is a warning", { timeout: LONG_MS }, async () => {
-  let polls = 0;
-  const url = await proxy((asked, answer, pass) => {
-    const isCut = isPoll(asked) ? (polls += 1) % 6 === 0 : asked.url?.includes("/events/stream");
-    return isCut ? answer.destroy() : pass();
-  });
-  const { status, stdout } = await rex("coordinator check --like alpha --duration 1s", accessTo(url));
-  expect(stdout).toMatch(/^FAILED +lost polls: \d+ of \d+; the last: the connection was cut/m);
-  expect(stdout).toMatch(/^WARNING +event on a held request: it was cut/m);
-  expect(stdout).toContain("does NOT fit the settings of 'alpha'.");
-  expect(status).toBe(1);
-  expect(await ofChecks()).toEqual([]);
-});
+    const [, remedy = ""] = /`rex (set poll_timeout_ms [^`]+)`/.exec(lines["poll"]?.remedy ?? "") ?? [];
+    await client.create({ name: "beta", ...ONE_MEMBER });
+    onTestFinished(async () => void (await ask("/v1/dataservices/beta?confirm=beta", "DELETE")));
+    expect(await rex(`--service beta ${remedy}`)).toMatchObject({ status: 0 });
+    expect((await client.settings("beta")).pollTimeoutMs).toBeGreaterThan(620);
+  },
+);
 
 test(
-  "the check's dataservice is hidden from other users, and an interrupt deletes it",
+  "dropped polls fail the coordinator check, and a dropped event stream is a warning",
+  { timeout: LONG_MS },
+  async () => {
+    let polls = 0;
+    const url = await proxy((asked, answer, pass) => {
+      const isCut = isPoll(asked) ? (polls += 1) % 6 === 0 : asked.url?.includes("/events/stream");
+      return isCut ? answer.destroy() : pass();
+    });
+    const { status, stdout } = await rex("coordinator check --like alpha --duration 1s", accessTo(url));
+    expect(stdout).toMatch(/^FAILED +lost polls: \d+ of \d+; the last: the connection was cut/m);
+    expect(stdout).toMatch(/^WARNING +event on a held request: it was cut/m);
+    expect(stdout).toContain("does NOT fit the settings of 'alpha'.");
+    expect(status).toBe(1);
+    expect(await ofChecks()).toEqual([]);
+  },
+);
+
+test(
+  "the coordinator check's temporary dataservice is hidden from other users, and an interrupt deletes it",
   { timeout: LONG_MS },
   async () => {
     const env = { ...process.env, ...accessTo() };
@@ -163,22 +171,26 @@ test(
   },
 );
 
-test("wrong options, tokens or addresses are reported before anything is created", { timeout: LONG_MS }, async () => {
-  const { token } = await client.createToken("alpha", { kind: "operator" });
-  const older = await proxy((_, answer) => answer.end('{"status":"ok","protocol":3}'));
-  const other = await proxy((_, answer) => answer.end("<html>"));
-  const cases: [string, ReturnType<typeof accessTo>, RegExp][] = [
-    ["", accessTo(other), /not JSON \(unexpected-answer\)\n {2}check --url/],
-    ["", accessTo(older), /older than this rex.*\(unsupported-protocol\)/],
-    ["", accessTo(undefined, "not-the-administrators-token"), /\(unauthorized\)/],
-    ["", accessTo(undefined, token), /\(forbidden\)\n.*administrator's token/],
-    [" --like gamma", accessTo(), /\(unknown-dataservice\)\n {2}check --like/],
-    [" --timing quick", accessTo(), /give one of fast, medium, default, distant, economy/],
-    [" --port 1", accessTo(), /check takes no --port/],
-  ];
-  for (const [words, access, error] of cases) {
-    const ended = await rex(`coordinator check${words}`, access);
-    expect(ended).toEqual({ status: 1, stdout: "", stderr: expect.stringMatching(error) });
-  }
-  expect(await ofChecks()).toEqual([]);
-});
+test(
+  "the coordinator check reports wrong options, tokens or addresses before it creates anything",
+  { timeout: LONG_MS },
+  async () => {
+    const { token } = await client.createToken("alpha", { kind: "operator" });
+    const older = await proxy((_, answer) => answer.end('{"status":"ok","protocol":3}'));
+    const other = await proxy((_, answer) => answer.end("<html>"));
+    const cases: [string, ReturnType<typeof accessTo>, RegExp][] = [
+      ["", accessTo(other), /not JSON \(unexpected-answer\)\n {2}check --url/],
+      ["", accessTo(older), /older than this rex.*\(unsupported-protocol\)/],
+      ["", accessTo(undefined, "not-the-administrators-token"), /\(unauthorized\)/],
+      ["", accessTo(undefined, token), /\(forbidden\)\n.*administrator's token/],
+      [" --like gamma", accessTo(), /\(unknown-dataservice\)\n {2}check --like/],
+      [" --timing quick", accessTo(), /give one of fast, medium, default, distant, economy/],
+      [" --port 1", accessTo(), /check takes no --port/],
+    ];
+    for (const [words, access, error] of cases) {
+      const ended = await rex(`coordinator check${words}`, access);
+      expect(ended).toEqual({ status: 1, stdout: "", stderr: expect.stringMatching(error) });
+    }
+    expect(await ofChecks()).toEqual([]);
+  },
+);

@@ -125,7 +125,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     expect(kept.filter((each) => !text.includes(each))).toEqual([]);
   });
 
-  test("without the coordinator, the file contains this host's parts and says what is missing", async () => {
+  test("without the coordinator, the diagnostics file contains this host's logs and checks, and says what is missing", async () => {
     await cluster.coordinator.end();
     const { text, told } = await diag("alone.json");
     expect(told).toMatch(/^not collected: status, .*events: unreachable: /);

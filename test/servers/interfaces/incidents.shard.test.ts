@@ -67,7 +67,7 @@ test("a write lost with its host lies within the reported loss window", async ()
   expect((await last()).loss.text).toMatch(/db1 was rebuilt by .*1 commit.* is kept in .* acknowledged by admin\.$/);
 });
 
-test("idle replication streams are not taken as proof that asynchronous writes had stopped", async () => {
+test("an incident does not report the primary's writes as having stopped early merely because its replication streams hung", async () => {
   const { cluster, last } = await start(POSTGRES);
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
   onTestFinished(() => clients.abandon());
@@ -87,7 +87,7 @@ test("idle replication streams are not taken as proof that asynchronous writes h
   expect((await rexAt(cluster.coordinator, "incidents", "last")).stdout).toMatch(/cut: [1-9]\d* through connectors/);
 });
 
-test("the incident is corrected to no loss when the host returns without unreplicated writes", async () => {
+test("an incident with writes in doubt is corrected to no loss when the lost host returns without unreplicated writes", async () => {
   const { cluster, last, printed } = await start(MARIADB);
   await cluster.host("db1").crash();
   await cluster.untilPrimary({ afterEpoch: 1 });

@@ -21,7 +21,7 @@ async function rex({ url, adminToken }: RealCoordinator, ...args: string[]): Pro
 }
 
 test(
-  "four agents with economy use at most three quarters of the free plan, as forecast",
+  "four agents with the timing `economy` use at most three quarters of Cloudflare's free plan, as forecast",
   { timeout: 300_000 },
   async () => {
     const meter = new Meter({ checkout: join(import.meta.dirname, "../../.."), agents: 4, minutes: 2 });

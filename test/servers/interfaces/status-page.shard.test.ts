@@ -24,7 +24,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
 
   afterAll(() => browser.close());
 
-  test("shows a failover as it happens, and gives the commands that follow it", async ({ cluster }) => {
+  test("shows a failover as it happens, and the commands to run afterwards", async ({ cluster }) => {
     const visitor = await Visitor.open(browser, cluster.coordinator.url);
     const { page } = visitor;
     const token = await cluster.createToken("operator", "anna");

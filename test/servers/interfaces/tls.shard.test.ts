@@ -67,7 +67,7 @@ function joinIn(text: string): Join {
 const shownBy = async (url: string) =>
   (await inspectCertificates(createHttpTarget(url), AbortSignal.timeout(60_000))).chain;
 
-test("with its own CA a host joins through a proxy, and a copy of the folder is trusted as well", async () => {
+test("a host joins a coordinator with its own CA through a proxy, and a coordinator started from a copied folder has the same CA", async () => {
   const { url, rex, said } = await coordinator("own", "--tls-name", "rex.test,fd00::7");
   const trusting = ["--ca-file", at("own", "ca.pem")];
   expect(await rex("--service", "alpha", "ls")).toMatchObject({
@@ -142,7 +142,7 @@ test("with its own CA a host joins through a proxy, and a copy of the folder is 
   await expect.poll(keyless.said, SOON).toContain("ca-key.pem is missing: restore it");
 });
 
-test("the operator's certificate is renewed under an open connection, while plain http is served beside it", async () => {
+test("a coordinator loads the operator's renewed certificate while a connection is open, and serves plain http beside https", async () => {
   const put = ({ cert, key }: typeof GOOD, chain = AUTHORITY): void => {
     writeFileSync(at("cert.pem"), cert + chain);
     writeFileSync(at("key.pem"), key);

@@ -138,7 +138,7 @@ test("when the primary is killed, a replica takes over with every acknowledged w
 });
 
 // Spec: SWITCH-4
-test("a switch makes the former primary the primary again", async () => {
+test("a switch back to the former primary succeeds, and loses no write", async () => {
   expect(await cluster.rex(["switch", "to", FIRST_PRIMARY])).toMatchObject({ status: 0 });
   expect((await cluster.untilOnline()).primary).toBe(FIRST_PRIMARY);
   await untilWritten();
@@ -167,7 +167,7 @@ test("the metrics of coordinator and agent measure the binary log in transaction
 });
 
 // Spec: PROVISION-1
-test("a new member with an empty data directory is filled by a copy of another", async () => {
+test("a new member with an empty data directory is provisioned from another member", async () => {
   const { stdout: token } = await cluster.rex(["member", "add", "db4"]);
   await cluster.addMember("db4", token.trim(), await stage.pristine(), { isEmpty: true });
   await until("its problem", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
@@ -198,7 +198,7 @@ test("a replica with an unlogged change stops at a replication error, and the re
 });
 
 // Spec: RESTART-1, RESTART-2
-test("all servers are restarted for a changed setting, one after the other", async () => {
+test("a rolling restart applies a changed setting on all servers, and loses no write", async () => {
   const untilPending = (count: number) =>
     until(`${count} pending restarts`, POLL_LIMITS, async () => {
       const { problems = [] } = await cluster.status();

@@ -163,7 +163,7 @@ test("settings that the operator owns are reported, also by `--check`, and each 
 });
 
 // Spec: SYNC-1
-test("a copy of a member acknowledges no commits by default, and is reported when it is configured to", async () => {
+test("a server copied from a replica acknowledges no commits by default, and is reported when it is configured to", async () => {
   const [copy] = stage.spares as [RealMember];
   const { orders } = replica;
   replica.orders = null;
@@ -192,7 +192,7 @@ test("a copy of a member acknowledges no commits by default, and is reported whe
   await MARIADB.stop(copy, "immediate");
 });
 
-test("an account that writes on replicas through roles is named, until the remedy is typed", async () => {
+test("--check warns of an account whose roles let it write on replicas, until the remedy is applied", async () => {
   await primary.run(
     "CREATE ROLE dba, ops",
     "GRANT READ_ONLY ADMIN ON *.* TO dba",

@@ -51,7 +51,7 @@ function untilProblem(code: string, text: RegExp) {
   });
 }
 
-test("`ls` names a replica's errant transaction, and its remedy needs no copy and no permission", async () => {
+test("`ls` names a replica's harmless errant transaction, and its remedy needs no clone, so it works with rebuilds disabled", async () => {
   await runAsAgent(cluster.member("db3"), "FLUSH STATUS");
   await untilProblem("diverged", /./);
   const { facts, commands = [] } = await untilProblem("errant-transactions", /without a clone/);
@@ -76,7 +76,7 @@ function withSlowUnpacking(gate: string): string {
   return directory;
 }
 
-test("`recover` of a replica whose data differs needs the permission, and shows the copy's progress", async () => {
+test("`recover` of a replica whose data differs is refused until rebuilds are enabled, and then shows the clone's progress", async () => {
   await runAsAgent(cluster.member("db3"), "CREATE TABLE app.mine (id INT)");
   await untilProblem("diverged", /./);
   await untilProblem("errant-transactions", /CREATE TABLE app\.mine .*needs a clone/);

@@ -129,13 +129,13 @@ const copiesOf = ({ member }: Host) =>
   readdirSync(dirname(member.dataDirectory)).filter((name) => /\.clone-/.test(name));
 
 test.each(["", "a guess"])(
-  "a copy is refused to a caller with the peer key and the password '%s'",
+  "an agent refuses a clone of its server to a caller with the peer key and the password '%s'",
   async (password) => {
     await expect(ask(password)).rejects.toThrow("gives no copy: the replication account's password differs");
   },
 );
 
-test("a missing mariadb-backup is named with its host, by a copy and by the check", async () => {
+test("provisioning and --check both report a missing mariadb-backup, and name the host that lacks it", async () => {
   const copies = async () => (await db2.engine.check()).find(({ name }) => name === "copies");
   expect(await copies()).toMatchObject({ level: "ok" });
   const path = join(directory, "bin");
@@ -153,28 +153,31 @@ test("a missing mariadb-backup is named with its host, by a copy and by the chec
   });
 });
 
-test.runIf(process.getuid?.() === 0)("an agent that logs in as root by its socket makes a copy as well", async () => {
-  await sql(
-    db1,
-    "SET sql_log_bin = 0",
-    "ALTER USER root@localhost IDENTIFIED VIA unix_socket",
-    "CREATE USER nobody@localhost IDENTIFIED VIA unix_socket",
-    "GRANT RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR ON *.* TO nobody@localhost",
-  );
-  const source = await makeCopySource({ ...db1.config.server!, user: "root" }, "db1", log);
-  let bytes = 0;
-  const into = new PassThrough().on("data", (chunk: Buffer) => (bytes += chunk.length));
-  await source?.write("db2", into, AbortSignal.timeout(STEP_MS));
-  expect(bytes).toBeGreaterThan(ROWS * 500);
-});
+test.runIf(process.getuid?.() === 0)(
+  "an agent that logs in as root through the Unix socket can be the source of a clone",
+  async () => {
+    await sql(
+      db1,
+      "SET sql_log_bin = 0",
+      "ALTER USER root@localhost IDENTIFIED VIA unix_socket",
+      "CREATE USER nobody@localhost IDENTIFIED VIA unix_socket",
+      "GRANT RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR ON *.* TO nobody@localhost",
+    );
+    const source = await makeCopySource({ ...db1.config.server!, user: "root" }, "db1", log);
+    let bytes = 0;
+    const into = new PassThrough().on("data", (chunk: Buffer) => (bytes += chunk.length));
+    await source?.write("db2", into, AbortSignal.timeout(STEP_MS));
+    expect(bytes).toBeGreaterThan(ROWS * 500);
+  },
+);
 
-test("a copy that is cancelled leaves nothing behind", async () => {
+test("a cancelled clone leaves nothing behind", async () => {
   const copying = { ...UNWATCHED_COPY, onProgress: () => db2.engine.cancelCopy() };
   expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject({ code: "called-off" });
   expect([...copiesOf(db2), ...readdirSync(db2.member.dataDirectory)]).toEqual([]);
 });
 
-test("a copy fails with the error of mariadb-backup if that fails midway", async () => {
+test("a clone fails with the error of mariadb-backup if that fails midway", async () => {
   const stream = new PassThrough();
   const peer = { from: "db2", to: "db1", endpoint: channel.endpoint, key: KEY };
   const begun = new Promise((resolve) => stream.once("readable", resolve));
@@ -190,7 +193,7 @@ test("a copy fails with the error of mariadb-backup if that fails midway", async
   expect(stream.writableEnded).toBe(false);
 });
 
-test("two empty hosts request a copy at the same time, and both become replicas, whatever `rebuild` is set to", async () => {
+test("two empty hosts request a clone at the same time, and both become replicas, whatever `rebuild` is set to", async () => {
   const progress: CopyProgress[] = [];
   const copying = { ...UNWATCHED_COPY, onProgress: (each: CopyProgress) => progress.push(each) };
   const copies = [db2, db3].map(({ engine }) => engine.provision(db1.engine.endpoint, STEP_MS, copying));

@@ -348,7 +348,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("a tail fetch and a follow can be cancelled behind a long transaction, and a backup that locks again does not block them", async () => {
+test("fetching a dead primary's log, or following, can be cancelled behind a long transaction, and is not blocked by a backup's locks", async () => {
   await writeLarge(300_000);
   await write(0, 1);
   await untilReceived(1);
@@ -519,7 +519,7 @@ test("a primary that is killed amid DDL, a long transaction and a write to MyISA
 });
 
 // Spec: SWITCH-1, SWITCH-4
-test("a switch ends a long transaction, a global lock, and writers who may write on replicas", async () => {
+test("a switch ends a long transaction, a global lock, and the sessions of privileged accounts that keep writing", async () => {
   await sql(0, `DROP TABLE ${CLIENT}.plain`);
   await sql(0, `CREATE TABLE ${CLIENT}.admins (id INT)`);
   await sql(0, `CREATE TABLE ${CLIENT}.plain (id INT) ENGINE=InnoDB`);

@@ -142,7 +142,7 @@ test("a waiting commit completes under a new sync set whose members had already 
 });
 
 // Spec: SYNC-11
-test("a hanging dump thread is freed without acknowledging any commit", async () => {
+test("the agent frees a hanging binlog dump thread on the primary without acknowledging any waiting commit", async () => {
   const [primary, db3] = [sessionOn(0), sessionOn(2)];
   const serverId = Number((await db3.queryOne("SELECT @@server_id AS id"))["id"]);
   db3.discard();
@@ -260,7 +260,7 @@ test.for([
   { k: 1, epoch: 5 },
   { k: 0, epoch: 6 },
 ])(
-  "a privileged write that waits for a demotion's lock fails when the server is stopped after all (k = $k)",
+  "a privileged write blocked by a demoted primary's lock fails when that server is then stopped ($k acknowledgements required)",
   async ({ k, epoch }) => {
     const [engine] = engines;
     await sync(engine, k === 0 ? [] : membersBut(0), k);
@@ -318,7 +318,7 @@ test("a primary whose binary logging has stopped serves reads and acknowledges n
   expect(await (await write()).end).toBe("acknowledged");
 });
 
-test("k = 2 is refused, and k = 0 releases the waiting commits", async () => {
+test("requiring 2 acknowledgements is refused on MariaDB, and requiring none releases the waiting commits", async () => {
   const two = { version: 99, k: 2, members: ["db2", "db3"] };
   expect(await engines[0].sync(two, STEP_MS)).toMatchObject({ ok: false, code: "not-supported" });
   for (const replica of engines.slice(1)) expect(await replica.freeze(STEP_MS)).toEqual({ ok: true });
@@ -330,7 +330,7 @@ test("k = 2 is refused, and k = 0 releases the waiting commits", async () => {
 });
 
 // Spec: SYNC-9
-test("writes that wait because binary logging has stopped complete when k is set to 0", async () => {
+test("writes that wait because binary logging has stopped complete once no acknowledgement is required", async () => {
   await follow(engines[2]);
   await sync(engines[0], ["db3"]);
   const written = await stopLog();

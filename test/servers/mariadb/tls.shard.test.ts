@@ -124,7 +124,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
   });
 
   // Spec: UPSTREAM-1
-  test("a server with the certificate of another host is not followed, and counts as alive", async () => {
+  test("a primary with another host's certificate is not followed, but still counts as possibly writable", async () => {
     certify(server(1).directory, ELSEWHERE);
     expect(await engine(1).fence(FENCE)).toEqual({ ok: true });
     expect(await engine(1).start(STEP_MS)).toEqual({ ok: true });

@@ -80,7 +80,7 @@ test("semi-synchronous replication that is switched off on the primary is switch
 });
 
 // Spec: READ-1
-test("a replica whose SQL thread is stopped is a problem, serves no stale data, and the remedy ends that", async () => {
+test("a replica whose SQL thread is stopped is reported and serves no stale reads, and the remedy brings it back", async () => {
   expect(await cluster.rex(["set", "max_latency_ms", "1000"])).toMatchObject({ status: 0 });
   await untilReadFrom("db2", "db3");
   await runAsAgent(cluster.member("db2"), "STOP SLAVE SQL_THREAD");
@@ -93,7 +93,7 @@ test("a replica whose SQL thread is stopped is a problem, serves no stale data, 
 });
 
 // Spec: CHOOSE-4
-test("a failover prefers the other replica, and the stopped one follows it with all rows", async () => {
+test("a failover passes over a replica whose SQL thread is stopped, which then follows the new primary with all rows", async () => {
   await runAsAgent(cluster.member("db2"), "STOP SLAVE SQL_THREAD");
   await runAsAgent(cluster.member("db1"), `INSERT INTO ${CLIENT}.kept VALUES (2)`);
   const rows = `(SELECT COUNT(*) FROM ${CLIENT}.kept)`;

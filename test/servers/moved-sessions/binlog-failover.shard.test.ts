@@ -107,7 +107,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     ["has settings", ["set names latin1, sql_mode = 'ANSI', sql_select_limit = 1, autocommit = 0"]],
     ["holds a named lock", ["do get_lock('l', 30)"]],
     ["has a large variable", ["set @big = repeat('x', 9000000)", "select length(@big)"]],
-  ])("a snapshot does not disturb a session that %s", async (_, history) => {
+  ])("the connector's snapshot of session state does not disturb a session that %s", async (_, history) => {
     expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
   });
 
@@ -132,7 +132,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test("a session that was killed is closed as soon as its server is known to be running", async () => {
+  test("a session that was killed on the server is closed by the connector as soon as the server is known to be running", async () => {
     const { rig } = subject;
     const open = (port: number) => Client.open({ host: "127.0.0.1", port }, "plain");
     const [session, killer] = [await open(rig.port), await open(subject.server.port)];
@@ -191,7 +191,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   test(
-    "generated sessions behave as on a direct connection, and enough of them are moved",
+    "randomly generated sessions behave as on a direct connection despite failovers, and enough of them are moved",
     { timeout: 600_000 },
     async () => {
       const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);

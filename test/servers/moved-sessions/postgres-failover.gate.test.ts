@@ -183,11 +183,11 @@ test.each<[string, Step[]]>([
       { other: "commit", probes: [[run("p")]] },
     ],
   ],
-])("a snapshot does not disturb a session that %s", async (_, history) => {
+])("the connector's snapshot of session state does not disturb a session that %s", async (_, history) => {
   expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
 });
 
-test("a snapshot waits only once for a locked table, however many statements use it", async () => {
+test("a session-state snapshot waits only once for a locked table, however many statements use it", async () => {
   const countWaits = () => readFileSync(subject.server.logFile, "utf8").split("due to lock timeout").length;
   const statements = Array.from({ length: 100 }, (_, index) => ({ parse: "table own.t", as: `p${index}` }));
   const history = [{ ...send(...statements), before: TABLE, other: "begin; lock own.t" }, { other: "commit" }];
@@ -197,7 +197,7 @@ test("a snapshot waits only once for a locked table, however many statements use
   expect(countWaits() - before).toBeOneOf([1, 2]);
 });
 
-test("a session in a transaction is cut", async () => {
+test("in a failover, a session in a transaction is cut", async () => {
   const { rig } = subject;
   const session = await subject.open(rig.port, []);
   onTestFinished(() => session.end().then(() => rig.untilEmpty()));
@@ -207,7 +207,7 @@ test("a session in a transaction is cut", async () => {
   expect(await rig.losePrimary()).toEqual({ kind: "ended", reason: "busy" });
 });
 
-test("generated sessions behave as on a direct connection, and enough of them are moved", async () => {
+test("randomly generated sessions behave as on a direct connection despite failovers, and enough of them are moved", async () => {
   const { tally, differences } = await sample(subject, 60, DISTURBANCES.failover);
   expect(differences).toEqual([]);
   expect(tally.moves).toBeGreaterThan(20);

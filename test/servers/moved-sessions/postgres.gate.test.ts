@@ -210,7 +210,7 @@ test.each(
   expect("reason" in verdict ? `${found} ${verdict.reason}` : found).toBe(outcome);
 });
 
-test("generated sessions behave as on a direct connection, and enough of them are moved", async () => {
+test("randomly generated sessions behave as on a direct connection despite switches, and enough of them are moved", async () => {
   const { tally, differences } = await sample(subject, 60);
   expect(differences).toEqual([]);
   expect(tally.counts.same).toBeGreaterThan(15);

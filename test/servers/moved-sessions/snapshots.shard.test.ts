@@ -30,11 +30,15 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     }
   });
 
-  test("snapshots change no query result, end no session and do not flood the log", { timeout: 600_000 }, async () => {
-    const { differences } = await sample(subject, 80, DISTURBANCES.snapshots);
-    expect(differences).toEqual([]);
-    expect(subject.rig.snapshots).toBeGreaterThan(80);
-  });
+  test(
+    "the connector's snapshots of session state change no query result, end no session and do not flood the log",
+    { timeout: 600_000 },
+    async () => {
+      const { differences } = await sample(subject, 80, DISTURBANCES.snapshots);
+      expect(differences).toEqual([]);
+      expect(subject.rig.snapshots).toBeGreaterThan(80);
+    },
+  );
 
   const limited: [string, unknown[]][] =
     database === POSTGRES

@@ -46,7 +46,7 @@ async function expectNothingLost(): Promise<void> {
 }
 
 // Spec: RESTART-2, SWITCH-4
-test("all servers are restarted, one after the other, right after a switch under load", async () => {
+test("a rolling restart right after a switch under load succeeds, and loses no write", async () => {
   await untilWritten();
   expect(await cluster.rex(["switch", "to", "db2"])).toMatchObject({ status: 0 });
   expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });

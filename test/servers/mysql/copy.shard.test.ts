@@ -13,7 +13,7 @@ const OK = { ok: true };
 const COPY_MS = 3 * STEP_MS;
 
 test(
-  "two empty directories are filled at once, and a later copy keeps the persisted variables",
+  "two empty members are provisioned at the same time, and provisioning one again keeps its persisted variables",
   { timeout: 600_000 },
   async () => {
     const { nodes, close } = await createEngines(MYSQL, { count: 3, fence: KILL });

@@ -55,7 +55,7 @@ async function receiveHalf(to: WatchedServer, from: WatchedServer): Promise<void
   await untilValue(to, "SELECT @@global.gtid_owned <> ''", 1);
 }
 
-test("a replica with half a transaction follows again, and then receives all of it", async () => {
+test("a replica that has received half a transaction gets all of it when it follows the primary again", async () => {
   const before = await replica.engine.observe();
   await receiveHalf(replica, primary);
   // Its position does not show that it receives. Spec: STATE-3

@@ -132,7 +132,7 @@ test("a commit waits for the members of the sync set even if other replicas have
   expect(await behind.end).toBe("acknowledged");
 });
 
-test("with `sync 2` one replica is not enough, and its acknowledgement is not added to that of a new member of the set", async () => {
+test("with `sync 2` one acknowledgement is not enough, and is not counted together with one from a member added to the sync set later", async () => {
   await sync(db1, ["db2", DB3, "db4"]);
   await follow(db3);
   await sync(db1, ["db2", DB3, "db4"], 2);
@@ -220,7 +220,7 @@ test("an account change that waits for a replica fails instead of blocking that 
 });
 
 // Spec: FENCE-1, SYNC-3, SYNC-11
-test("a waiting commit is not acknowledged when the server stops, nor on the new primary until a member follows it", async () => {
+test("a waiting commit is not acknowledged when its server stops, and a new primary acknowledges none until a member follows it", async () => {
   await freeze(db2, db3);
   const written = await write();
   await untilValue(db1, status("wait_sessions"), "1");

@@ -119,7 +119,7 @@ describe("with the older segments already archived,", () => {
 
   afterEach(() => cluster.remove());
 
-  test("a new primary that has deleted them archives the newer ones", async () => {
+  test("a new primary that has already deleted those segments still archives the dead primary's newer ones", async () => {
     await cluster.sql(primary, "CHECKPOINT");
     await cluster.untilSame(primary, successor);
     await cluster.sql(successor, "CHECKPOINT");

@@ -75,7 +75,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     expect(await cluster.count(successor)).toBe(1000);
   });
 
-  test("a server that follows afterwards fetches from the archive the WAL that can no longer be streamed", async () => {
+  test("after a promotion, another standby fetches from the archive the WAL that it can no longer stream", async () => {
     const [successor, other] = [cluster.node(1), cluster.node(2)];
     for (const file of readdirSync(archive)) rmSync(join(archive, file));
     mustBeOk(await cluster.fence(other));

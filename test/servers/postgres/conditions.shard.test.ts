@@ -209,7 +209,7 @@ test("a subscription with default settings is reported, and after the remedy it 
   await query(primary.member, 'DROP SUBSCRIPTION "Feed"');
 });
 
-test("a replica that is given another member's name or slot gets its own back", async () => {
+test("the agent restores a replica's application_name and slot after they were changed to another member's", async () => {
   const { host, port } = primary.engine.endpoint;
   const conninfo = `host=${host} port=${port} user=postgres application_name=db3`;
   await repaired(replica, following, "stream-misnamed", () =>
@@ -250,7 +250,7 @@ test("a member's hanging WAL sender is mistaken for a foreign stream only briefl
   expect(await shown(primary, NAMES)).toBe('ANY 1 ("db2")');
 });
 
-test("a frozen replica that is pointed at the primary again is frozen again", async () => {
+test("the agent freezes a frozen replica again if somebody points it at the primary", async () => {
   const conninfo = String(await shown(replica, "primary_conninfo"));
   await mustSucceed(replica.engine.freeze(STEP_MS));
   await repaired(replica, { ...BEFORE_BOOTSTRAP, role: "replica", isFrozen: true }, "frozen-replica-follows", () =>
@@ -259,7 +259,7 @@ test("a frozen replica that is pointed at the primary again is frozen again", as
   expect(await query(replica.member, "SELECT FROM pg_stat_wal_receiver")).toEqual([]);
 });
 
-test("a replica that was started by hand with a recovery target is named", async () => {
+test("a replica that was started by hand with a recovery target is reported", async () => {
   configure(replica.member, ["recovery_target_name = 'never'"]);
   await stopServer(replica.member, "fast");
   await launchServer(replica.member, stage);

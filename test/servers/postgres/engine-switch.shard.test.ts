@@ -124,7 +124,7 @@ function startByHand({ member }: Node): { gone: Promise<unknown> } {
 
 describe("the time limit of a fence", () => {
   // Spec: SWITCH-5, FENCE-1
-  test("is split in thirds, and extra patience extends only the clean shutdown", () => {
+  test("is split in thirds between clean shutdown, immediate shutdown and kill, and extra time extends only the clean shutdown", () => {
     const thirds = { fastMs: 500, killMs: 1_000, deadlineMs: 1_500 };
     expect(fenceLimits({ patienceMs: 0, deadlineMs: 1_500 })).toEqual(thirds);
     expect(fenceLimits({ patienceMs: 300, deadlineMs: 1_500 })).toEqual(thirds);
@@ -167,7 +167,7 @@ describe("the control file", () => {
 });
 
 // Spec: SWITCH-1, SWITCH-3
-describe("the session block", () => {
+describe("the block of client sessions during a switch", () => {
   // What fails in one test must not shut the next one out.
   afterEach(async () => void (await primary.engine.unblockSessions(STEP_MS)));
 
@@ -333,7 +333,7 @@ describe("the session block", () => {
     for (const each of [client, other]) await each.end();
   });
 
-  test("obeys the newest command", async () => {
+  test("is cancelled by an unblock while it still drains, and can then be set again", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
     const first = primary.engine.blockSessions(DRAIN);

@@ -223,7 +223,7 @@ describe("a cluster of three", () => {
     }
   });
 
-  test("gives a new agent the same observations when no replication connection is free", async () => {
+  test("a newly started agent reports the same state and position even if no replication connection is free", async () => {
     for (const { member, engine } of [node(0), node(1)]) {
       const taken = await takeWalSenders(member);
       const other = makeNode(member).engine;
@@ -239,7 +239,7 @@ describe("a cluster of three", () => {
     }
   });
 
-  test("lets that new agent keep the timeline when the stream ends", async () => {
+  test("a newly started agent without a free replication connection still knows the replica's timeline after its stream ends", async () => {
     const [primary, { member, engine }] = [node(0), node(1)];
     const taken = await takeWalSenders(member);
     const other = makeNode(member).engine;
@@ -273,7 +273,7 @@ describe("a cluster of three", () => {
   });
 
   // Spec: FENCE-2
-  test("a hanging primary is reported as unresponsive, and gets only one probe", async () => {
+  test("a hanging primary is reported as unresponsive, and repeated probes do not pile up connections on it", async () => {
     const { member } = node(0);
     const engine = createPostgresEngine(member, { binDirectory, account }, SHORT_PROBE_MS);
     onTestFinished(() => engine.close());
@@ -469,7 +469,7 @@ describe("a primary that somebody else has started", () => {
     expect(await engine.adopt(STEP_MS)).toMatchObject({ ok: false, code: "in-recovery" });
   });
 
-  test("passes the checks", async () => {
+  test("passes every check of the engine", async () => {
     const checks = await node(0).engine.check();
     expect(checks.filter(({ ok }) => !ok)).toEqual([]);
     expect(checks.map(({ name }) => name)).toContain("wal_level");

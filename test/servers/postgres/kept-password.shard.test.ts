@@ -49,7 +49,7 @@ async function untilStreamsAgain(): Promise<void> {
   await stage.untilSame(primary, replica);
 }
 
-test("the replica uses the password that its upstream accepts", async () => {
+test("a replica streams with whichever password its primary accepts: the agent's saved one, or the one in .pgpass", async () => {
   const copy = () => readFileSync(join(replica.member.dataDirectory, "interrex.passwords.conf"), "utf8");
   const value = `host=127.0.0.1 port=${primary.member.port} user=replicator password=right`;
   writeSetting(replica.member.dataDirectory, { name: "primary_conninfo", value });

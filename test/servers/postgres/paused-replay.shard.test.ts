@@ -26,7 +26,7 @@ async function positionOf({ engine }: Node): Promise<Position> {
 }
 
 // Spec: CHOOSE-8
-test("a standby whose replay is paused is not promoted, and once it continues it opens with every row", async () => {
+test("a standby whose replay is paused is not promoted, and once replay resumes it is promoted with every row", async () => {
   const [primary, standby] = [cluster.node(0), cluster.node(1)];
   await cluster.sql(standby, "SELECT pg_wal_replay_pause()");
   await cluster.sql(primary, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);

@@ -138,14 +138,17 @@ describe("a former primary with WAL and tablespaces outside its data directory",
     ["rewound", { kind: "rewind" }],
     ["cloned", { kind: "clone", command: CLONE_COMMAND }],
     ["cloned by a command that ignores the separate WAL directory", { kind: "clone", command: `${PLAIN} ${MAPPED}` }],
-  ] as const)("is %s, and keeps both on their disk, as well as its own settings", async (_, allowed) => {
-    const [old, next] = await make();
-    await diverge(old, next);
-    const before = readdirSync(places(old).disk).toSorted();
-    expect(await rebuild(old, next, allowed)).toMatchObject({ ok: true });
-    expect(readdirSync(places(old).disk).toSorted()).toEqual(expect.arrayContaining(before));
-    await expectJoined(old, next);
-  });
+  ] as const)(
+    "is %s, and keeps its WAL and tablespaces on their own disk, as well as its own settings",
+    async (_, allowed) => {
+      const [old, next] = await make();
+      await diverge(old, next);
+      const before = readdirSync(places(old).disk).toSorted();
+      expect(await rebuild(old, next, allowed)).toMatchObject({ ok: true });
+      expect(readdirSync(places(old).disk).toSorted()).toEqual(expect.arrayContaining(before));
+      await expectJoined(old, next);
+    },
+  );
 
   test("can provision a new host after it was cloned, even if the first attempts fail", async () => {
     const [old, next] = await make();
@@ -201,7 +204,7 @@ describe("a former primary with WAL and tablespaces outside its data directory",
     expect(told.detail).toContain(`a new tablespace in ${place}`);
   });
 
-  test("is left unchanged by a clone command that does not map them, and the error says how to map them", async () => {
+  test("is left unchanged by a clone command that does not map those directories, and the error says how to map them", async () => {
     const [old, next] = await make();
     await diverge(old, next);
     const before = readdirSync(places(old).disk).toSorted();

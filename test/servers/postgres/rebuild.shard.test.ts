@@ -473,7 +473,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     expect(await expectUntouched(engine, "rebuild-not-allowed")).toContain("wal_log_hints");
   });
 
-  test("a role that was granted what pg_rewind calls needs no superuser", async () => {
+  test("a rewind works without a superuser once the role has the grants that the error message names", async () => {
     await bringDown("stopped");
     const engine = engineOfOld(rewinding());
     await run(scene.reigning, "CHECKPOINT", "ALTER ROLE replicator NOSUPERUSER");
@@ -530,7 +530,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   );
 
   // Spec: RECOVER-1
-  test("a rewind does not begin without the primary's WAL after the fork, which may come from the archive", async () => {
+  test("a rewind is refused if the primary has removed its WAL after the fork, and succeeds if the archive has that WAL", async () => {
     await bringDown("stopped");
     const { reigning, old } = scene;
     const archive = join(directory, "archive");

@@ -74,7 +74,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     }
   }
 
-  test("a standby that refuses the agent's login is not promoted if its replay may be paused, or if it may not open", async () => {
+  test("a standby that refuses the agent's login is not promoted if its replay may be paused, or the final permission to write is denied", async () => {
     expect(await tryTo({ mayOpen: true })).toBe("28000");
     expect(await tryTo({ mayOpen: true, isPaused: true })).toBe("replay-paused");
     expect(await tryTo({ mayOpen: false, isPaused: false })).toBe("no-door");

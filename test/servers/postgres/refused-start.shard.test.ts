@@ -134,7 +134,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   });
 
   // Spec: OPEN-4
-  test("the backup_label in a copy of such a server's data directory is never renamed", async () => {
+  test("a restored copy of a server that was killed during a backup is refused at its start, and the agent never renames its backup_label", async () => {
     await beginBackup();
     await node.engine.observe();
     await kill();

@@ -38,7 +38,7 @@ test("a replica with a hanging WAL receiver loses its stream, even with wal_send
   await cluster.untilSame(primary, replica);
 });
 
-test("a copy uses the operator's wal_sender_timeout, not the short one of the members", async () => {
+test("a clone streams WAL with the operator's wal_sender_timeout, not the short one of the members", async () => {
   const { options } = cluster.controlOf(cluster.node(1));
   const upstream = cluster.node(0).engine.endpoint;
   const order = { upstream, options, target: cluster.directory, parts: [], locations: new Map<string, string>() };

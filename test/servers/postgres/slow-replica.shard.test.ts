@@ -89,7 +89,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
     expect(await slots()).toEqual([]);
   });
 
-  test("the replica keeps streaming without a slot, and gets one again once it has caught up", async () => {
+  test("a slow replica whose slot was dropped keeps streaming, and gets a slot again once it has caught up", async () => {
     signal(receiver, "SIGCONT");
     run("rm", join(primary.member.dataDirectory, "filler"));
     const last = await end();
@@ -109,7 +109,7 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
   });
 
   // Spec: SLOT-1
-  test("the replica then streams through that slot again", async () => {
+  test("a replica whose dropped slot was recreated streams through that slot again", async () => {
     expect(await query(replica.member, "SHOW primary_slot_name")).toEqual([{ primary_slot_name: "" }]);
     const upstream = primary.engine.endpoint;
     const getDesired = () =>

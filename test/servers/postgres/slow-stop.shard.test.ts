@@ -72,7 +72,7 @@ async function hasAllOf(replica: Node, stopped: Node): Promise<boolean> {
 }
 
 // Spec: FENCE-1, SWITCH-5
-test("the target of a switch gets the padded segment over 100 Mbit/s, and a slower replica is not waited for", async () => {
+test("a stopping primary sends its last WAL segment to the switch's target over 100 Mbit/s, and does not wait for a slower replica", async () => {
   const [primary, successor, remote] = cluster.nodes as [Node, Node, Node];
   // A new segment, so that the stop pads nearly all of it.
   await cluster.sql(primary, "SELECT pg_switch_wal()");
@@ -102,7 +102,7 @@ test("a stream that makes progress does not extend the time limit of a fence", a
 });
 
 // Spec: RESTART-1
-test("the stop of a standby lasts while its last restartpoint is written, and no longer", async () => {
+test("stopping a standby waits as long as its last restartpoint makes progress, and no longer", async () => {
   const [standby, primary] = cluster.nodes as [Node, Node];
   mustBeOk(await primary.engine.start(STEP_MS));
   mustBeOk(await primary.engine.promote(4, STEP_MS));

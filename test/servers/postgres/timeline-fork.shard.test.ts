@@ -141,7 +141,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     await opens(first);
   });
 
-  test("is started again without a stream, and then promoted", async () => {
+  test("can be promoted with all its rows after it was killed and restarted without a stream", async () => {
     await loseInTheMiddle();
     await cluster.kill(first);
     expect(await first.engine.start(STEP_MS)).toEqual({ ok: true });
@@ -149,7 +149,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     await opens(first);
   });
 
-  test("that it has not reached is promoted only after that timeline's history file is set aside", async () => {
+  test("is not promoted while its WAL ends before the fork, until a restart sets the new timeline's history file aside", async () => {
     await cluster.sql(first, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);
     await untilLevel(second, first);
     mustBeOk(await second.engine.freeze(STEP_MS));

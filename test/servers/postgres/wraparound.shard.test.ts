@@ -65,7 +65,7 @@ async function typeAll(remedy: string): Promise<void> {
   );
 }
 
-test("the oldest session or prepared transaction is named, and its remedy ends it", async () => {
+test("the oldest session or prepared transaction that holds VACUUM back is named, and the remedy ends it", async () => {
   const [prepared, open] = [await connect(db1.member), await connect(db1.member)];
   await prepared.query("BEGIN; INSERT INTO kept VALUES (2); PREPARE TRANSACTION 'it''s old'");
   const { rows } = await open.query<{ pid: number }>("SELECT pg_backend_pid() AS pid");

@@ -79,14 +79,14 @@ export function testAgentsOf(versions: readonly string[]): void {
       if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
     });
 
-    test("released agents fail over, recover the old primary and switch back", async () => {
+    test("agents of that release fail over, recover the old primary and switch back", async () => {
       expect(await failOverAndBack()).toEqual(BACK_AGAIN);
       await withSession({ port: cluster.connectorPort, deadlineMs: ANSWER_MS }, (client) =>
         client.query("create table written(n int)"),
       );
     });
 
-    test("a released primary and two replicas with upgraded agents also fail over, recover and switch back", async () => {
+    test("failover, recovery and a switch back work with that release's agent on the primary and upgraded agents on the replicas", async () => {
       await upgrade("db2");
       await upgrade("db3");
       await untilOnline();

@@ -135,7 +135,7 @@ export function testBackupsOf(tool: Tool): void {
     },
   );
 
-  test("backups continue after the upgrade", async () => {
+  test("after an upgrade of Interrex, a backup succeeds and warns of unlogged or MEMORY tables", async () => {
     await commentMemoryTable("");
     await upgrade();
     expect(await single.rex("backup")).toMatch(isPostgres() ? /brief_unlogged/ : /app\.brief_memory.*MEMORY/);

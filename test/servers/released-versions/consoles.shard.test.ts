@@ -72,7 +72,7 @@ test.beforeAll(async ({ stage }) => {
 afterAll(() => receiver.close());
 
 describe.each(RELEASED)("version %s", (version) => {
-  test("its console runs every read-only command", async ({ stage }) => {
+  test("that release's console runs every read-only command against the current coordinator", async ({ stage }) => {
     const rex = checkOutAgent(commitOf(version), join(stage.tempdir, `released-${version}`));
     const stdin = `${ADDED.slice(0, Number(version)).flat().join("\n").replace("WEBHOOK", webhook)}\n`;
     const options = { ...RUN, environment: cluster.rexEnvironment() };
@@ -90,7 +90,7 @@ describe.each(RELEASED)("version %s", (version) => {
   });
 });
 
-test("the output of `rex --json settings` can be sent back", async () => {
+test("the coordinator accepts the output of `rex --json settings` as a settings update", async () => {
   const body = await mustRun("--json settings");
   expect(JSON.parse(body)).toHaveProperty("tolerance");
   await mustAcceptSettings(body);

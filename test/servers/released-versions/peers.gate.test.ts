@@ -67,7 +67,7 @@ describe.each(RELEASED)("version %s", (version) => {
     await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
   });
 
-  test("a copy is requested from it only if its peer channel is encrypted", async () => {
+  test("the current agent requests a clone from that release's agent only if its peer channel is encrypted", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
     const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";

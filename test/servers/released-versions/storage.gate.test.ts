@@ -84,7 +84,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
   );
 
   // Spec: SETTING-5
-  test("keeps its timeouts, and suggests the new default if that has changed", async () => {
+  test("keeps the dataservice's timeouts, and `set timing default` is suggested if the default has changed since", async () => {
     const isFormer = Number(version) < 5;
     const former = { ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000, promoteMs: 10_000, takeoverMs: 10_000 };
     expect(await client.settings("steady")).toMatchObject(isFormer ? former : { ttlMs: 12_000, silentMs: 15_000 });
@@ -100,7 +100,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     expect([...pending, ...dead].map(({ type }) => type)).toEqual(["token-created"]);
   });
 
-  test("answers every agent that was enrolled with replies that its version accepts", async () => {
+  test("lets the current coordinator answer every enrolled agent with replies that the agent's version accepts", async () => {
     const schema = replySchema(version);
     const last = new Map(readExchanges(version).map((each) => [`${each.poll.dataservice}/${each.poll.host}`, each]));
     const tokens = new Map(

@@ -63,7 +63,7 @@ async function failOver(): Promise<string> {
 
 const VERIFIED = [{ Master_SSL_Allowed: "Yes", Master_SSL_Verify_Server_Cert: "Yes" }];
 
-test("with its default TLS, a synchronous primary is replaced and nothing is lost", async () => {
+test("with MariaDB 11.8's default TLS, a synchronous primary is replaced and nothing is lost", async () => {
   const { datasources } = await cluster.status();
   expect(datasources.map(({ dataserver }) => dataserver.version.slice(0, 5))).toEqual(["11.8.", "11.8.", "11.8."]);
   expect(await cluster.rex(["set", "durability", "sync", "1"])).toMatchObject({ status: 0 });

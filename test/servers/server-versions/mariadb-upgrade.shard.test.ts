@@ -80,7 +80,7 @@ async function createTable(table: string, { first = "", options = "" } = {}): Pr
   return Promise.all(["db1", "db2"].map(async (name) => (await queryOn(name, show))[0]?.["Collation"]));
 }
 
-test("the replica is upgraded, and gives a new table the older primary's collation", async () => {
+test("a replica upgraded from MariaDB 10.11 to 11.8 gives a new table the older primary's collation", async () => {
   await untilVersions(cluster, "10.11", "10.11");
   await upgrade("db2");
   await untilVersions(cluster, "10.11", "11.8");
@@ -95,7 +95,7 @@ test("after a switch, `ls` warns of the older replica, on which a new table gets
   expect(await createTable("from_newer")).toEqual([GENERAL, UCA]);
 });
 
-test("the manual's steps to avoid and to repair the differing collation work", async () => {
+test("the manual's steps avoid and repair collations that differ between MariaDB 10.11 and 11.8", async () => {
   expect(await createTable("named", { options: `COLLATE ${UCA}` })).toEqual([UCA, UCA]);
   await queryOn("db2", `ALTER TABLE from_newer CONVERT TO CHARACTER SET utf8mb4 COLLATE ${UCA}`);
   await expectRowsOn(cluster, clients, "db1");
@@ -103,7 +103,7 @@ test("the manual's steps to avoid and to repair the differing collation work", a
   expect(await createTable("as_before", { first: "SET character_set_collations = '';" })).toEqual([GENERAL, GENERAL]);
 });
 
-test("the former primary is upgraded too, and the warning ends", async () => {
+test("once both servers run MariaDB 11.8, the warning of an older replica ends, and new tables get the same collation", async () => {
   await upgrade("db1");
   await untilVersions(cluster, "11.8", "11.8");
   await expectOlderReplica(cluster, null);

@@ -71,7 +71,7 @@ async function upgrade(name: string): Promise<void> {
   await expectRowsOn(cluster, clients, name);
 }
 
-test("the replica is upgraded, and follows the older primary", async () => {
+test("a replica upgraded from MySQL 8.0 to 8.4 follows the older primary", async () => {
   await untilVersions(cluster, "8.0", "8.0");
   await upgrade("db2");
   await untilVersions(cluster, "8.0", "8.4");
@@ -79,7 +79,7 @@ test("the replica is upgraded, and follows the older primary", async () => {
   await expectOlderReplica(cluster, null);
 });
 
-test("after a switch the former primary follows the newer one, and is upgraded too", async () => {
+test("after a switch to MySQL 8.4, the former primary on 8.0 follows it, and is reported as older until it is upgraded", async () => {
   expect(await cluster.rex(["switch", "to", "db2"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();
   await expectWritesKept(clients);

@@ -155,7 +155,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       await expect(fetch("app", "")).rejects.toThrow("no password");
     });
 
-    test("the plan shows what is taken over, but no secret, and changes nothing", async () => {
+    test("setup's plan shows the settings that it would take from the primary, but no secret, and changes nothing", async () => {
       const before = readFileSync(etc(db2, "postgresql.conf"), "utf8");
       const { status, text } = await joining(db2, false);
       expect({ status, text }).toMatchObject({ status: 0 });

@@ -183,7 +183,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     await run("/bin/bash", ["-ec", [here, ...lines].join("\n")]);
   }
 
-  test("are not refused for an account that a delayed replica has still to apply", async () => {
+  test("are accepted by setup even if a delayed replica has not yet applied the creation of the replication account", async () => {
     const [primary, site] = [siteOf("db1"), siteOf("db3")];
     const delay = (seconds: number) =>
       site.server.sql("STOP SLAVE", `CHANGE MASTER TO master_delay = ${seconds}`, "START SLAVE");
@@ -223,7 +223,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect(await run("systemd-analyze", ["verify", "--man=no", ...paths])).toEqual({ stdout: "", stderr: "" });
   });
 
-  test("from then on start read-only, and only through their agent", async () => {
+  test("once taken over, start read-only, and only through their agent", async () => {
     for (const site of sites) {
       const { host, server } = site;
       expect(await saying(site, () => setupMain({}, APPLY, host))).toMatchObject({ status: 0 });
@@ -244,7 +244,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     await write();
   });
 
-  test("continue while their agent is restarted, and so does the guardian", async () => {
+  test("keep running, with the same guardian, while their agent is restarted", async () => {
     const { host, agent, server } = siteOf("db1");
     const guardian = () => readFileSync(join(host.state, "guardian.pid"), "utf8");
     const lives = [server.pid, guardian()];
@@ -284,7 +284,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   // Spec: FOUND-12
-  test("are not purged while the coordinator cannot say whether the others need them", async () => {
+  test("refuse `agent remove --purge` without --force while the coordinator is down", async () => {
     const { primary } = await untilOnline();
     const site = siteOf(primary === "db1" ? "db2" : "db1");
     await coordinator.kill();
@@ -296,7 +296,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   // Spec: FOUND-12
-  test("return to their package's control after the removal, keep running, and keep their roles at the next start", async () => {
+  test("return to their package's control after the agent's removal, keep running, and keep their roles at the next start", async () => {
     const primary = siteOf((await untilOnline()).primary ?? "");
     const replicas = sites.filter((site) => site !== primary);
     await client.command("shop", { command: "set-policy", policy: "maintenance" });

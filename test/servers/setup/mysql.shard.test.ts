@@ -225,7 +225,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       await untilHas(db2);
     });
 
-    test("are taken over while they serve, and the unused one becomes a copy", async () => {
+    test("are taken over while they serve, and the one without data becomes a clone of the primary", async () => {
       const first = await joining(db1, 0);
       expect(first).toContain("mysql.service starts it");
       await startAgent(db1, first);
@@ -251,7 +251,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       ]);
     });
 
-    test("start read-only from then on, and pass the agent's check", async () => {
+    test("once taken over, start read-only, and pass the agent's check", async () => {
       for (const site of sites) await saying(site, 0, () => setupMain({}, APPLY, site.host));
       expect(readFileSync(join(db1.server.optionDirectory, "zz-interrex.cnf"), "utf8")).toContain(
         "super-read-only = 1",
@@ -285,7 +285,7 @@ describe.skipIf(process.getuid?.() !== 0)(
       await untilHas(db1);
     });
 
-    test("return to their packages' control after the removal, and only the primary would start writable", async () => {
+    test("return to their packages' control after the agent's removal, and only the primary would start writable", async () => {
       const { primary } = await untilOnline();
       await client.command("shop", { command: "set-durability", durability: "sync", sync: { k: 1, onLoss: "block" } });
       await untilStatus("synchronous commits", ({ durability, operation }) => durability.settled && !operation);

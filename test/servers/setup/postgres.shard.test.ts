@@ -153,7 +153,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       };
     }
 
-    test("gets an agent from the command that setup prints, and its package starts it until the bootstrap", async () => {
+    test("gets an agent from the command that setup prints, and setup leaves the package's start configuration unchanged", async () => {
       const { status, text } = await saying(() => setupMain(words(), APPLY, host));
       expect({ status, text }).toMatchObject({ status: 0 });
       await agent.start(text);
@@ -171,7 +171,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("continues while its agent is restarted, and so does the guardian", async () => {
+    test("keeps running, with the same guardian, while its agent is restarted", async () => {
       const lives = [postmaster(), guardian()];
       await agent.start();
       await until("the next agent", PATIENCE, () => agentPid(host.state) === agent.pid);
@@ -179,7 +179,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("needs an agent restart, says setup, after agent.toml was changed", async () => {
+    test("makes setup ask for an agent restart when the content of agent.toml has changed", async () => {
       const path = join(host.configuration, "agent.toml");
       const [earlier, later] = [new Date(0), new Date(Date.now() + 10_000)];
       utimesSync(path, later, later);
@@ -200,7 +200,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       expect(agentPid(host.state)).toBe(agent.pid);
     });
 
-    test("refuses the removal too while the primary rejects every login", async () => {
+    test("refuses the removal of its agent while it is the primary, even if the server rejects every login", async () => {
       const rules = readFileSync(hbaFile, "utf8");
       writeFileSync(hbaFile, "local all all reject\n");
       process.kill(postmaster(), "SIGHUP");
@@ -223,7 +223,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("returns to its package's control after the removal, and its sessions continue", async () => {
+    test("returns to its package's control after the agent's removal, and its sessions continue", async () => {
       await client.command("alpha", { command: "set-policy", policy: "maintenance" });
       await until("the agent to hear of it", PATIENCE, () => {
         const { policy } = JSON.parse(readFileSync(join(host.state, "state.json"), "utf8")) as { policy: string };

@@ -38,7 +38,7 @@ describe.skipIf(!isPossible)(
       await clearDirectory(directory, { files: [], segments: [] });
     });
 
-    test("finds a view that passes pg_upgrade's checks and fails its restore, and a setting that is gone", async () => {
+    test("fails for a view that passes pg_upgrade's checks but cannot be restored, and for a setting that the new version lacks", async () => {
       await server.sql(
         "CREATE VIEW checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter",
         "ALTER SYSTEM SET vacuum_defer_cleanup_age = 1",
@@ -50,7 +50,7 @@ describe.skipIf(!isPossible)(
       expect(status).toBe(1);
     });
 
-    test("succeeds once both are fixed, and names the slot that would be lost", async () => {
+    test("succeeds once the incompatible view and setting are removed, and names the logical slot that would be lost", async () => {
       await server.sql("DROP VIEW checkpoints", "ALTER SYSTEM RESET vacuum_defer_cleanup_age");
       const started = await server.sql("SELECT pg_postmaster_start_time()");
       const { status, text } = await rehearsing();

@@ -84,7 +84,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("a dump of all databases removes the accounts, and setup on the primary restores them", async () => {
+  test("loading a dump of all databases removes Interrex's accounts, and setup on the primary restores them", async () => {
     const [primary] = await pair.untilHealthy();
     load(primary, old(), "--all-databases");
     written = 0;
@@ -102,7 +102,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("recovering MySQL's replica fails until setup has restored the account that such a dump removed", async ({
+  test("recovering MySQL's replica fails until setup has restored the account that loading a dump of all databases removed", async ({
     skip,
   }) => {
     const [primary, { name }] = await pair.untilHealthy();
@@ -144,7 +144,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("a password or a REQUIRE that the operator has given the account stays until it is reset", async () => {
+  test("setup leaves in place a password or a REQUIRE clause that the operator has given the replication account", async () => {
     const [primary, replica] = await pair.untilHealthy();
     await primary.server.sql(`ALTER USER ${ACCOUNT} IDENTIFIED BY 'Chosen-123' PASSWORD EXPIRE`);
     expect(await pair.setup(primary)).toMatch(/change the account[^]*has another password/);
@@ -165,7 +165,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("the agent restores a member's account by itself", async () => {
+  test("the agent restores the revoked privilege of a member's replication account without setup", async () => {
     const [primary, { name }] = await pair.untilHealthy();
     await primary.server.sql("SET sql_log_bin = 0", `REVOKE REPLICATION SLAVE ON *.* FROM 'interrex.${name}'@'%'`);
     await endStreams(primary);

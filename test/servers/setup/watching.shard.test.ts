@@ -190,4 +190,8 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
 }
 
 // Spec: FOUND-13, FOUND-14
-test.each(["mariadb", "mysql"] as const)("%s is watched without a change, and adopted", story, 400_000);
+test.each(["mariadb", "mysql"] as const)(
+  "%s is watched by Interrex without being changed, and is then taken over",
+  story,
+  400_000,
+);

@@ -42,7 +42,7 @@ test("a long query that blocks replay is terminated if commits need its replica,
   );
 });
 
-test("with asynchronous commits the long query finishes, and the replica then follows", async () => {
+test("with asynchronous commits, a long query that blocks a replica's replay in a failover may finish, and the replica then follows", async () => {
   const { cluster, report } = await failOverDuringReport({ durability: "async" });
   await until("db3 is out", async () => {
     const { datasources } = await cluster.status();

@@ -82,15 +82,19 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     });
   });
 
-  test("a session that an administrator terminates stays terminated", TIMEOUT, async () => {
-    const [session] = await openPool(1);
-    const id = Number(await readValue(session!, isPostgres ? "select pg_backend_pid()" : "select connection_id()"));
-    const primary = cluster.member((await cluster.untilSettled()).primary);
-    await queryAsAdmin(database, primary, isPostgres ? `select pg_terminate_backend(${id})` : `kill ${id}`);
-    // This is less than the time for which a session would wait for a failover.
-    await until("the client sees the end", { deadlineMs: 20_000, isExact: true }, () => !session!.isUsable);
-    await expect(readTenant(session!)).rejects.toThrow(/./);
-  });
+  test(
+    "a session that an administrator terminates is closed for its client, and not restored by the connector",
+    TIMEOUT,
+    async () => {
+      const [session] = await openPool(1);
+      const id = Number(await readValue(session!, isPostgres ? "select pg_backend_pid()" : "select connection_id()"));
+      const primary = cluster.member((await cluster.untilSettled()).primary);
+      await queryAsAdmin(database, primary, isPostgres ? `select pg_terminate_backend(${id})` : `kill ${id}`);
+      // This is less than the time for which a session would wait for a failover.
+      await until("the client sees the end", { deadlineMs: 20_000, isExact: true }, () => !session!.isUsable);
+      await expect(readTenant(session!)).rejects.toThrow(/./);
+    },
+  );
 
   test("idle sessions survive a lost host", TIMEOUT, async () => {
     const pool = await openPool(POOL);

@@ -107,7 +107,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
 
   // Spec: CALM-1
   test.each([["db1"], [...MEMBERS, "router", "coordinator"]].map((services) => ({ services })))(
-    "a pause of $services for 10 s is harmless",
+    "a pause of $services for 10 s causes no failover, and writes resume",
     async ({ services }) => {
       const { primary, epoch } = status;
       const pids: string[] = [];
@@ -179,7 +179,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
   });
 
   // Spec: ONE-1
-  test("everything returns after `down` with the same coordinator, while a copy of its volume counts as a different one", async () => {
+  test("after `down` and `up` the coordinator resumes as itself, while one started on a copy of its volume knows that it is a copy", async () => {
     for (const line of commandsBelow("End it")) await project.type(line);
     await podman.type(`podman volume create copy
       podman volume export interrex_coordinator | podman volume import copy -

@@ -61,7 +61,7 @@ beforeAll(async () => {
 }, 900_000);
 afterAll(() => podman?.close());
 
-test("an initialisation that is killed in a script is repeated, and an empty volume does not create a second database", async () => {
+test("a database initialisation that is killed in a script is repeated, and a member that lost its volume creates no second database", async () => {
   await rex("create first --members one,two --primary one --join >first && chmod 600 first");
   const scripts = join(podman.directory, "scripts");
   mkdirSync(scripts);
@@ -116,7 +116,7 @@ test("a new container starts the server with its own command, although postmaste
   expect(await sql("db2", "SHOW max_connections")).toBe("130");
 });
 
-test("the init reaps a server whose agent has ended", async () => {
+test("the container's init process reaps a killed server whose agent had ended before it", async () => {
   await type(`podman exec db2 bash -c 'kill -9 $(cat ${STATE}/agent.lock)'`);
   await untilSays("podman logs db2", "startCount=4");
   const pid = await type("podman exec db2 head -1 /var/lib/interrex/server-data/postmaster.pid");

@@ -52,19 +52,23 @@ async function expectWhole(what: string): Promise<Status> {
 const listVersions = ({ coordinator, datasources, routers }: Status) =>
   [coordinator, ...datasources.map(({ manager }) => manager), ...routers].map(({ version }) => version);
 
-test("the previous release runs", { timeout: 600_000 }, async () => {
-  for (const line of commandsBelow("Try it").slice(1)) await project.type(line);
-  const [ls = "", showPassword = "", createToken = ""] = commandsBelow("Use it");
-  await until(ls, POLL_LIMITS, async () => (await project.type(ls, { mayFail: true })).includes("db1(master:ONLINE"));
-  password = await project.type(showPassword);
-  const [token = ""] = /rex_operator_[\w.-]+/.exec(await project.type(createToken)) ?? [];
-  const ca = await podman.type(`${ON_COORDINATOR} ${CA}`);
-  observer = new Observer(podman, { url: "https://localhost:8787", ca, token });
-  writer = new Writer(podman, "postgres", password);
-  expect(listVersions(await expectWhole("start"))).toEqual(Array(5).fill("0.6.0"));
-});
+test(
+  "before the upgrade, the previous release's containers start a healthy dataservice",
+  { timeout: 600_000 },
+  async () => {
+    for (const line of commandsBelow("Try it").slice(1)) await project.type(line);
+    const [ls = "", showPassword = "", createToken = ""] = commandsBelow("Use it");
+    await until(ls, POLL_LIMITS, async () => (await project.type(ls, { mayFail: true })).includes("db1(master:ONLINE"));
+    password = await project.type(showPassword);
+    const [token = ""] = /rex_operator_[\w.-]+/.exec(await project.type(createToken)) ?? [];
+    const ca = await podman.type(`${ON_COORDINATOR} ${CA}`);
+    observer = new Observer(podman, { url: "https://localhost:8787", ca, token });
+    writer = new Writer(podman, "postgres", password);
+    expect(listVersions(await expectWhole("start"))).toEqual(Array(5).fill("0.6.0"));
+  },
+);
 
-test("the manual's steps replace every container, with one switch", { timeout: 900_000 }, async () => {
+test("the manual's upgrade steps replace every container, with one switch", { timeout: 900_000 }, async () => {
   const [clear = "", packaging = "", build = "", ...replace] = commandsBelow("Upgrade");
   await project.type(commandsBelow("Back the coordinator up")[0] ?? "");
   await project.type(clear);
@@ -82,7 +86,7 @@ test("the manual's steps replace every container, with one switch", { timeout: 9
   expect(operations.match(/^\d+ (switch|failover)/gm)).toEqual([expect.stringContaining("switch")]);
 });
 
-test("afterwards, losing the primary's container causes a failover", async () => {
+test("after the upgrade, losing the primary's container causes a failover", async () => {
   const { primary } = await observer.settled();
   // After `podman kill` the restart policy does not apply.
   await podman.type(`podman kill interrex_${primary}_1`);

@@ -6,7 +6,7 @@ import { allowSsh } from "../../support/harness/hosts/ssh.ts";
 import { onHosts } from "./story.ts";
 
 onHosts("the example for Ansible", "postgres", (get) => {
-  test("installs five hosts over ssh, and changes nothing the second time", async () => {
+  test("the Ansible playbook installs five hosts over ssh, and changes nothing the second time", async () => {
     const company = get();
     const { mon1 } = company.at;
     cpSync(join(ROOT, "packaging/ansible"), join(company.hosts.share, "ansible"), { recursive: true });

@@ -117,7 +117,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     expect(await two.moves()).toEqual(before);
   });
 
-  test("are plain servers after the removal", async () => {
+  test("are plain database servers again after Interrex is removed", async () => {
     await two.typePage("Remove it", { page });
     await two.desk.stopServing();
     expect(await two.at.db1.type(INSERT.replace("6432", "5432"))).toContain("INSERT 0 1");

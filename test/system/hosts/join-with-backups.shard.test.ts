@@ -8,7 +8,7 @@ onHosts(
   "joining with backups",
   "mariadb",
   (get) => {
-    test("joining with backups changes nothing without storage or on a router, and otherwise leads to a verified backup", async () => {
+    test("joining with --backups leads to a verified backup, but is refused on a router or if the storage is missing", async () => {
       const company = get();
       const { mon1, db1, db2 } = company.at;
       await Promise.all([

@@ -40,7 +40,7 @@ onHosts("a virtual address before two connectors, and a hook", "postgres", (get)
     await company.startWriting(ADDRESS);
   }, 900_000);
 
-  test("the virtual address leaves a host whose agent stops, and does not return", async () => {
+  test("the virtual address leaves a host whose agent stops, and does not move back when the agent starts again", async () => {
     const company = get();
     const holder = await holderIn(company);
     await company.losesNothing("the holder's agent stops", () => holder.type("systemctl stop interrex-agent"));

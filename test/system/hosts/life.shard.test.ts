@@ -39,7 +39,7 @@ onHosts(`the life of a dataservice of ${engine}`, engine as Engine, (get) => {
   if (hold) afterAll(() => holdHosts(get(), hold), STEP_MS);
 
   test(
-    "the dataservice is installed",
+    "a fresh installation comes ONLINE with db1 as the primary",
     async () => {
       await install(get());
       expect((await get().settled()).primary.name).toBe("db1");

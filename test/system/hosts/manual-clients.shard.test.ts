@@ -26,7 +26,7 @@ listen beside
 `;
 
 onHosts("the examples for clients", "postgres", (get) => {
-  test("a client verifies the servers' certificate", async () => {
+  test("a client that verifies the servers' certificate connects to the primary", async () => {
     const company = get();
     const { app1, db1, db2, db3 } = company.at;
     await installOnly(company);
@@ -104,7 +104,7 @@ onHosts("the examples for clients", "postgres", (get) => {
     expect(await mon1.type("curl -s http://127.0.0.1:9090/api/v1/rules")).toContain("InterrexNoPrimary");
   });
 
-  test("differences that clients would notice are listed", async () => {
+  test("the manual's command lists differences between members' settings and pg_hba.conf that clients would notice", async () => {
     const company = get();
     const { mon1, db1, db2, db3 } = company.at;
     await run(company, "diff");

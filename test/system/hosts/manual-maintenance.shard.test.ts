@@ -14,7 +14,7 @@ onHosts(
   "the examples for maintenance",
   "postgres",
   (get) => {
-    test("the coordinator is checked, copied and restarted", async () => {
+    test("the manual's commands check the coordinator, copy its folder and restart it, and no write is lost", async () => {
       const company = get();
       const { mon1 } = company.at;
       await install(company);
@@ -49,7 +49,7 @@ onHosts(
       expect((await company.settled()).primary.name).toBe("db1");
     });
 
-    test("a coordinator uses the company's certificate", async () => {
+    test("a coordinator set up with the company's certificate is trusted by a console that has the company's CA", async () => {
       const company = get();
       const { mon2 } = company.at;
       await issueCertificate(company, [mon2], "/etc/ssl/rex");
@@ -61,7 +61,7 @@ onHosts(
       await mon2.powerOff();
     });
 
-    test("Interrex is upgraded", async () => {
+    test("the manual's steps upgrade the coordinator and the agents without a switch, a failover or a lost write", async () => {
       const company = get();
       const { mon1, db1, db2, db3, db4 } = company.at;
       await company.publish();
@@ -72,7 +72,7 @@ onHosts(
       expect(await company.moves()).toEqual([]);
     }, 900_000);
 
-    test("a host joins with settings of its own, and is set up again with a token", async () => {
+    test("a joining host can keep its own server settings, and after its removal can join again with a token file", async () => {
       const company = get();
       const { db4 } = company.at;
       await db4.type(
@@ -90,7 +90,7 @@ onHosts(
       await db4.powerOff();
     });
 
-    test("backups are set up by hand with pgBackRest, and then with a custom command", async () => {
+    test("backups configured by hand, with pgBackRest and then with a custom command, are taken and pass verification", async () => {
       const company = get();
       const { db1, db2, db3 } = company.at;
       await db1.type("install -d -o postgres /mnt/backups/pgbackrest /mnt/backups/alpha");
@@ -110,7 +110,7 @@ onHosts(
       await returnToDb1(company);
     }, 900_000);
 
-    test("the primary is upgraded to the next major version", async () => {
+    test("the manual's steps upgrade the primary to the next PostgreSQL major version, and keep its data", async () => {
       const company = get();
       const { mon1, db1 } = company.at;
       cpSync(NEXT_MAJOR, join(company.hosts.share, "18"), { recursive: true, verbatimSymlinks: true });
@@ -137,7 +137,7 @@ onHosts(
       );
     });
 
-    test("the dataservice is deleted", async () => {
+    test("the manual's command deletes the dataservice, which `ls` then no longer finds", async () => {
       const company = get();
       await run(company, "delete-dataservice");
       await expect(company.rex("ls --service alpha")).rejects.toThrow(/no.such|not.found|unknown/);

@@ -42,7 +42,7 @@ onHosts(
       );
     }, 900_000);
 
-    test("a second GTID domain is deleted", async () => {
+    test("the manual's statements delete a second GTID domain, and the dataservice is healthy again", async () => {
       const company = get();
       const { mon1, db1, db2, db3 } = company.at;
       await db1.type("mariadb", "SET gtid_domain_id = 7; CREATE DATABASE elsewhere");
@@ -57,7 +57,7 @@ onHosts(
       expect((await company.settled()).primary.name).toBe("db1");
     });
 
-    test("a compressed backup is taken once the tables allow it, and recovered without one table's changes", async () => {
+    test("a compressed backup is taken after a MEMORY table is converted, and a recovery from it can skip one table's changes", async () => {
       const company = get();
       const { db1 } = company.at;
       await db1.type("install -d -o mysql /mnt/backups/alpha; mariadb", "DROP USER mysql@localhost");

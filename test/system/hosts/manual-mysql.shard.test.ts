@@ -35,7 +35,7 @@ onHosts("the examples for MySQL", "mysql", (get) => {
     expect((await company.settled()).primary.name).toBe("db1");
   }, 900_000);
 
-  test("a client verifies the connector, and may read user variables", async () => {
+  test("a client that verifies the connector's certificate connects, and the manual's grant lets it read user variables", async () => {
     const company = get();
     const { mon1, app1 } = company.at;
     await app1.type("rex agent setup --keep-sessions --apply");

@@ -33,7 +33,7 @@ onHosts(
       await company.startWriting();
     }, 1_200_000);
 
-    test("a dropped table is recovered", async () => {
+    test("the manual's steps recover a dropped table from a backup, and copy it back to the primary", async () => {
       const company = get();
       const { db1 } = company.at;
       const time = await psql(company, "CREATE TABLE orders AS SELECT 42 AS id; SELECT now(); DROP TABLE orders");
@@ -48,7 +48,7 @@ onHosts(
       expect(await run(company, "verify-here")).toContain("SUCCESSFUL");
     });
 
-    test("settings change on all members", async () => {
+    test("`config set` changes server settings, with a restart where needed, but shared_preload_libraries only with config_allow", async () => {
       const company = get();
       expectSample(await run(company, "config-set"), "config-changed");
       await company.losesNothing("a restart for a setting", () => run(company, "config-restart"));
@@ -73,7 +73,7 @@ onHosts(
       expect(await run(company, "events")).toContain("anna");
     });
 
-    test("diagnostics are collected", async () => {
+    test("the manual's commands collect diagnostics files from the coordinator's host and from a member", async () => {
       const company = get();
       const { mon1, db2 } = company.at;
       await allowSsh(mon1, [db2]);
@@ -92,14 +92,14 @@ onHosts(
       expect(await host.type("runuser -u postgres -- pgbackrest info --stanza=alpha")).toContain("status: ok");
     });
 
-    test("webhooks are created", async () => {
+    test("the manual's commands create a plain, a Slack and a PagerDuty webhook", async () => {
       const company = get();
       // The hosts can reach none of these receivers.
       await run(company, "webhooks", { fill: { KEY: "0".repeat(32) } });
       expect(await company.rex("webhook ls")).toMatch(/example\.com[^]*slack[^]*pagerduty/);
     });
 
-    test("a recovered server becomes a dataservice", async () => {
+    test("the manual's steps turn a server recovered from a backup into a new dataservice", async () => {
       const company = get();
       const { mon1, db1, db4 } = company.at;
       await db4.type("apt-get install interrex postgresql pgbackrest nftables; systemctl stop postgresql@17-main");

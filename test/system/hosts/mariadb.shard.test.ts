@@ -12,7 +12,7 @@ story("mariadb", (get) => {
     await company.shows(replica, `journalctl -u mariadb -o short | grep -F '[${pid}]'`, /mariadbd/);
   });
 
-  test("a member is copied again without ssh", async () => {
+  test("`provision` clones a replica again without ssh, and no write is lost", async () => {
     const company = get();
     const { replica } = await company.settled();
     await company.losesNothing("provision", () => company.rex(`datasource ${replica.name} provision`));

@@ -77,7 +77,7 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
       expect(await pair.moves()).toEqual(["switch succeeded"]);
     });
 
-    test("the second host begins as soon as the first has ended", async () => {
+    test("updating the second host right after the first loses no write, and needs no repair", async () => {
       const { primary, replica } = await pair.settled();
       await pair.losesNothing("update of one after the other", async () => {
         for (const host of [primary, replica]) await update(host);

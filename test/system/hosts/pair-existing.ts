@@ -68,7 +68,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect(output).not.toMatch(/--allow|Nothing was changed/);
     });
 
-    test("after that restart and without a join line, the pair becomes ready for production", async () => {
+    test("once the first server was restarted, the remaining steps need no join line, and make the pair ready for production", async () => {
       const output = await pair.typePage("4.");
       const restartedPid = await readPid();
       expect(output + (await pair.typePage("5."))).not.toContain("Left to you");
@@ -81,7 +81,7 @@ export function testExistingDatabase(engine: Engine): void {
         ).toBe("");
     });
 
-    test("the console on a database host names the coordinator, and its remedy works", async () => {
+    test("`rex ls` without a token on a database host prints the coordinator's address, and commands that give it access", async () => {
       const { db1, mon1 } = pair.at;
       const { output } = await db1.run("rex ls");
       expect(output).toContain(`https://${mon1.address}:8787`);
@@ -92,7 +92,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect(await db1.type(`${line}; rex ls`)).toContain("db2(slave:ONLINE");
     });
 
-    test("wrong keys are refused, and the stored ones stay in use", async () => {
+    test("setup refuses wrong keys for the backup bucket, and the stored keys stay in use", async () => {
       const keys = "AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=mistyped AWS_ENDPOINT_URL=https://s3.example.com";
       const setup = "rex agent setup --backups s3://backups --apply";
       const { status, output } = await pair.at.db1.run(`${keys} ${setup}`);
@@ -113,7 +113,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect((await pair.settled()).replica.name).toBe("db1");
     });
 
-    test("the bucket alone recovers the rows that both primaries have written", async () => {
+    test("a recovery from the bucket alone has all rows, from before and after the switch", async () => {
       const { db2 } = pair.at;
       await pair.stopWriting();
       const select = `${engine === "postgres" ? "-d app -At -c" : "-D app -BN -e"} 'SELECT count(*) FROM t'`;

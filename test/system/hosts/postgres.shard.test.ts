@@ -8,7 +8,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { setTimeout as pause } from "node:timers/promises";
 
 story("postgres", (get) => {
-  test("a failed start is reported, and the service works again once the agent has started the server", async () => {
+  test("a failed start of the server's systemd unit is reported, and the unit is active again once the agent has started the server", async () => {
     const company = get();
     const { replica } = await company.settled();
     const [file, unit] = ["/etc/postgresql/17/main/conf.d/typo.conf", "postgresql@17-main"];

@@ -44,7 +44,7 @@ onHosts(
       await company.startWriting();
     }, 900_000);
 
-    test("the active site is powered off, and comes back", async () => {
+    test("when the active site is powered off, the manual's steps fail over and later bring it back, and no write is lost", async () => {
       const company = get();
       await company.losesNothing("east is lost", async () => {
         await loseEast(company);
@@ -53,7 +53,7 @@ onHosts(
       await company.losesNothing("east is back", () => bringEastBack(company));
     });
 
-    test("the passive site is powered off", async () => {
+    test("when the passive site is powered off, the manual's steps keep the active site writing, and no write is lost", async () => {
       const company = get();
       const { db3, db4, mon1 } = company.at;
       await company.losesNothing("west is lost", async () => {
@@ -75,7 +75,7 @@ onHosts(
       await company.losesNothing("east is back", () => bringEastBack(company));
     });
 
-    test("the coordinator is lost with the active site", async () => {
+    test("when the coordinator is lost with the active site, the manual's steps let the standby take over, and no write is lost", async () => {
       const company = get();
       const { mon1, mon2, db1, db2 } = company.at;
       await company.rex("set sync_site remote");

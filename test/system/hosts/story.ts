@@ -118,7 +118,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect(await company.moves()).toEqual([...before, "switch succeeded"]);
     });
 
-    test("an upgrade of the server's package on the primary passes, and the new program runs", async () => {
+    test("reinstalling the server's package on the primary causes a switch, loses no write, and leaves the new binary running", async () => {
       const company = get();
       const [{ primary }, before] = [await company.settled(), await company.moves()];
       await company.losesNothing("package upgrade", () => primary.type(`apt-get install --reinstall ${packages}`));
@@ -166,7 +166,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       );
     });
 
-    test("another host's join line changes nothing", async () => {
+    test("setup refuses a join line that is meant for another host, and keeps this host's token", async () => {
       const { at, lines } = get();
       const token = await at.db3.type("cat /etc/interrex/token");
       const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);
@@ -196,7 +196,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect((await company.settled()).primary.name).not.toBe(primary.name);
     });
 
-    test("after the removal the server returns to its package's control", async () => {
+    test("after Interrex is removed, the server returns to its package's control", async () => {
       const company = get();
       const { replica } = await company.settled();
       expect(await replica.type("rex agent remove --apply")).not.toMatch(/[0-9a-f]{32}/);

@@ -47,7 +47,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     await two?.remove();
   });
 
-  test("the previous release runs", async () => {
+  test("before the upgrade, the previous release is installed and runs a healthy pair", async () => {
     for (const host of [two.at.db1, two.at.db2]) await host.type("ln -s /share/*.deb .");
     await two.typePage("2.", { only: "desk" });
     for (const step of ["3.", "5."]) await two.typePage(step);
@@ -58,7 +58,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     await two.publish();
   });
 
-  test("if the deployment is forgotten, setup leaves the old agent running, and names it", async () => {
+  test("if a host is upgraded before the coordinator is deployed, setup leaves the old agent running, and asks for `npm run deploy`", async () => {
     const [install, setUp] = example("upgrade-agents").commands;
     await two.at.db2.type(install?.replace("interrex", `/share/apt/interrex*_${RELEASE}-*.deb`) ?? "");
     expect(await two.at.db2.type(`! ${setUp} 2>&1`)).toMatch(/older than this agent[^]*npm run deploy/);
@@ -83,7 +83,7 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     expect(await two.moves()).toEqual([]);
   });
 
-  test("afterwards, a crash of the primary causes a failover", async () => {
+  test("after the upgrade, a crash of the primary causes a failover", async () => {
     await two.failOver();
     expect(await two.moves()).toEqual(["failover succeeded", "switch succeeded"]);
   });

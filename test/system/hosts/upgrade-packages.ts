@@ -50,19 +50,23 @@ export function testUpgrade(version: string, commit: string): void {
         .replace(/=VERSION$/, host === "app1" ? "$& interrex-coordinator$&" : "$&")
         .replaceAll("VERSION", `${version}-1`);
 
-    test("the previous release runs", { timeout: 1_200_000 }, async () => {
-      const company = get();
-      for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
-      await company.settled();
-      await company.follow("install/postgresql.md", "3.");
-      await company.startWriting();
-      expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
-      await setUpStandby(company);
-      setupFiles = await readSetupFiles(company);
-      await typeExample(company, "coordinator-backup");
-      await company.publish();
-      await Promise.all(company.hosts.all.map((host) => company.update(host)));
-    });
+    test(
+      "before the upgrade, the previous release is installed and runs a healthy dataservice",
+      { timeout: 1_200_000 },
+      async () => {
+        const company = get();
+        for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);
+        await company.settled();
+        await company.follow("install/postgresql.md", "3.");
+        await company.startWriting();
+        expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
+        await setUpStandby(company);
+        setupFiles = await readSetupFiles(company);
+        await typeExample(company, "coordinator-backup");
+        await company.publish();
+        await Promise.all(company.hosts.all.map((host) => company.update(host)));
+      },
+    );
 
     test("if hosts are upgraded before the coordinator, setup leaves the old agent running, and says why", async () => {
       const company = get();
@@ -75,7 +79,7 @@ export function testUpgrade(version: string, commit: string): void {
       expect(await listRunningVersions(company)).toEqual(Array(5).fill(version));
     });
 
-    test("if that agent is restarted all the same, the new console names the cause", async () => {
+    test("if an upgraded agent is restarted before the coordinator's upgrade, the new `ls` and `validate` name that as the cause", async () => {
       const company = get();
       const { db3, mon1 } = company.at;
       await db3.type("systemctl restart interrex-agent");
@@ -106,9 +110,9 @@ export function testUpgrade(version: string, commit: string): void {
       },
     );
 
-    test("afterwards, a crash of the primary causes a failover", () => expectFailover(get()));
+    test("after the upgrade, a crash of the primary causes a failover", () => expectFailover(get()));
 
-    test("a replica whose state the previous release rejects is rolled back by the manual's remedy", async () => {
+    test("the manual's remedy rolls back a replica whose agent state file the previous release rejects", async () => {
       const company = get();
       const { mon1, app1, db1, db2, db3 } = company.at;
       const { primary, replica } = await company.settled();

@@ -13,7 +13,7 @@ const URL = "http://10.77.0.10:8787";
 const INSTALL = `git -C "$0" archive ${RELEASE} | tar -x; npm ci --prefer-offline; npm pack; npm install -g --prefer-offline --prefix ../npm ./interrex-*.tgz`;
 
 onHosts("an upgrade from npm to the packages", "postgres", (get) => {
-  test("release 2 runs", async () => {
+  test("before the upgrade, version 0.2 installed from npm runs a dataservice, and a switch loses no write", async () => {
     const company = get();
     const { mon1, db1, db2, db3, app1 } = company.at;
     const source = join(company.hosts.share, "source");
@@ -47,7 +47,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     expect(await db1.type("rex --version")).toBe("0.2.0\n");
   }, 1_200_000);
 
-  test("the manual's steps restart no server, and the application keeps writing", async () => {
+  test("the manual's steps from npm to packages restart no server, and the application keeps writing", async () => {
     const company = get();
     const { primary } = await company.settled();
     const pid = await primary.type("pgrep -ox postgres");
@@ -59,7 +59,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     for (const host of company.hosts.all) expect(await host.type("command -v rex")).toBe("/usr/bin/rex\n");
   }, 600_000);
 
-  test("afterwards, a reboot of the primary's host causes a switch", async () => {
+  test("after the upgrade, a reboot of the primary's host causes a switch", async () => {
     const company = get();
     const [{ primary }, before] = [await company.settled(), await company.moves()];
     await company.losesNothing("reboot after the upgrade", () => primary.reboot());

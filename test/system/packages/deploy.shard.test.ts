@@ -79,7 +79,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(api.workers.get("interrex")).toMatchObject({ secrets: first, uploads: 2 });
   });
 
-  test("keeps the secrets on another computer, even one that has other secrets", async () => {
+  test("keeps the Worker's secrets when it is run from another computer, even one that has other secrets", async () => {
     addWorker(EXISTING);
     expect(await deploy()).toEqual(succeeded(`export REX_URL=${URL}`));
     expect(readStored()).toBeNull();
@@ -122,7 +122,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect([getSecrets(), readStored()]).toEqual([EXISTING, null]);
   });
 
-  test("in the deploy button's build, keeps the secrets of the Worker that was named there, and creates none", async () => {
+  test("when run by Cloudflare's deploy button, keeps the secrets of the Worker named there, and creates none", async () => {
     const build = { WORKERS_CI: "1", WRANGLER_CI_OVERRIDE_NAME: "renamed", WRANGLER_CI_MATCH_TAG: "renamed" };
     addWorker({ ADMIN_TOKEN: EXISTING.ADMIN_TOKEN }, "renamed");
     const result = await deploy(build);

@@ -206,7 +206,7 @@ describe.skipIf(NODES.size === 0).each(MAJORS)(
       }
     });
 
-    test("the connector's carrier thread finds its native package", async () => {
+    test("the connector's forwarding thread (the carrier) finds its native package", async () => {
       // With no time to idle, it ends as soon as it is ready.
       const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
       const program = `

@@ -279,14 +279,14 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect((await run("dpkg-deb", ["--field", filesOf("deb")[0]!, "Depends"])).stdout).toContain("libc6 (>= 2.28)");
   });
 
-  test("have checksums, and without a key no signature and no repository", async () => {
+  test("come with checksums, and a build without a signing key makes no signature and no repository", async () => {
     const out = join(scratch, "out");
     expect((await run("sha256sum", ["--check", "SHA256SUMS"], { cwd: out })).stdout.match(/: OK$/gm)).toHaveLength(6);
     expect(fs.readdirSync(out)).toHaveLength(7);
     expect(said).toContain("Nothing is signed, and no repository was made");
   });
 
-  test("the connector's carrier thread finds its native module", async () => {
+  test("the connector's forwarding thread (the carrier) finds its native module", async () => {
     const tree = join(prefixOf("rpm"), "lib/interrex");
     // With no time to idle, it ends as soon as it is ready.
     const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });

@@ -208,7 +208,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
     expect(fs.globSync("{usr,etc/dnf}/**/interrex*", { cwd: redHat.root })).toEqual([]);
   });
 
-  test("a build that hosts would not upgrade to is refused, and changes nothing", async () => {
+  test("a build with an old revision or the wrong signing key is refused, and leaves the repositories unchanged", async () => {
     const before = fs.readdirSync(out, { recursive: true });
     await expect(pack(["--revision", "10"])).rejects.toThrow("has the revision 10: give a --revision above it");
     await expect(pack([], stranger.env)).rejects.toThrow("use that key, or name another --out");
@@ -246,7 +246,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       expect(() => assertOnlyFor(tree, processorNamed("x64")!)).toThrow("is not for x64");
     });
 
-    test("under qemu the connector's carrier thread finds its native module", async () => {
+    test("under qemu the connector's forwarding thread (the carrier) finds its native module", async () => {
       const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
       const program = `new worker_threads.Worker("./dist/agent/carrier.cjs", { workerData: ${workerData} })
         .on("message", ({ kind }) => console.log(process.arch, kind))`;
