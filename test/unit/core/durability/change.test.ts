@@ -131,7 +131,7 @@ function relaxed(): Cluster {
 }
 
 // Spec: SYNC-8
-describe("from asynchronous to synchronous", () => {
+describe("a change of durability from asynchronous to synchronous", () => {
   test("configures the replicas, then the primary, and takes effect once enough replicas have the earlier commits", () => {
     const cluster = running();
     set(cluster, ONE);
@@ -161,7 +161,7 @@ describe("from asynchronous to synchronous", () => {
     expect(isProtected(cluster.state)).toBe(true);
   });
 
-  test("a failover during the change needs no read quorum, and leaves all members asynchronous", () => {
+  test("is abandoned in a failover, which waits for no particular replica and leaves all members asynchronous", () => {
     const cluster = armed();
     talk(cluster, "db1");
     poll(cluster, "db1", releasedPatch(1));
@@ -188,7 +188,7 @@ describe("from asynchronous to synchronous", () => {
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("leaves out a member that fails during the change, and sends the primary a new sync set", () => {
+  test("leaves out a member that fails during the change, and sends the primary a new list of synchronous replicas", () => {
     const cluster = armed();
     talk(cluster, "db1");
     talk(cluster, "db4", { server: { report: { state: "stopped" } } });
@@ -198,7 +198,7 @@ describe("from asynchronous to synchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", members: ["db2", "db3"] });
   });
 
-  test("is given up after two minutes", () => {
+  test("is given up after two minutes if the primary has not applied it", () => {
     const cluster = armed();
     const before = cluster.atMs;
     while (cluster.atMs < before + 119_000) {
@@ -235,8 +235,8 @@ describe("from asynchronous to synchronous", () => {
   });
 });
 
-describe("from synchronous to asynchronous", () => {
-  test("ends the guarantee at once, but a failover still needs a read quorum for earlier commits", () => {
+describe("after a change of durability from synchronous to asynchronous", () => {
+  test("new commits are unprotected at once, but a failover still needs the replicas that may have acknowledged earlier ones", () => {
     const cluster = withdrawn();
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: false, step: "relaxing" });
     expect(isProtected(cluster.state)).toBe(false);
@@ -247,7 +247,7 @@ describe("from synchronous to asynchronous", () => {
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
   });
 
-  test("one replica that has the log up to the change replaces the read quorum", () => {
+  test("a failover needs only one replica if that has the log up to the change", () => {
     const cluster = relaxed();
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
     talk(cluster, "db3", { server: { position: AHEAD } });
@@ -255,7 +255,7 @@ describe("from synchronous to asynchronous", () => {
     expect(missingQuorums(cluster.state, ["db2"])).toMatchObject([{ missing: ["db3", "db4"] }]);
   });
 
-  test("the old sync set is dropped only when every member has the log up to the change", () => {
+  test("the old list of synchronous replicas is forgotten only when every member has the log up to the change", () => {
     const cluster = relaxed();
     for (const host of ["db2", "db3"]) talk(cluster, host, { server: { position: AHEAD } });
     expect(setsOf(cluster)).toHaveLength(2);
@@ -264,7 +264,7 @@ describe("from synchronous to asynchronous", () => {
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: true });
   });
 
-  test("the old sync set is kept for an absent member, which may become electable again", () => {
+  test("the old list of synchronous replicas is kept while an absent member, which may become electable again, is behind", () => {
     const cluster = relaxed();
     round(cluster, ["db4"]);
     round(cluster, ["db4"]);
@@ -281,7 +281,7 @@ describe("from synchronous to asynchronous", () => {
     expect(setsOf(cluster)).toHaveLength(2);
   });
 
-  test("the read quorum for earlier commits still applies after the next failover", () => {
+  test("even a second failover needs the replicas that may have acknowledged commits before the change", () => {
     const cluster = withdrawn();
     poll(cluster, "db1", releasedPatch(1));
     endStreams(cluster);
@@ -290,7 +290,7 @@ describe("from synchronous to asynchronous", () => {
     expect(toldOf(cluster)).toEqual([0, 0, 0, 0]);
   });
 
-  test("the stored sync sets stay few, however many failovers follow", () => {
+  test("the coordinator stores only a few past lists of synchronous replicas, however many failovers follow", () => {
     const cluster = withdrawn();
     const { durable } = cluster.state;
     const asked = durable.syncSets.find(({ k }) => k === 1);
@@ -314,7 +314,7 @@ describe("from synchronous to asynchronous", () => {
     ]);
   });
 
-  test("after a quick return to sync, the older sync set counts until the new one covers its commits", () => {
+  test("and a quick return to sync, failovers heed the old list of synchronous replicas until the new one has its commits", () => {
     const cluster = withdrawn();
     set(cluster, ONE);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
@@ -332,7 +332,7 @@ describe("from synchronous to asynchronous", () => {
     expect(toldOf(cluster)[0]).toBe(0);
   });
 
-  test("a silent primary is no longer suspected", () => {
+  test("a silent primary is no longer suspected of having failed before its lease expires", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -346,9 +346,9 @@ describe("from synchronous to asynchronous", () => {
   });
 });
 
-describe("a change of the number of acknowledgements", () => {
+describe("a change of the number of replicas that must acknowledge a commit", () => {
   // Spec: SYNC-8
-  test("takes effect when the new sync set is the only one left", () => {
+  test("is complete only when failovers no longer need the previous list of synchronous replicas", () => {
     const cluster = settled();
     set(cluster, { k: 2, onLoss: "degrade" });
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", step: "adjusting" });
@@ -384,7 +384,7 @@ describe("a coordinator that was restored from a backup", () => {
     });
   });
 
-  test("with sync durability learns that it is now async, but still needs a read quorum for earlier commits", () => {
+  test("with sync durability learns that it is now async, but a failover still needs the replicas that acknowledged earlier commits", () => {
     const cluster = settled();
     const past: Cluster = { ...cluster };
     set(cluster, null);

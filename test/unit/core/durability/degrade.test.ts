@@ -55,12 +55,12 @@ function block(cluster: Cluster, count: number, others: Record<string, PollPatch
 }
 
 // Spec: SYNC-13
-describe("commits stop waiting after degrade_ms", () => {
+describe("when a synchronous replica does not acknowledge commits,", () => {
   test.each<[string, PollPatch | null]>([
     ["is lost", null],
     ["streams and has all the log", {}],
     ["streams and receives nothing", at(START - 0x100)],
-  ])("for a replica that %s", (_, db2) => {
+  ])("commits stop waiting after degrade_ms, and no sooner, for a replica that %s", (_, db2) => {
     const [early, due] = [pair(), pair()];
     block(early, degradeMs / 1_000 - 1, { db2 });
     expect(primarySet(early)).toEqual(PROTECTED);
@@ -68,7 +68,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(primarySet(due)).toEqual(UNPROTECTED);
   });
 
-  test("in MAINTENANCE, where a lost replica stays ONLINE", () => {
+  test("commits stop waiting after degrade_ms even in MAINTENANCE, where a lost replica stays ONLINE", () => {
     const cluster = pair();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     block(cluster, 12, { db2: null });
@@ -76,7 +76,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("during a switch", () => {
+  test("commits stop waiting after degrade_ms even during a switch", () => {
     const cluster = pair();
     expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("accepted");
     block(cluster, 12);
@@ -84,21 +84,21 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("at the first poll that a restarted coordinator gets", () => {
+  test("a restarted coordinator ends the wait at the primary's first poll, if that reports a wait of degrade_ms", () => {
     const cluster = pair();
     restartCoordinator(cluster);
     poll(cluster, "db1", waiting(degradeMs));
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("for the replica at fault only, if another one has everything", () => {
+  test("commits stop waiting for that replica after degrade_ms, but still wait for another that has all the log", () => {
     const cluster = dataservice(["db2", "db3"], { k: 2 });
     block(cluster, 12, { db3: null });
     poll(cluster, "db1", waiting(degradeMs + 100));
     expect(primarySet(cluster)).toEqual(PROTECTED);
   });
 
-  test("only on a report of the primary, which is asked to poll at that time", () => {
+  test("commits stop waiting only when the primary itself reports a wait of degrade_ms, not on the coordinator's timer", () => {
     const cluster = pair();
     poll(cluster, "db1", waiting(degradeMs - 300));
     expect(nextDeadline(cluster.state)).toBe(cluster.atMs + 300);
@@ -108,7 +108,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(primarySet(cluster)).toEqual(PROTECTED);
   });
 
-  test("and ls says so meanwhile, without advising a change of the durability", () => {
+  test("`ls` says that commits will continue after degrade_ms, and does not advise a change of the durability", () => {
     const cluster = pair();
     block(cluster, 3);
     expect(durabilityProblem(cluster.state)).toMatchObject({
@@ -119,7 +119,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(durabilityProblem(cluster.state)?.remedy).not.toContain("set durability");
   });
 
-  test("and ls names a large write as a cause if the replica has much log to receive", () => {
+  test("`ls` names a large write as a possible cause if the replica has much log to receive", () => {
     const cluster = pair();
     block(cluster, 3);
     expect(durabilityProblem(cluster.state)?.remedy).not.toContain("VACUUM FULL");
@@ -127,7 +127,7 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(durabilityProblem(cluster.state)?.remedy).toMatch(/^Much log has not reached db2 yet. If VACUUM FULL/);
   });
 
-  test("but never with the policy `block`", () => {
+  test("commits never stop waiting with the policy `block`", () => {
     const cluster = pair({ onLoss: "block" });
     const told = listen(cluster);
     block(cluster, 60, { db2: null });
@@ -135,13 +135,13 @@ describe("commits stop waiting after degrade_ms", () => {
     expect(reasonsOf(told, "acknowledgements-missed")).toEqual([]);
   });
 
-  test("and a lost replica can then no longer be elected", () => {
+  test("a lost replica can no longer be elected once commits have stopped waiting for it", () => {
     const cluster = pair();
     block(cluster, 13, { db2: null });
     expect(cluster.state.durable.electorate.members).toEqual(["db1"]);
   });
 
-  test("and the primary's agent is sent degrade_ms, unless it is too old to read it", () => {
+  test("the primary's agent knows how long commits may wait, because replies carry degrade_ms unless it is too old to read that", () => {
     const cluster = pair();
     expect(poll(cluster, "db1").answer).toMatchObject({ reply: { degradeMs } });
     expect(poll(cluster, "db1", { protocol: 6 }).answer).not.toHaveProperty("reply.degradeMs");
@@ -184,7 +184,7 @@ test("changing to `block` is refused while replication is degraded to async", ()
 });
 
 // Spec: SYNC-13
-describe("a replica whose agent is silent", () => {
+describe("with `degrade`, a synchronous replica whose agent is silent", () => {
   test("keeps protecting commits while it acknowledges them", () => {
     const cluster = pair();
     const told = listen(cluster);
@@ -199,7 +199,7 @@ describe("a replica whose agent is silent", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("leaves the set after silent_ms if the primary's agent is too old to measure the wait", () => {
+  test("is no longer waited for after silent_ms if the primary's agent is too old to measure how long commits wait", () => {
     const cluster = pair();
     seconds(cluster, 23, () => ({ db1: { protocol: 6 }, db2: null }));
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
@@ -207,8 +207,8 @@ describe("a replica whose agent is silent", () => {
 });
 
 // Spec: SYNC-14
-describe("a replica returns to the sync set", () => {
-  test("only when it has caught up", () => {
+describe("a replica for which commits have stopped waiting under `degrade`", () => {
+  test("becomes synchronous again only when it has caught up", () => {
     const cluster = pair();
     say(cluster, "db1", at(START + 100_000));
     block(cluster, 12, { db2: null });
@@ -219,7 +219,7 @@ describe("a replica returns to the sync set", () => {
     expect(primarySet(cluster)).toEqual(PROTECTED);
   });
 
-  test("and ls reports the lost protection until the primary uses that set", () => {
+  test("is reported by `ls` as a loss of protection until the primary really waits for it again", () => {
     const cluster = pair();
     block(cluster, 12, { db2: null });
     for (let second = 0; second < 5 && primarySet(cluster).k === 0; second += 1) seconds(cluster, 1, () => ({}));
@@ -229,14 +229,14 @@ describe("a replica returns to the sync set", () => {
     expect(durabilityProblem(cluster.state)).toBeNull();
   });
 
-  test("if it stays just behind a primary that keeps writing", () => {
+  test("becomes synchronous again if it stays just behind a primary that keeps writing", () => {
     const cluster = pair();
     block(cluster, 12, { db2: null });
     seconds(cluster, 4, (second) => ({ db1: at(START + second * 1_000), db2: at(START + second * 1_000 - 200) }));
     expect(primarySet(cluster)).toEqual(PROTECTED);
   });
 
-  test("after pauses that double, if it looks healthy and acknowledges nothing", () => {
+  test("is made synchronous again after pauses that double, if it looks healthy but acknowledges nothing", () => {
     const cluster = pair();
     for (const pause of [30, 60, 120]) {
       block(cluster, 12);
@@ -247,7 +247,7 @@ describe("a replica returns to the sync set", () => {
     }
   });
 
-  test("at once if the operator sets the durability again", () => {
+  test("becomes synchronous again at once if the operator sets the durability again", () => {
     const cluster = pair();
     block(cluster, 12);
     seconds(cluster, 2, () => ({}));

@@ -101,7 +101,7 @@ test.each([
 });
 
 // Spec: WATCH-1, WATCH-4
-test("a repaired sync setting is logged once, even across a restart, and commits are unprotected until a replica has them", () => {
+test("an agent's repair of a sync setting is logged once, and earlier commits count as unprotected until a replica has them", () => {
   const cluster = settled();
   poll(cluster, "db1", { server: { position: AHEAD } });
   expect(report(cluster, "db1", { repairs: [REPAIR] })).toEqual(["condition-restored", "durability-broken"]);
@@ -118,12 +118,15 @@ test("a repaired sync setting is logged once, even across a restart, and commits
 test.each([
   [true, []],
   [false, [LOCAL]],
-])("whether a silent primary is suspected is %s if it last reported the troubles %j", (isSuspected, troubles) => {
-  const cluster = settled();
-  report(cluster, "db1", { troubles });
-  round(cluster, ["db1"]);
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected });
-});
+])(
+  "whether a silent primary is suspected of having failed before its lease expires is %s if it last reported the troubles %j",
+  (isSuspected, troubles) => {
+    const cluster = settled();
+    report(cluster, "db1", { troubles });
+    round(cluster, ["db1"]);
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected });
+  },
+);
 
 test.each([
   [0, []],
@@ -147,7 +150,7 @@ test.each([
 );
 
 // Spec: WATCH-4
-test("a gap in sync protection counts even if the old primary reports it only during the election", () => {
+test("a failover counts as unprotected if commits did not wait for a replica, even if the old primary reports that only in the election", () => {
   const cluster = settled();
   poll(cluster, "db1", releasedPatch(1));
   expect([phaseOf(cluster).kind, isProtected(cluster.state)]).toEqual(["collecting", true]);

@@ -61,7 +61,7 @@ describe("a coordinator whose clock was set forward", () => {
     return { cluster, clocks, states: () => Object.values(cluster.state.durable.members).map(({ state }) => state) };
   }
 
-  test("neither suspects the primary nor fails a replica, even if a tick comes before the polls", () => {
+  test("takes neither the primary nor a replica for failed, even if its timer fires before the next polls", () => {
     const { cluster, clocks, states } = setForward();
     send(cluster, { kind: "tick" });
     for (const host of ["db2", "db3", "db4"]) talk(cluster, host, { clocks });
@@ -86,9 +86,9 @@ describe("a coordinator whose clock was set forward", () => {
 });
 
 // Spec: SYNC-5
-describe("a sync set", () => {
+describe("a sync set (the list of replicas that may acknowledge a commit)", () => {
   // Spec: SYNC-2
-  test("is stored when it is sent to the primary, and counts alongside the previous set", () => {
+  test("is stored when it is sent to the primary, and the previous set is kept beside it", () => {
     const cluster = synchronous();
     pass(cluster, 1_000);
     for (const host of REPLICAS) talk(cluster, host);
@@ -136,7 +136,7 @@ describe("a sync set", () => {
     expect(setsOf(cluster)).toEqual([ALL]);
   });
 
-  test("becomes empty when too few replicas are left and the policy is `degrade`, and the previous set still counts", () => {
+  test("becomes empty when too few replicas are left and the policy is `degrade`, and the previous set is kept for failovers", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     for (let turn = 0; turn < 4; turn += 1) round(cluster, REPLICAS);
@@ -157,15 +157,18 @@ describe("a replica that receives no log while its agent still polls", () => {
     }
   }
 
-  test.each(["automatic", "maintenance"] as const)("leaves the sync set under the policy %s", (policy) => {
-    const cluster = synchronous();
-    round(cluster);
-    ask(cluster, { kind: "set-policy", policy });
-    cutOff(cluster, ["db4"], 14);
-    expect(setsOf(cluster)).toEqual([{ ...ALL, members: ["db2", "db3"] }]);
-  });
+  test.each(["automatic", "maintenance"] as const)(
+    "is removed from the synchronous replicas under the policy %s",
+    (policy) => {
+      const cluster = synchronous();
+      round(cluster);
+      ask(cluster, { kind: "set-policy", policy });
+      cutOff(cluster, ["db4"], 14);
+      expect(setsOf(cluster)).toEqual([{ ...ALL, members: ["db2", "db3"] }]);
+    },
+  );
 
-  test("is no longer waited for with `degrade`", () => {
+  test("no longer blocks commits with `degrade`", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     cutOff(cluster, REPLICAS, 14);
@@ -173,7 +176,7 @@ describe("a replica that receives no log while its agent still polls", () => {
     expect(setsOf(cluster).at(-1)).toEqual({ k: 0, members: [], isTaken: true });
   });
 
-  test("is no longer waited for, even if the previous sync set never took effect", () => {
+  test("no longer blocks commits with `degrade`, even if the primary never applied the previous list of synchronous replicas", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
     const inForce = cluster.polls["db1"]?.server?.sync ?? null;
@@ -189,18 +192,21 @@ describe("a replica that receives no log while its agent still polls", () => {
   });
 
   // Spec: SYNC-5
-  test.each(["block", "degrade"] as const)("is reported once per outage, with onLoss %s", (onLoss) => {
-    const cluster = synchronous({ onLoss });
-    const events = shortagesOf(cluster);
-    for (let turn = 0; turn < 2; turn += 1) {
-      cutOff(cluster, [], 5);
-      cutOff(cluster, REPLICAS, 20);
-    }
-    const event = { kind: "sync-degraded", member: "db1", k: 1, available: 0, onLoss };
-    expect(events).toMatchObject([event, event]);
-  });
+  test.each(["block", "degrade"] as const)(
+    "is logged as `sync-degraded` once per outage if no other replica is left, with onLoss %s",
+    (onLoss) => {
+      const cluster = synchronous({ onLoss });
+      const events = shortagesOf(cluster);
+      for (let turn = 0; turn < 2; turn += 1) {
+        cutOff(cluster, [], 5);
+        cutOff(cluster, REPLICAS, 20);
+      }
+      const event = { kind: "sync-degraded", member: "db1", k: 1, available: 0, onLoss };
+      expect(events).toMatchObject([event, event]);
+    },
+  );
 
-  test("is not reported while the replicas of a new dataservice begin to stream", () => {
+  test("is not logged as `sync-degraded` while the replicas of a new dataservice are only beginning to stream", () => {
     const cluster = createdCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     const events = shortagesOf(cluster);
@@ -213,7 +219,7 @@ describe("a replica that receives no log while its agent still polls", () => {
     expect(events).toHaveLength(1);
   });
 
-  test("is reported at once when commits of a new dataservice stop waiting for replicas", () => {
+  test("is logged as `sync-degraded` at once, even in a new dataservice, if commits stop waiting because all replicas are shunned", () => {
     const cluster = createdCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     const events = shortagesOf(cluster);
@@ -242,7 +248,7 @@ describe("a replica that receives no log while its agent still polls", () => {
   });
 });
 
-describe("a failover", () => {
+describe("a failover with synchronous durability", () => {
   // Spec: SYNC-1
   test("needs the positions of all three replicas if one must acknowledge", () => {
     const cluster = synchronous();
@@ -260,7 +266,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-4
-  test("does not count a replica for the read quorum if its data directory was replaced", () => {
+  test("does not trust a replica to have the commits that it acknowledged if its data directory was replaced", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     const { durable } = cluster.state;
@@ -272,7 +278,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-1
-  test("waits for the read quorum, and continues once it is reached", () => {
+  test("waits until every replica that may have acknowledged a commit has reported its final position", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db1", releasedPatch(1));
@@ -303,7 +309,7 @@ describe("a failover", () => {
   });
 
   // Spec: SYNC-3
-  test("promotes the successor with a new sync set, and the old set still counts", () => {
+  test("gives the successor a new list of synchronous replicas, and keeps the old list for later failovers", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db1", releasedPatch(1));
@@ -318,8 +324,8 @@ describe("a failover", () => {
 });
 
 // Spec: SYNC-6
-describe("a primary that is silent", () => {
-  test("is suspected after two seconds, and replaced once too few replicas are left to acknowledge its commits", () => {
+describe("a synchronous primary that is silent", () => {
+  test("is suspected of having failed after two seconds, and replaced once too few unfrozen replicas are left to acknowledge its commits", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -332,7 +338,7 @@ describe("a primary that is silent", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, proof: "revoked" });
   });
 
-  test("is not suspected within one lease of a coordinator restart, because the old instance may still answer it", () => {
+  test("is not suspected of having failed within one lease of a coordinator restart, because the old instance may still answer it", () => {
     const cluster = synchronous();
     round(cluster);
     restartCoordinator(cluster);
@@ -347,7 +353,7 @@ describe("a primary that is silent", () => {
     }
   });
 
-  test("stays suspected across a restart of the coordinator, until it polls again", () => {
+  test("is still suspected of having failed after a restart of the coordinator, until it polls again", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -359,7 +365,7 @@ describe("a primary that is silent", () => {
     expect(phaseOf(cluster)).toMatchObject({ epoch: 1, isSuspected: false });
   });
 
-  test("is no longer suspected when it polls again, and its replicas follow it again", () => {
+  test("is no longer suspected of having failed when it polls again, and its frozen replicas follow it again", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -372,7 +378,7 @@ describe("a primary that is silent", () => {
     expect(cluster.state.durable.commands["db2"]).toMatchObject({ kind: "follow", upstream: { member: "db1" } });
   });
 
-  test("is not suspected unless the policy is AUTOMATIC", () => {
+  test("is not suspected of having failed unless the policy is AUTOMATIC", () => {
     const cluster = synchronous();
     round(cluster);
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -386,9 +392,9 @@ function epochsOf({ state }: Cluster): number[] {
   return state.durable.syncSets.map(({ epoch }) => epoch);
 }
 
-describe("the sync set and the electorate", () => {
+describe("with synchronous durability", () => {
   // Spec: SYNC-5
-  test("a returning member joins the sync set only after the primary has confirmed it in the electorate", () => {
+  test("a returning member becomes a synchronous replica only after the primary has confirmed it as electable", () => {
     const cluster = synchronous();
     for (const silent of [[], ["db4"], ["db4"], ["db4"]]) round(cluster, silent);
     expect(cluster.state.durable.electorate.members).not.toContain("db4");
@@ -404,7 +410,7 @@ describe("the sync set and the electorate", () => {
   });
 
   // Spec: SYNC-6
-  test("a silent primary is not suspected while the electorate is unconfirmed", () => {
+  test("a silent primary is not suspected of having failed until it has confirmed the list of electable members", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db2", { electorateVersion: 7 });
@@ -430,8 +436,8 @@ function electedAndLost(): Cluster {
 }
 
 // Spec: SYNC-1
-describe("the sync set of an epoch whose promotion never began", () => {
-  test("counts until the elected member reports, after the epoch has ended, that it never began", () => {
+describe("the list of synchronous replicas for an elected member that went silent before its promotion", () => {
+  test("blocks the next election while that member stays silent, because it may have accepted commits", () => {
     const cluster = electedAndLost();
     expect(epochsOf(cluster)).toEqual([1, 2]);
     live(cluster, 5_000, { silent: ["db1", "db2"] });
@@ -439,7 +445,7 @@ describe("the sync set of an epoch whose promotion never began", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 2 });
   });
 
-  test("is dropped after that report, so that a successor can be elected without its read quorum", () => {
+  test("is dropped once that member reports that its promotion never began, so that a successor can be elected", () => {
     const cluster = electedAndLost();
     // The first poll may have been sent before the end. The second returns the nonce of a reply from after it.
     poll(cluster, "db2");
@@ -476,7 +482,7 @@ function report(cluster: Cluster, silent: readonly string[] = []): void {
 }
 
 // Spec: ID-9
-describe("the sync set that a restored coordinator assumes", () => {
+describe("the list of synchronous replicas that a restored coordinator assumes, not knowing the real one,", () => {
   /** Its operator has said so; all have reported, and db1 has not taken a set of the time after it yet. */
   function assumed(): Cluster {
     const cluster = synchronous();
@@ -490,7 +496,7 @@ describe("the sync set that a restored coordinator assumes", () => {
     return cluster;
   }
 
-  test("defines the read quorum, but neither counts as protection nor lets the primary be suspected", () => {
+  test("says which replicas a failover needs, but neither counts as protection nor allows a failover before the lease expires", () => {
     const cluster = assumed();
     expect(isProtected(cluster.state)).toBe(false);
     pass(cluster, MEDIUM_SETTINGS.suspicionMs);
@@ -499,7 +505,7 @@ describe("the sync set that a restored coordinator assumes", () => {
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toContainEqual({ version: 0, missing: ["db4"] });
   });
 
-  test("is replaced by the first real sync set that covers it", () => {
+  test("is replaced by a list that the primary has applied, after which commits count as protected again", () => {
     const cluster = assumed();
     round(cluster);
     round(cluster);
@@ -512,7 +518,7 @@ describe("the sync set that a restored coordinator assumes", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
   });
 
-  test("needs more than the older logs for a read quorum after an operator has given up the newest primary", () => {
+  test("makes a failover need the newest primary's log, even after `restored --force` has continued without that member", () => {
     const cluster = synchronous();
     round(cluster);
     const past: Pick<ClusterState, "durable" | "lease"> = structuredClone(cluster.state);
@@ -553,7 +559,7 @@ function talkFor(cluster: Cluster, seconds: number, hosts: readonly string[]): v
 }
 
 // Spec: SYNC-1
-test("a restored coordinator still needs a read quorum after a member reports a failed promotion in the newest epoch", () => {
+test("after a failed promotion, a restored coordinator elects nobody while a member that may have acknowledged commits is missing", () => {
   const cluster = handedToDb2();
   restartCoordinator(cluster);
   ask(cluster, { kind: "coordinator-restored" });
@@ -576,7 +582,7 @@ test("a restored coordinator still needs a read quorum after a member reports a 
   expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", code: "read-quorum-missing" } });
 });
 
-test("after a restore that gave up the primary, a member that may lack acknowledged commits is elected only by force", () => {
+test("after `restored --force` without the primary, a plain `failover` elects no member that may lack acknowledged commits", () => {
   const cluster = handedToDb2();
   const at = position("0/3000100", 2, [[1, "0/3000000"]]);
   pass(cluster, 50);

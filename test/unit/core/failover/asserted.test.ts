@@ -64,8 +64,8 @@ function proofsOf({ state }: Cluster): string[] {
   return state.durable.reigns.map(({ proof }) => proof);
 }
 
-describe("a failover after the proof `revoked`, with an incomplete read quorum", () => {
-  test("with force continues with the proof `asserted`, and names the replicas that could not be read", () => {
+describe("an operator's `failover` after the proof `revoked`, when a replica that may have the last acknowledged commits is down", () => {
+  test("with force promotes a replica with the proof `asserted`, and names the replica that could not be read", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("accepted");
     expect(reasonsOf(told, "reign-ended")).toMatchObject([{ epoch: 1, member: "db1", proof: "asserted" }]);
@@ -113,7 +113,7 @@ describe("a failover after the proof `revoked`, with an incomplete read quorum",
   });
 });
 
-test("a member that is welcomed by force after the proof `revoked` becomes primary with the proof `asserted`", () => {
+test("if a failover with the proof `revoked` is stuck, `welcome --force` makes a member the primary with the proof `asserted`", () => {
   const { cluster, told } = unread();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   expect(refusalOf(ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true }))).toBe("accepted");
@@ -122,7 +122,7 @@ test("a member that is welcomed by force after the proof `revoked` becomes prima
   expect(reasonsOf(told, "read-quorum-overridden")).toMatchObject([{ member: "db3", missing: ["db4"] }]);
 });
 
-describe("a forced failover of a suspected primary", () => {
+describe("a forced failover from a synchronous primary that has just gone silent", () => {
   /** db1 is suspected, and its replicas do not freeze. */
   function suspected(): Cluster {
     const cluster = synchronous();
@@ -139,7 +139,7 @@ describe("a forced failover of a suspected primary", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
   });
 
-  test("ends the epoch with the proof `asserted`, but still waits for the read quorum", () => {
+  test("ends the epoch with the proof `asserted`, but still waits for every replica that may have acknowledged a commit", () => {
     const cluster = suspected();
     pass(cluster, ttlMs - suspicionMs);
     for (const host of ["db2", "db3"]) talk(cluster, host);
@@ -152,7 +152,7 @@ describe("a forced failover of a suspected primary", () => {
 });
 
 // Spec: POLICY-3
-test("a forced failover keeps the proof `asserted` after a refused promotion", () => {
+test("a forced failover after a failed promotion starts its epoch with the proof `asserted`, not the earlier `expired`", () => {
   // db1 lives on promises; db2 is elected by time, and refuses: that it opens in no epoch says nothing of db1.
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
@@ -180,7 +180,7 @@ test("a forced failover is refused until the primary has been silent for a whole
 });
 
 // Spec: POLICY-3
-describe("a forced failover before the first primary was adopted", () => {
+describe("a forced failover before the first primary's agent has taken control of its running server", () => {
   const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;
 
   /** Its agent has not been heard since it was told to take its server over. */
@@ -196,7 +196,7 @@ describe("a forced failover before the first primary was adopted", () => {
     return { cluster, told };
   }
 
-  test("fences that server if it still accepts writes, although its agent only observes", () => {
+  test("fences the first primary's server if it still accepts writes", () => {
     const { cluster } = assertedBeforeAdoption();
     const { answer } = poll(cluster, "db1", SERVING);
     expect(answer).toMatchObject({ kind: "reply", reply: { commands: [{ kind: "fence" }] } });
@@ -211,7 +211,7 @@ describe("a forced failover before the first primary was adopted", () => {
   });
 });
 
-test("a refused start is not retried at once, even for an operator's `recover`", () => {
+test("if an agent refuses to start its server for `recover`, the coordinator does not repeat the command at once", () => {
   const cluster = phases.vacant();
   const { phase } = cluster.state.durable;
   const deposed = phase.kind === "vacant" ? phase.deposed : "";

@@ -44,7 +44,7 @@ function pollFor(cluster: Cluster, ms: number, hosts: readonly string[]): number
 }
 
 // Spec: CHOOSE-3
-describe("the candidate with the most log", () => {
+describe("in a failover, the replica with the most log", () => {
   test.each([
     ["its stream ends late", STILL_RECEIVING],
     ["its server answers late", SLOW],
@@ -97,7 +97,7 @@ describe("a dead primary's binary log that its agent is still reading", () => {
     return cluster;
   }
 
-  test("is waited for, and its tail is fetched", () => {
+  test("delays the election until it is read, and the winner then fetches the commits that it lacks", () => {
     const cluster = reading();
     const told = listen(cluster);
     pollFor(cluster, 1_000, ["db1", "db2", "db3", "db4"]);
@@ -105,7 +105,7 @@ describe("a dead primary's binary log that its agent is still reading", () => {
     expect(reasonsOf(told, "tail-fetching")).toMatchObject([{ member: "db2", from: "db1" }]);
   });
 
-  test("is given up after salvageMs", () => {
+  test("delays the election by no more than salvageMs", () => {
     expect(pollFor(reading(), 10_000, ["db1", "db2", "db3", "db4"])).toBe(salvageMs);
   });
 });

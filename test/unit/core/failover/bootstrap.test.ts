@@ -86,7 +86,7 @@ test("a member that reports no log position is listed with the cause, not as sil
   expect(problem).toMatchObject({ detail: expect.stringContaining("db2 has no position (it has GTID"), remedy: "" });
 });
 
-test("without an obstacle, the first epoch starts on the named primary", () => {
+test("the bootstrap starts the first epoch on the named primary if all members are in order", () => {
   const cluster = reported();
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "adopt", epoch: 1 });
 });
@@ -99,7 +99,7 @@ describe("a dataservice is not bootstrapped", () => {
       { why: "several-systems", members: ["db1", "db2", "db3", "db4"] },
     ],
     [
-      "if a member has already seen an epoch, which calls for a restore",
+      "if a member has already seen an epoch, which means that the coordinator must be restored",
       { db2: { epochSeen: 4 } },
       { why: "member-has-an-epoch", members: ["db2"] },
     ],
@@ -120,12 +120,12 @@ describe("a dataservice is not bootstrapped", () => {
       { why: "primary-not-running", members: ["db1"] },
     ],
     [
-      "while a server waits for standbys that no member will be",
+      "while a server's synchronous_standby_names lists only names that are not members",
       { db2: { server: { health: withNames('FIRST 1 ("replica1", replica2)') } } },
       { why: "commits-would-wait", members: ["db2"] },
     ],
     [
-      "while a server waits only for itself",
+      "while a server's synchronous_standby_names lists only that server",
       { db2: { server: { health: withNames("db2") } } },
       { why: "commits-would-wait", members: ["db2"] },
     ],
@@ -223,7 +223,7 @@ describe("before the bootstrap", () => {
     expect(buildStatus(cluster.state, "test").founding).toBeNull();
   });
 
-  test("force accepts a first primary that lacks log, but only the member named with force", () => {
+  test("a first primary that lacks log is accepted only if `failover --force` named that very member", () => {
     const cluster = createdCluster();
     for (const host of ["db1", "db2", "db3"]) poll(cluster, host, UNFIT[host]);
     ask(cluster, { kind: "failover", to: "db2" }, { force: true });
@@ -257,7 +257,7 @@ describe("before the bootstrap", () => {
     }
   });
 
-  test("any other command is refused, with what the bootstrap is waiting for", () => {
+  test("`failover` without a target is refused, and names the members that have not reported yet", () => {
     const cluster = createdCluster();
     poll(cluster, "db2");
     expect(ask(cluster, { kind: "failover", to: null }).answer).toMatchObject({

@@ -104,7 +104,7 @@ const withoutFollowing: Fault = {
   obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined),
 };
 
-describe("a named target that is behind", () => {
+describe("the target of `failover to`, if it has less log than another replica,", () => {
   test("first fetches the missing log from the most advanced replica, and then takes over", () => {
     const cluster = withOneAhead();
     const told = listen(cluster);
@@ -126,7 +126,7 @@ describe("a named target that is behind", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "vacant", code: "target-behind" } });
   });
 
-  test("is not replaced by another member automatically, but a second failover may name one", () => {
+  test("is not replaced automatically if it cannot catch up, but a second `failover to` can promote another member", () => {
     const cluster = withOneAhead();
     ask(cluster, { kind: "failover", to: "db2" });
     live(cluster, failoverMs + 1_000, withoutFollowing);
@@ -136,7 +136,7 @@ describe("a named target that is behind", () => {
   });
 });
 
-describe("a named target that has the whole log", () => {
+describe("the target of `failover to`, if it has the most log,", () => {
   test("takes over at once, whatever the priorities are", () => {
     const cluster = withOneAhead();
     const told = listen(cluster);
@@ -147,7 +147,7 @@ describe("a named target that has the whole log", () => {
   });
 });
 
-describe("a named target that is not eligible", () => {
+describe("the target of `failover to`, if it cannot be elected,", () => {
   test.each([
     ["its server is stopped", { server: { report: STOPPED } }],
     ["its data directory is damaged", { server: { isDamaged: true } }],
@@ -184,7 +184,7 @@ test("a replica that was promoted by hand and wrote is FAILED(diverged), and ano
 });
 
 // Spec: CHOOSE-3
-test("a stalled replica is not elected just because its position is final first", () => {
+test("a replica that stopped replicating long ago is not elected just because it is the first to report its final position", () => {
   const writing = new Writing();
   const place = writing.ago(0);
   const stuck = stuckAt(place, endedPatch("db1"));

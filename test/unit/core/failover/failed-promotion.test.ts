@@ -24,11 +24,26 @@ function afterFailedPromotion(log: { position: Position; isWhole: boolean }, tol
 
 // Spec: CHOOSE-2
 test.each([
-  ["has read its whole log", { position: AT_THE_FORK, isWhole: true }, null, false],
+  [
+    "has read its whole log, which ends where the new primary's timeline begins",
+    { position: AT_THE_FORK, isWhole: true },
+    null,
+    false,
+  ],
   ["has not read its whole log", { position: AT_THE_FORK, isWhole: false }, null, true],
-  ["follows, and has not replayed the fork yet", { position: AT_THE_FORK, isWhole: false }, 3, false],
+  [
+    "follows the new primary, and has not reached its timeline yet",
+    { position: AT_THE_FORK, isWhole: false },
+    3,
+    false,
+  ],
   ["was told to follow in an earlier epoch", { position: AT_THE_FORK, isWhole: false }, 2, true],
-  ["follows with a log beyond the fork", { position: position("0/3000800"), isWhole: false }, 3, true],
+  [
+    "follows the new primary, but has log that the new primary lacks",
+    { position: position("0/3000800"), isWhole: false },
+    3,
+    true,
+  ],
 ])("decides whether a member has diverged after a failed promotion if it %s", (_, log, toldIn, isDiverged) => {
   expect(hasDiverged(afterFailedPromotion(log, toldIn), "db3")).toBe(isDiverged);
 });

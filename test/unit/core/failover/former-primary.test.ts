@@ -46,7 +46,7 @@ describe("a former primary", () => {
 });
 
 // Spec: CHOOSE-2
-test("a former MariaDB primary with writes of its own can be reopened, and its replicas do not count as diverged", () => {
+test("a crashed MariaDB primary with writes of its own can become the primary again, and its replicas do not count as diverged", () => {
   const cluster = runningCluster();
   const hosts = ["db1", "db2", "db3", "db4"];
   for (const host of hosts) {
@@ -81,7 +81,7 @@ describe("with auto_rejoin", () => {
     expect(reasonsOf(told, "operator-command")).toEqual([]);
   });
 
-  test("a stopped member whose log position is unknown is started to read it", () => {
+  test("a stopped former primary whose log position is unknown is started, so that the position can be read", () => {
     const cluster = runningCluster();
     killServer(cluster, "db1");
     live(cluster, 2_000);

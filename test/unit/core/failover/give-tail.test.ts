@@ -17,7 +17,7 @@ function dead(): MemberState {
 }
 
 // Spec: PEER-2
-test("the agent of a dead primary serves the tail of its log, but nothing beyond its end", () => {
+test("the agent of a dead primary lets a replica fetch the last part of its log, but nothing beyond the end", () => {
   expect(mayGiveTail(dead(), CLAIM)).toBe(true);
   expect(mayGiveTail(dead(), { ...CLAIM, until: { timeline: 2, lsn: "0/3000600" } })).toBe(true);
   expect(mayGiveTail(dead(), { ...CLAIM, until: { timeline: 2, lsn: "0/3000701" } })).toBe(false);
@@ -28,18 +28,18 @@ test.each<[string, (state: MemberState) => MemberState]>([
   ["it was the primary in another epoch", (state) => ({ ...state, durable: { ...state.durable, attempted: 4 } })],
   ["it has not released the epoch", (state) => ({ ...state, durable: { ...state.durable, released: 2 } })],
   ["its directory is being rebuilt", (state) => ({ ...state, durable: { ...state.durable, isDamaged: true } })],
-  ["it only observes", (state) => ({ ...state, phase: { kind: "observing" } })],
+  ["it has not taken control of its server", (state) => ({ ...state, phase: { kind: "observing" } })],
   [
     "the end of the log is unknown",
     (state) => ({ ...state, live: { ...state.live, view: { ...UNOBSERVED_SERVER, tail: null } } }),
   ],
   [
-    "its server lives",
+    "its server is running",
     (state) => {
       const view = { ...state.live.view, report: { state: "running", inRecovery: true, writable: false } as const };
       return { ...state, live: { ...state.live, view } };
     },
   ],
-])("the agent does not serve the tail of its log when %s", (_, altered) => {
+])("a former primary's agent lets no replica fetch the last part of its log when %s", (_, altered) => {
   expect(mayGiveTail(altered(dead()), CLAIM)).toBe(false);
 });

@@ -64,7 +64,7 @@ const withDurable = (change: (durable: DurableState) => Partial<DurableState>) =
 const withReplicas = (server: PollPatch["server"]) => (cluster: Cluster) =>
   REPLICAS.forEach((host) => say(cluster, host, { server: { ...server } }));
 
-describe("client sessions may move to the new primary", () => {
+describe("after a failover, connectors may move open sessions to the new primary", () => {
   test("with synchronous durability, although the end of the old log is unknown", () => {
     expect(inherited(failOver(settled(), { isWhole: false }))).toBe(1);
   });
@@ -83,7 +83,7 @@ describe("client sessions may move to the new primary", () => {
     expect(inherited(cluster)).toBe(1);
   });
 
-  test("until the old primary reports that commits did not wait", () => {
+  test("only until the old primary reports that some of its commits did not wait for a replica", () => {
     const cluster = failOver(settled(), { isWhole: false });
     const repairs = [
       { seq: 1, code: "standby-names-changed" as const, detail: "", breaks: ["G2" as const], gapMs: 800 },
@@ -93,8 +93,8 @@ describe("client sessions may move to the new primary", () => {
   });
 });
 
-describe("client sessions may not move to the new primary", () => {
-  test("with asynchronous durability, if the host is lost", () => {
+describe("after a failover, connectors may not move open sessions to the new primary", () => {
+  test("with asynchronous durability, if the old primary's host is lost", () => {
     expect(inherited(secondReign())).toBeUndefined();
   });
 
@@ -103,7 +103,7 @@ describe("client sessions may not move to the new primary", () => {
     ["was not read to its end", { isWhole: false }],
     ["has no position", { position: null }],
     ["has diverged from the winner's", { position: position("0/3000100", 7, [[1, "0/2000000"]]) }],
-  ])("with asynchronous durability, if the old log %s", (_, server) => {
+  ])("with asynchronous durability, if the old primary's log %s", (_, server) => {
     expect(inherited(failOver(runningCluster(), server))).toBeUndefined();
   });
 
@@ -143,7 +143,7 @@ describe("client sessions may not move to the new primary", () => {
     expect(inherited(failOver(cluster, { isWhole: false }))).toBeUndefined();
   });
 
-  test("from an epoch whose promotion failed", () => {
+  test("if the first promotion failed, and a second one was needed", () => {
     const cluster = settled();
     killServer(cluster, "db1");
     untilOpened(cluster, {
@@ -160,7 +160,7 @@ test.each([
   ["confirmed", 1],
   ["forced", undefined],
 ] as const)(
-  "after a %s coordinator takeover and the loss of a synchronous primary's host, sessions are inherited from epoch %s",
+  "after a %s takeover by another coordinator and a synchronous failover, the epoch whose sessions may be moved is %s",
   (standing, expected) => {
     const cluster = settled();
     restartCoordinator(cluster);
@@ -170,7 +170,7 @@ test.each([
   },
 );
 
-describe("the sessions moved by a failover", () => {
+describe("the client sessions that connectors move to the new primary in a failover", () => {
   function report(cluster: Cluster, moves: Partial<SessionMoves>, protocol = PROTOCOL_VERSION): void {
     const sessions = { epoch: 1, leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
     const forecast = { keepsSessions: true, wouldCut: [] };
@@ -200,20 +200,20 @@ describe("the sessions moved by a failover", () => {
     expect(counted()).toHaveLength(1);
   });
 
-  test("are not taken from a report that is older than the new route", () => {
+  test("are not counted from a connector's report that was sent before it knew the new primary", () => {
     const { cluster, counted } = failedOver({ moved: 9 });
     report(cluster, { moved: 2 });
     live(cluster, 200, STAYS_DOWN);
     expect(counted()).toMatchObject([{ moved: 2 }]);
   });
 
-  test("are counted after a timeout if some still wait", () => {
+  test("are counted after a timeout if some are still waiting to be moved", () => {
     const { cluster, counted } = failedOver({ parked: 3 });
     passWithout(cluster, 11_000, []);
     expect(counted()).toMatchObject([{ moved: 0, parked: 3 }]);
   });
 
-  test("are counted before a switch replaces the reports", () => {
+  test("are counted when a switch begins, before its moves overwrite the connectors' figures", () => {
     const { cluster, op, counted } = failedOver({ parked: 3 });
     live(cluster, 500, STAYS_DOWN);
     ask(cluster, { kind: "switch", to: "db3" });
@@ -225,7 +225,7 @@ describe("the sessions moved by a failover", () => {
     ["there were none", {}, PROTOCOL_VERSION],
     ["the report is about another epoch", { epoch: 0, moved: 2 }, PROTOCOL_VERSION],
     ["the connector is too old to move any", { moved: 2 }, 5],
-  ])("are not mentioned if %s", (_, moves, protocol) => {
+  ])("get no entry in the event log if %s", (_, moves, protocol) => {
     const { cluster, counted } = failedOver(moves, protocol);
     passWithout(cluster, 11_000, []);
     expect([counted(), cluster.state.live.awaitedMoves]).toEqual([[], null]);

@@ -67,11 +67,14 @@ describe("possible data loss in a failover", () => {
     ["before", 8 * maxLossBytes + 0x80, 0x180],
     ["inside", 4 * maxLossBytes, 0x100],
     ["after", -0x80, 0x80],
-  ])("excludes padding that records follow, if the successor's log ends %s the padding", (_, toItsEnd, bytes) => {
-    const padding = { paddingBytes: 8 * maxLossBytes, paddingEnd: further(AT, toItsEnd) };
-    const { told } = lacking(toItsEnd + 0x100, runningCluster(), padding);
-    expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes }]);
-  });
+  ])(
+    "does not include WAL padding in the middle of the lost log, if the successor's log ends %s the padding",
+    (_, toItsEnd, bytes) => {
+      const padding = { paddingBytes: 8 * maxLossBytes, paddingEnd: further(AT, toItsEnd) };
+      const { told } = lacking(toItsEnd + 0x100, runningCluster(), padding);
+      expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes }]);
+    },
+  );
 
   test("beyond the limit still blocks the failover after a coordinator restart", () => {
     const { cluster } = lacking(maxLossBytes + 1);
@@ -88,7 +91,7 @@ describe("possible data loss in a failover", () => {
     expect(starts.length).toBeLessThan(10);
   });
 
-  test("beyond the limit is avoided when the old primary returns and is reopened", () => {
+  test("beyond the limit is avoided when the old primary's server restarts and becomes the primary again", () => {
     const { cluster } = lacking(maxLossBytes + 1);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
     live(cluster, 3_000);
@@ -103,7 +106,7 @@ describe("possible data loss in a failover", () => {
   });
 });
 
-test("the loss is reported for a member that is welcomed by force, even if its log has diverged", () => {
+test("if `welcome --force` makes a diverged member the primary, the log that it lacks is reported as a possible loss", () => {
   const cluster = secondReign();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   // The former primary holds what db2's reign does not, and nothing of db2's reign.
@@ -121,7 +124,7 @@ test("the loss is reported for a member that is welcomed by force, even if its l
 });
 
 // Spec: CHOOSE-7
-describe("the failover budget", () => {
+describe("the limit on automatic failovers within a time window", () => {
   /** One failover is what there is, and it is spent: db2 has succeeded db1, and its server dies as well. */
   function spent(): Cluster {
     const cluster = runningCluster();
@@ -134,13 +137,13 @@ describe("the failover budget", () => {
     return cluster;
   }
 
-  test("when exhausted, restarts and reopens the last primary instead of failing over", () => {
+  test("once reached, makes the coordinator restart a crashed primary and keep it as the primary, instead of failing over", () => {
     const cluster = spent();
     live(cluster, 500);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 3, primary: "db2", opened: true });
   });
 
-  test("when exhausted, delays the promotion of a replica, longer each time", () => {
+  test("once reached, delays the promotion of a replica, longer each time", () => {
     const cluster = spent();
     const told = listen(cluster);
     const never = { obey: (host: string, command: Command) => (host === "db2" ? failing(command) : undefined) };
@@ -155,7 +158,7 @@ describe("the failover budget", () => {
     expect(reasonsOf(told, "failover-held-back")).toMatchObject([{ forMs: 1_000 }, { forMs: 2_000 }]);
   });
 
-  test("when exhausted, does not delay a manual failover", () => {
+  test("once reached, does not delay a manual failover", () => {
     const cluster = spent();
     const never = { obey: (host: string, command: Command) => (host === "db2" ? failing(command) : undefined) };
     live(cluster, 100, never);

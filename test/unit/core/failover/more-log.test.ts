@@ -77,7 +77,7 @@ function pollFor(cluster: Cluster, ms: number, eachSecond = () => {}): void {
   }
 }
 
-describe("an old primary that is starting", () => {
+describe("in a failover, a crashed primary whose server is starting again", () => {
   test("is waited for if it has more log than the replicas, and becomes the primary again", () => {
     const cluster = crashInTurn();
     const told = listen(cluster);
@@ -88,7 +88,7 @@ describe("an old primary that is starting", () => {
     expect(reasonsOf(told, "possible-loss")).toEqual([]);
   });
 
-  test("is not waited for if a replica has the whole log that its agent has read before", () => {
+  test("is not waited for if its agent had already read where its log ends, and a replica has all of that log", () => {
     const cluster = crashInTurn({ end: position("0/3000000") });
     live(cluster, 500);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2" });
@@ -103,7 +103,7 @@ describe("an old primary that is starting", () => {
     expect(phaseOf(cluster)).toMatchObject(AWAITS);
   });
 
-  test("is not waited for if a read quorum has every acknowledged commit", () => {
+  test("is not waited for if synchronous replication guarantees that a replica has every acknowledged commit", () => {
     const cluster = synchronous();
     round(cluster);
     crashInTurn({ cluster });
@@ -111,7 +111,7 @@ describe("an old primary that is starting", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2" });
   });
 
-  test("is given up after boot_wait_ms without progress, and the loss is reported", () => {
+  test("is replaced by a replica after boot_wait_ms without progress, and the loss is reported", () => {
     const cluster = crashInTurn();
     const told = listen(cluster);
     pollFor(cluster, bootWaitMs - 2_000);
@@ -136,14 +136,14 @@ describe("an old primary that is starting", () => {
     expect(phaseOf(cluster)).toMatchObject(AWAITS);
   });
 
-  test("is given up when its host is lost", () => {
+  test("is replaced by a replica when its host is lost", () => {
     const cluster = crashInTurn();
     live(cluster, 500);
     live(cluster, 6_000, { silent: ["db1"] });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2" });
   });
 
-  test("is given up when an operator runs failover", () => {
+  test("is replaced by a replica when an operator runs `failover`", () => {
     const cluster = crashInTurn();
     live(cluster, 500);
     ask(cluster, { kind: "failover", to: null });
@@ -152,7 +152,7 @@ describe("an old primary that is starting", () => {
   });
 });
 
-describe("an old primary that is stopped", () => {
+describe("in a failover, a crashed primary whose server is still stopped", () => {
   /** Kills db1 and lets the replicas' streams end, without the log that only db1 has. */
   function crash(): Cluster {
     const cluster = runningCluster();
@@ -168,11 +168,11 @@ describe("an old primary that is stopped", () => {
     expect(reasonsOf(told, "members-awaited")).toEqual([]);
   });
 
-  test("is started and elected if that fetch fails", () => {
+  test("is started and elected again if the winning replica fails to fetch the end of its log", () => {
     expect(untilOpened(crash(), failsAt("fetch-tail"))).toBe("db1");
   });
 
-  test("is started three times, and then its log is fetched once more before it is given up", () => {
+  test("is replaced by a replica only after three failed starts and a second failed fetch of the end of its log", () => {
     const cluster = crash();
     const told = listen(cluster);
     expect(untilOpened(cluster, failsAt("fetch-tail", "start"))).toBe("db2");
@@ -189,14 +189,14 @@ describe("an old primary that is stopped", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2" });
   });
 
-  test("is not started with salvage_ms 0", () => {
+  test("is replaced by a replica, although it has more log, if salvage_ms is 0", () => {
     const cluster = crash();
     setDurable(cluster, { settings: { ...MEDIUM_SETTINGS, salvageMs: 0 } });
     expect(untilOpened(cluster)).toBe("db2");
   });
 });
 
-test("a stopped replica with the most log is waited for after the loss of the primary's host", () => {
+test("after the loss of the primary's host, the election waits for a stopped replica with the most log to start, and elects it", () => {
   const cluster = runningCluster();
   say(cluster, "db3", { server: { report: STOPPED, position: END, receiver: { state: "none" } } });
   const fault = { ...startsSlowly("db3"), silent: ["db1"] };

@@ -53,34 +53,40 @@ test("after the primary's address changes, a replica whose stream has ended is s
 test.each([
   ["its server was started since", (cluster: Cluster) => restarted(cluster)],
   ["the coordinator does not remember what it was told", (cluster: Cluster) => forgetCommands(cluster)],
-])("a replica without a stream is also sent the new address if %s", (_, meanwhile) => {
-  const cluster = moved();
-  meanwhile(cluster);
-  poll(cluster, "db2", LOST);
-  const told = listen(cluster);
-  let quietMs = 0;
-  for (let turn = 0; turn < 30; turn += 1) {
-    pass(cluster, 1_000);
-    for (const host of ["db1", "db3", "db4"]) poll(cluster, host);
-    poll(cluster, "db2");
-    if (told.commands.length === 0) quietMs += 1_000;
-  }
-  expect(told.commands.length).toBeGreaterThan(0);
-  expect(quietMs).toBeGreaterThan(MEDIUM_SETTINGS.silentMs / 2);
-  const { commands } = told;
-  expect(new Set(followedTo(commands.map(({ command }) => command)))).toEqual(new Set(["db1.new.example:6000"]));
-  expect(new Set(commands.map(({ host }) => host))).toEqual(new Set(["db2"]));
-});
+])(
+  "after the primary's address changes, a replica without a stream is sent the new address after a wait if %s",
+  (_, meanwhile) => {
+    const cluster = moved();
+    meanwhile(cluster);
+    poll(cluster, "db2", LOST);
+    const told = listen(cluster);
+    let quietMs = 0;
+    for (let turn = 0; turn < 30; turn += 1) {
+      pass(cluster, 1_000);
+      for (const host of ["db1", "db3", "db4"]) poll(cluster, host);
+      poll(cluster, "db2");
+      if (told.commands.length === 0) quietMs += 1_000;
+    }
+    expect(told.commands.length).toBeGreaterThan(0);
+    expect(quietMs).toBeGreaterThan(MEDIUM_SETTINGS.silentMs / 2);
+    const { commands } = told;
+    expect(new Set(followedTo(commands.map(({ command }) => command)))).toEqual(new Set(["db1.new.example:6000"]));
+    expect(new Set(commands.map(({ host }) => host))).toEqual(new Set(["db2"]));
+  },
+);
 
 test.each([
   ["db1.example", 5_432, ["db1.new.example:6000"]],
   [MOVED.host, MOVED.port, []],
-])("a replica that reports a stream but cannot reach %s:%d is told to follow %j", (host, port, expected) => {
-  const cluster = moved();
-  forgetCommands(cluster);
-  const health = { ...serverOf(cluster, "db2").health, upstreamWaitMs: 0, unreached: { host, port } };
-  expect(followedTo(commandsIn(poll(cluster, "db2", { server: { health } })))).toEqual(expected);
-});
+])(
+  "after the primary's address changes, a replica that reports a stream but cannot reach %s:%d is told to follow %j",
+  (host, port, expected) => {
+    const cluster = moved();
+    forgetCommands(cluster);
+    const health = { ...serverOf(cluster, "db2").health, upstreamWaitMs: 0, unreached: { host, port } };
+    expect(followedTo(commandsIn(poll(cluster, "db2", { server: { health } })))).toEqual(expected);
+  },
+);
 
 function restarted(cluster: Cluster): void {
   for (let turn = 0; turn < 3; turn += 1) {

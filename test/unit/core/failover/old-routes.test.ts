@@ -54,7 +54,7 @@ function failOver(cluster: Cluster, fault: Fault, beforeRecovery = () => {}) {
   return { openedMs, startedMs: cluster.atMs - recoveredFromMs, awaited: reasonsOf(told, "connectors-awaited") };
 }
 
-describe("after a crash", () => {
+describe("after a primary's crash, when connectors may still have a route to it,", () => {
   test("the old primary is restarted at once if all connectors know of the successor", () => {
     const { startedMs, awaited } = failOver(settled(), {});
     expect(startedMs).toBeLessThan(500);
@@ -80,7 +80,7 @@ describe("after a crash", () => {
     expect(operationView(cluster.state)?.waitsFor).toMatch(AWAITS_ROUTER);
   });
 
-  test("a reply that a connector may not have received does not count", () => {
+  test("the old primary's restart still waits for a connector that may not have received the reply with the new route", () => {
     const cluster = settled();
     const lose = () => void send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
     expect(failOver(cluster, ROUTER_SILENT, lose).startedMs).toBeGreaterThan(3_000);
@@ -91,19 +91,22 @@ describe("after a crash", () => {
     ["a route to another host", ["db2"], false],
     ["a route to that connector", [ROUTER], true],
     ["unknown routes", "unknown" as const, true],
-  ])("for a long-silent connector, the restart depends on the old agent, which reports %s", (_, hosts, waits) => {
-    const cluster = settled();
-    live(cluster, WAIT_MS, ROUTER_SILENT);
-    say(cluster, "db1", { routedHosts: hosts });
-    const told = listen(cluster);
-    killServer(cluster, "db1");
-    liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
-    ask(cluster, { kind: "datasource-recover", member: "db1" });
-    live(cluster, 1_000, ROUTER_SILENT);
-    expect(givenTo(told, "db1").includes("start")).toBe(!waits);
-    live(cluster, 500);
-    expect(givenTo(told, "db1")).toContain("start");
-  });
+  ])(
+    "a long-silent connector delays the old primary's restart only if its agent may have given it a route (it reports %s)",
+    (_, hosts, waits) => {
+      const cluster = settled();
+      live(cluster, WAIT_MS, ROUTER_SILENT);
+      say(cluster, "db1", { routedHosts: hosts });
+      const told = listen(cluster);
+      killServer(cluster, "db1");
+      liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
+      ask(cluster, { kind: "datasource-recover", member: "db1" });
+      live(cluster, 1_000, ROUTER_SILENT);
+      expect(givenTo(told, "db1").includes("start")).toBe(!waits);
+      live(cluster, 500);
+      expect(givenTo(told, "db1")).toContain("start");
+    },
+  );
 
   test("a restarted coordinator assumes that a silent connector's route was just renewed", () => {
     const cluster = settled();
@@ -119,7 +122,7 @@ describe("after a crash", () => {
 test.each([
   ["runs read-only", { server: { report: IN_RECOVERY } }],
   ["is about to be started by its agent", { releaseCause: "log-lost" as const }],
-])("the promotion waits for a silent connector if the old server %s", (_, patch) => {
+])("the promotion waits for a silent connector's route to expire if the old primary's server %s", (_, patch) => {
   const cluster = settled();
   const [told, fromMs] = [listen(cluster), cluster.atMs];
   const { validMs } = routeOf(cluster, "read-write");
@@ -131,7 +134,7 @@ test.each([
   expect(reasonsOf(told, "epoch-minted")).toHaveLength(1);
 });
 
-test("the promotion waits for a silent connector with a closed route while the old server runs, since a session may be open", () => {
+test("while the old primary's server runs, the promotion waits for a silent connector without a route, which may still have sessions", () => {
   const cluster = settled();
   ask(cluster, { kind: "datasource-fail", member: "db1" });
   for (const _ of [1, 2]) {
@@ -147,7 +150,7 @@ test("the promotion waits for a silent connector with a closed route while the o
   expect(hasOpenSuccessor(cluster)).toBe(true);
 });
 
-test("the old primary also stays stopped when its successor has died", () => {
+test("the old primary stays stopped while a silent connector may still route to it, even if its successor has died", () => {
   const cluster = settled();
   killServer(cluster, "db1");
   liveUntil(cluster, () => hasOpenSuccessor(cluster), ROUTER_SILENT);
@@ -157,7 +160,7 @@ test("the old primary also stays stopped when its successor has died", () => {
   expect(mustStayStopped(newContext(cluster.state), "db1")).toBe(true);
 });
 
-test("a server does not count as stopped while its agent carries out a command", () => {
+test("the promotion waits for a silent connector if the old primary's agent is carrying out a command that may start its server", () => {
   const cluster = settled();
   killServer(cluster, "db1");
   say(cluster, "db1", {
@@ -171,7 +174,7 @@ test.each([
   ["after", true],
   ["before", false],
 ])(
-  "a restarted coordinator trusts a stopped-server report only if it follows the last command (report from %s it)",
+  "a restarted coordinator believes that the old primary is stopped only from a report after its last command (report from %s it)",
   (_, opens) => {
     const cluster = settled();
     killServer(cluster, "db1");
@@ -219,13 +222,13 @@ describe("the old primary's agent", () => {
     expect(phaseAt(WAIT_MS)).toMatchObject({ running: { kind: "start" } });
   });
 
-  test("starts the server at once if it has followed another primary since", () => {
+  test("after its own restart, starts the stopped server at once if that has already followed another primary", () => {
     const upstream = { member: "db2", host: "db2.example", port: 5432 };
     const { state } = begin({ ...durable, upstream }, liveOf(STOPPED), clocksAt(0));
     expect(state.phase).toMatchObject({ running: { kind: "start" } });
   });
 
-  test("reports the routes that it gave until they expire, and reports those from before its restart as unknown", () => {
+  test("reports the routes that it gave to connectors until they expire, and those from before its restart as unknown", () => {
     const routes = new GivenRoutes(durable, clocksAt(0));
     routes.record(ROUTER, { base: clocksAt(1_000), forMs: WAIT_MS });
     routes.record(ROUTER, { base: clocksAt(1_100), forMs: 100 });

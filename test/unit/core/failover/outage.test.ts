@@ -54,7 +54,7 @@ describe("after all members were down at once", () => {
   });
 
   test.each([10_000, 60_000, 600_000])(
-    "the first member back waits even if a router saw the lease expire, in an outage of %i ms",
+    "the first member back is not promoted at once, even if a router saw the lease expire, in an outage of %i ms",
     (ms) => {
       const cluster = servingCluster();
       live(cluster, ms, { silent: ["db2", ...OTHERS] });
@@ -68,7 +68,7 @@ describe("after all members were down at once", () => {
     },
   );
 
-  test("a delayed poll that the primary sent before the outage does not end the wait", () => {
+  test("a delayed poll that the primary sent before the outage does not end the election's wait for the missing members", () => {
     const cluster = servingCluster();
     pass(cluster, 3_000);
     boot(cluster, "db2");
@@ -78,7 +78,7 @@ describe("after all members were down at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "members-awaited" });
   });
 
-  test("the wait ends when the last primary returns, because it has every acknowledged commit", () => {
+  test("the last primary is elected as soon as it returns, without the missing replicas, because it has every acknowledged commit", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     live(cluster, 3_000, { silent: ["db3", "db4"] });
@@ -86,14 +86,14 @@ describe("after all members were down at once", () => {
   });
 
   // Spec: CHOOSE-7
-  test("the return of the last primary does not use the failover budget", () => {
+  test("electing the last primary again does not count towards the limit on automatic failovers", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     live(cluster, 3_000, { silent: ["db3", "db4"] });
     expect(cluster.state.durable).toMatchObject({ epoch: 2, failoversWallMs: [] });
   });
 
-  test("the last primary gets enough time to report its log position", () => {
+  test("the last primary is elected again even if it is slow to report its log position after its return", () => {
     const cluster = firstIsBack();
     bootPrimary(cluster);
     const isReadyMs = cluster.atMs + MEDIUM_SETTINGS.failsafeReturnMs + 3_000;
@@ -126,7 +126,7 @@ describe("after all members were down at once", () => {
     expect(cluster.atMs - beganMs).toBeGreaterThan(bootWaitMs / 2);
   });
 
-  test("a network pause does not end the wait", () => {
+  test("a short network outage does not end the election's wait for the missing members", () => {
     const cluster = firstIsBack();
     pass(cluster, MEDIUM_SETTINGS.silentMs - 2_000);
     send(cluster, { kind: "tick" });
@@ -134,7 +134,7 @@ describe("after all members were down at once", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
   });
 
-  test("a manual failover ends the wait", () => {
+  test("a manual failover promotes the first member back, without waiting for the others", () => {
     const cluster = firstIsBack();
     expect(phaseOf(cluster)).toMatchObject({ code: "members-awaited" });
     ask(cluster, { kind: "failover", to: null });

@@ -8,21 +8,24 @@ test.each([
   ["only a part of a record", 8_192, false],
   ["a whole record, and a part of the next", 8_168, true],
   ["bytes that its agent does not describe", undefined, true],
-])("decides whether a replica has diverged if, beyond the fork, it has %s", (_, partialBytes, isDiverged) => {
-  const cluster = runningCluster();
-  killServer(cluster, "db1");
-  live(cluster, 5_000);
-  expect(activePrimary(cluster.state)).toBe("db2");
-  const fork = cluster.state.durable.reigns.at(-1)?.fork ?? null;
-  const position = fork && { ...fork, lsn: further(fork.lsn, 8_192) };
-  say(cluster, "db3", {
-    server: {
-      position,
-      receiver: { state: "ended", upstream: "db1" },
-      health: { ...serverOf(cluster, "db3").health, partialBytes },
-    },
-  });
-  live(cluster, 1_000);
-  expect(hasDiverged(cluster.state, "db3")).toBe(isDiverged);
-  expect(cluster.state.durable.members["db3"]?.state).toBe(isDiverged ? "failed" : "online");
-});
+])(
+  "decides whether a replica has diverged if, beyond the point where the new primary's timeline begins, it has %s",
+  (_, partialBytes, isDiverged) => {
+    const cluster = runningCluster();
+    killServer(cluster, "db1");
+    live(cluster, 5_000);
+    expect(activePrimary(cluster.state)).toBe("db2");
+    const fork = cluster.state.durable.reigns.at(-1)?.fork ?? null;
+    const position = fork && { ...fork, lsn: further(fork.lsn, 8_192) };
+    say(cluster, "db3", {
+      server: {
+        position,
+        receiver: { state: "ended", upstream: "db1" },
+        health: { ...serverOf(cluster, "db3").health, partialBytes },
+      },
+    });
+    live(cluster, 1_000);
+    expect(hasDiverged(cluster.state, "db3")).toBe(isDiverged);
+    expect(cluster.state.durable.members["db3"]?.state).toBe(isDiverged ? "failed" : "online");
+  },
+);

@@ -220,7 +220,7 @@ function under(policy: Policy): Cluster {
 
 describe.each(Object.keys(table) as Happening[])("when %s,", (happening) => {
   test.each(Object.keys(table[happening]) as Policy[])(
-    "the outcome under the policy %s is as the table says",
+    "the primary, the epoch and the affected member's state are as expected for the policy %s",
     (policy) => {
       const cluster = under(policy);
       happenings[happening](cluster);
@@ -291,7 +291,7 @@ describe("the unlimited lease of MAINTENANCE", () => {
     expect(standing(cluster, "db1")).toBe("db2 in 2; db1 primary shunned(failed-over-to)");
   });
 
-  test("is assumed by the coordinator even if the primary never learnt of MAINTENANCE", () => {
+  test("keeps the coordinator from replacing a silent primary, even one that never learnt of MAINTENANCE", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     live(cluster, 10 * WAIT_MS, { silent: ["db1"] });

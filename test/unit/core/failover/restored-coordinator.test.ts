@@ -55,7 +55,7 @@ function everybodyReports(cluster: Cluster, but: readonly string[] = []) {
 const restoration = ({ state }: Cluster) => state.durable.restoration?.kind ?? null;
 
 // Spec: ID-9
-describe("a coordinator restored from an old backup", () => {
+describe("a coordinator that was, or may have been, restored from an old backup", () => {
   test("renews the lease of a primary from an epoch that it does not know, and sends no commands", () => {
     const cluster = restoredBeforeFailover();
     const { answer } = poll(cluster, "db2", openPatch(2));
@@ -70,14 +70,14 @@ describe("a coordinator restored from an old backup", () => {
     expect(restoration(cluster)).toBe("reporting");
   });
 
-  test("gives no lease to the primary in its backup once a member presents a voucher of a later epoch", () => {
+  test("gives no lease to the primary in its backup once a member presents signed proof of a later epoch", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db3");
     const { answer } = poll(cluster, "db1", openPatch(1));
     expect(answer).toMatchObject({ kind: "reply", reply: { lease: null, commands: [] } });
   });
 
-  test("continues in MANUAL once all have reported, with counters above those of every voucher", () => {
+  test("continues in MANUAL once all members have reported, with counters no lower than any that they have seen", () => {
     const later = secondReign();
     const { epoch, op, version, policyVersion, electorate } = later.state.durable;
     const cluster = restored(later, runningCluster().state);
@@ -98,7 +98,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(durable.members["db3"]).toMatchObject({ role: "replica", state: "online" });
   });
 
-  test("reconstructs the missing epoch, with its timeline and fork point", () => {
+  test("reconstructs an epoch that began after the backup from the primary's report, with its timeline and where that began", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     const reign = cluster.state.durable.reigns.at(-1);
@@ -106,7 +106,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(reign?.fork).toMatchObject({ timeline: 1, lsn: "0/3000000" });
   });
 
-  test("takes the fork point from the primary's history if the backup was made between election and promotion", () => {
+  test("takes the start of the primary's timeline from its history if the backup was made between its election and its promotion", () => {
     const now = expiredCluster();
     for (const host of REPLICAS) poll(now, host);
     for (const host of ["db3", "db4", "db2"]) poll(now, host, frozenPatch(now));
@@ -130,7 +130,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", member: "db1" });
   });
 
-  test("trusts the member that opened an epoch, even if the backup assigns that epoch to another", () => {
+  test("gives the lease to the member that is writable in an epoch, even if the backup assigns that epoch to another member", () => {
     const now = runningCluster();
     const { durable } = structuredClone(now.state);
     const reigns = durable.reigns.map((reign) => ({ ...reign, member: "db3", opened: false }));
@@ -142,7 +142,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(cluster.state.lease).toMatchObject({ epoch: 1, member: "db1" });
   });
 
-  test("grants a lease to only one of two members that opened the same epoch", () => {
+  test("grants a lease to only one of two members that both claim to be the primary of the same epoch", () => {
     const cluster = restored(secondReign(), runningCluster().state);
     poll(cluster, "db2", openPatch(2));
     const { answer } = poll(cluster, "db3", openPatch(2));
@@ -150,7 +150,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(cluster.state.lease).toMatchObject({ epoch: 2, member: "db2" });
   });
 
-  test("refuses other commands while it waits for the members' reports", () => {
+  test("refuses `failover` and `set policy` while it waits for the members' reports", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     expect(ask(cluster, { kind: "failover", to: null }, { force: true }).answer).toMatchObject({
@@ -180,7 +180,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant" } });
   });
 
-  test("reopens the last primary when no member holds a lease any more", () => {
+  test("makes the last primary writable again, in a new epoch, if no member holds a lease any more", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", { ...releasedPatch(2), server: { phase: "closed", receiver: { state: "none" } } });
     const past: [number, string][] = [[1, "0/3000000"]];
@@ -235,7 +235,7 @@ describe("a coordinator restored from an old backup", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 3, phase: { kind: "reigning", primary: "db3" } });
   });
 
-  test("ignores a member's claim of a later epoch without a voucher", () => {
+  test("does not take itself for restored just because a member claims a later epoch without signed proof", () => {
     const cluster = runningCluster();
     const { answer } = poll(cluster, "db4", { epochSeen: 9, opSeen: 30, version: 300, mac: "" });
     expect(answer.kind).toBe("reply");
@@ -256,7 +256,7 @@ describe("a coordinator restored from an old backup", () => {
     });
   });
 
-  test("marks a member as stray whose voucher is for a different epoch with the same number", () => {
+  test("marks a member as not sharing its history if the member's signed proof is for a different epoch with the same number", () => {
     const cluster = secondReign();
     const other = { ...buildVoucher(cluster.state.durable), mintedWallMs: 1 };
     const { events } = poll(cluster, "db4", { mac: serializeVoucher(other) });
@@ -296,7 +296,7 @@ describe("a coordinator that lost its storage", () => {
     });
   });
 
-  test("and its signing secret accepts the members' unsigned claims only by force", () => {
+  test("accepts the members' claims only by force if it has also lost the secret that verifies them", () => {
     const cluster = recreated();
     for (const host of MEMBERS) {
       const last = cluster.polls[host];
@@ -351,7 +351,7 @@ describe("a coordinator that lost its storage", () => {
   });
 });
 
-test("after a restore, a former primary that streams from the current primary becomes an ONLINE replica", () => {
+test("after a restore of the coordinator, a former primary that streams from the current primary becomes an ONLINE replica", () => {
   const cluster = restoredBeforeFailover();
   poll(cluster, "db2", openPatch(2));
   const past: [number, string][] = [[1, "0/3000000"]];
@@ -370,7 +370,7 @@ test.each([
   [{ state: "unresponsive" }, { kind: "vacant", code: "upstream-writable" }],
   [{ state: "stopped" }, { kind: "reigning", primary: "db2" }],
 ] as const)(
-  "after a restore that lost the adoption, a failover from a server in the state %j ends in %j",
+  "after the coordinator is restored to before the bootstrap, a failover from a first primary in the state %j ends in %j",
   (report, phase) => {
     const cluster = createdCluster();
     const past = cluster.state;

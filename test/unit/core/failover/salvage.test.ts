@@ -74,8 +74,8 @@ function answered(cluster: Cluster, how: "done" | "failed" | "accepted", lsn?: s
 }
 
 // Spec: CHOOSE-10
-describe("the tail of a dead primary's log", () => {
-  test("is fetched if it is only the checkpoint of a clean stop, so that the old primary returns by itself", () => {
+describe("in a failover, the last part of a dead primary's log, which only its disk may have,", () => {
+  test("is fetched even if it is only a shutdown checkpoint, so that the old primary can rejoin as a replica automatically", () => {
     const cluster = phases["reigning-opened"]();
     const { until } = tailOf(cluster);
     const position = cluster.polls["db3"]?.server?.position ?? null;
@@ -113,7 +113,7 @@ describe("the tail of a dead primary's log", () => {
     expect(elected.events.map(({ kind }) => kind)).not.toContain("possible-loss");
   });
 
-  test("once fetched, moves the fork point to the end of that log, so that the old primary has not diverged", () => {
+  test("once fetched, comes before the start of the new timeline, so that the old primary has not diverged", () => {
     const cluster = dead();
     const { until } = tailOf(cluster);
     poll(cluster, "db3", { server: ENDED });
@@ -191,7 +191,7 @@ describe("the tail of a dead primary's log", () => {
     expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "fetch-tail" });
   });
 
-  test("is fetched by a replica that gets no readers meanwhile", () => {
+  test("is fetched by a replica to which connectors send no read-only clients meanwhile", () => {
     const cluster = dead();
     const { answer } = poll(cluster, ROUTER);
     const routes = answer.kind === "reply" ? answer.reply.routes : [];

@@ -35,7 +35,7 @@ test("a stalled primary that cannot be fenced is replaced when its lease expires
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "expired" });
 });
 
-test("a stalled primary stays if every candidate would lose more than the limit", () => {
+test("a primary whose commits stall is not replaced if promoting any replica would exceed the limit on lost log", () => {
   const cluster = runningCluster();
   const { position } = serverOf(cluster, "db1");
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });
@@ -46,7 +46,7 @@ test("a stalled primary stays if every candidate would lose more than the limit"
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
 });
 
-test("a stalled primary stays if there is no candidate, or if the policy is MANUAL", () => {
+test("a primary whose commits stall is not replaced if no replica can take over, or if the policy is MANUAL", () => {
   const alone = runningCluster();
   for (const host of ["db2", "db3", "db4"]) killServer(alone, host);
   live(alone, 100, { obey: () => ({}) });
@@ -118,7 +118,7 @@ function irreplaceable(streaming: readonly string[] = []): Cluster {
   return cluster;
 }
 
-test("an irreplaceable primary that locks out all replicas is restarted and reopened with its whole log", () => {
+test("a stalled synchronous primary that no replica streams from or can replace is restarted, and becomes the primary again", () => {
   const db1 = { commitWaitMs: stallMs };
   expect(causesAfter(irreplaceable(["db2"]), { db1 })).toEqual([]);
   const cluster = irreplaceable();

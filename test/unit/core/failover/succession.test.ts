@@ -42,7 +42,7 @@ import { endStreams, round, synchronous } from "../synchronous.ts";
 
 // Spec: LEASE-4
 describe("an expired lease", () => {
-  test("ends only its own epoch, not the next one", () => {
+  test("ends only its own epoch, so that the successor stays the primary in the next one", () => {
     const cluster = secondReign();
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", opened: true });
   });
@@ -95,7 +95,7 @@ describe("a coordinator that restarts during an election", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db3" });
   });
 
-  test("does not wait for a replica that is FAILED, but for the old primary, which may have more log", () => {
+  test("waits for a poll from the old primary, which may have more log, but not from a FAILED replica", () => {
     const cluster = phases["reigning-opened"]();
     passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
     expect(cluster.state.durable.members["db3"]?.state).toBe("failed");
@@ -110,7 +110,7 @@ describe("a coordinator that restarts during an election", () => {
 });
 
 // Spec: OPEN-11
-describe("a member that was elected and has not opened", () => {
+describe("a member that was elected and is not writable yet", () => {
   test("is skipped if a host crash has cost it log that another replica has", () => {
     const cluster = phases["reigning-opening"]();
     const before = position("0/3000080", 2, [[1, "0/3000000"]]);
@@ -200,7 +200,7 @@ describe("a shunned replica", () => {
   });
 });
 
-describe("a name of an Object.prototype property", () => {
+describe("the member name `constructor`, which every JavaScript object has as a property,", () => {
   test.each([
     { kind: "datasource-fail", member: "constructor" } as const,
     { kind: "failover", to: "constructor" } as const,
@@ -221,8 +221,8 @@ describe("a name of an Object.prototype property", () => {
   });
 });
 
-describe("a primary that comes back read-only before it was adopted", () => {
-  test("is promoted in the same epoch instead of adopted", () => {
+describe("a first primary that restarts read-only before its agent has taken control of it", () => {
+  test("is promoted in the same epoch, instead of being taken over as a writable server", () => {
     const cluster = createdCluster();
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
     const adopting = poll(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
@@ -253,7 +253,7 @@ describe("an operator's `datasource fail` of the primary", () => {
 
 describe("a silence of all hosts for longer than the lease", () => {
   // Spec: ALONE-3
-  test("counts as a coordinator outage: the primary is waited for, and no failover budget is used", () => {
+  test("counts as an outage of the coordinator, not as a failure of the primary or towards the limit on automatic failovers", () => {
     const cluster = runningCluster();
     passWithout(cluster, 3_000, []);
     pass(cluster, WAIT_MS + 2_000);
@@ -265,7 +265,7 @@ describe("a silence of all hosts for longer than the lease", () => {
     expect(cluster.state.durable.failoversWallMs).toEqual([]);
   });
 
-  test("is not assumed if other hosts polled meanwhile", () => {
+  test("is not assumed if only the primary was silent, whose agent is then reported as stopped", () => {
     const cluster = silencedCluster();
     expect(cluster.state.durable.members["db1"]?.reason).toEqual({ kind: "manager-stopped" });
   });
@@ -304,7 +304,7 @@ describe("after the primary's lease has expired", () => {
 const REIGN_2 = { epoch: 2, proof: "asserted" } as const;
 
 // Spec: CHOOSE-1
-describe("a member is not eligible", () => {
+describe("a member cannot be elected", () => {
   test("if it is a former primary that was replaced, however healthy it is", () => {
     const cluster = secondReign();
     poll(cluster, "db1", { released: 1, attempted: 1, ownEpoch: 1, server: { phase: "closed", report: IN_RECOVERY } });
@@ -312,7 +312,7 @@ describe("a member is not eligible", () => {
     expect(whyIneligible(cluster.state, REIGN_2, "db1")).toBe("shunned");
   });
 
-  test("if its log goes beyond the fork point of the current epoch", () => {
+  test("if it has log on the old timeline beyond the point where the current primary's timeline begins", () => {
     const cluster = secondReign();
     expect(whyIneligible(cluster.state, REIGN_2, "db3")).toBe(null);
     restartCoordinator(cluster);
@@ -321,7 +321,7 @@ describe("a member is not eligible", () => {
   });
 
   // Spec: SYNC-3
-  test("if its server has not applied the sync set that it would use as primary", () => {
+  test("if its server has not applied the list of synchronous replicas that it would use as primary", () => {
     const cluster = synchronous();
     round(cluster);
     expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
@@ -331,7 +331,7 @@ describe("a member is not eligible", () => {
 });
 
 // Spec: CHOOSE-2
-test("a new epoch continues from its member's log, including writes of a promotion that was never reported", () => {
+test("a member that wrote after an unreported promotion and is elected again continues from those writes", () => {
   const cluster = expiredCluster();
   for (const host of REPLICAS) poll(cluster, host);
   for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
@@ -425,7 +425,7 @@ test("after MAINTENANCE, the wait for a failed primary's lease starts when it re
 });
 
 // Spec: SYNC-2
-test("a member elected by force before it has applied a sync set opens with both the empty and the pending set", () => {
+test("if a member is elected by force before it has applied its list of synchronous replicas, both no list and that list are recorded", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -448,7 +448,7 @@ test("a member elected by force before it has applied a sync set opens with both
 
 // Spec: POLICY-6
 test.each(["while it is waited for", "when it was given up"])(
-  "an election that MANUAL reserved for a lost primary opens to all members if AUTOMATIC is set %s",
+  "in MANUAL only a primary that lost its lease may be elected again, but any member may once AUTOMATIC is set %s",
   (when) => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -467,7 +467,7 @@ test.each(["while it is waited for", "when it was given up"])(
 );
 
 // Spec: POLICY-6
-test("an election that began in MAINTENANCE and was opened to all by AUTOMATIC stops if MAINTENANCE is set again", () => {
+test("an election that may choose any member stops in MAINTENANCE, even if it began there to restart the old primary", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   const phase = phaseOf(cluster);
@@ -492,7 +492,7 @@ describe.each([
   ["maintenance", "server-died"],
   ["manual", "lease-lost"],
 ] as const)("in %s, after %s", (policy, releaseCause) => {
-  test("a last primary that returns with much of its log missing is not reopened without an operator", () => {
+  test("a last primary that returns with much of its log missing is not made writable again without an operator", () => {
     const cluster = phases["reigning-opened"]();
     ask(cluster, { kind: "set-policy", policy });
     for (const host of ["db3", "db4"]) poll(cluster, host, { server: { report: STOPPED } });

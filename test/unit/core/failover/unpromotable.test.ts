@@ -70,7 +70,7 @@ test("a replica whose replay has stopped at an error is DIMINISHED, and is not f
   });
 });
 
-test("a replica that cannot be promoted is not tried, and the old primary is reopened as soon as it is back", () => {
+test("a failover skips a replica whose replay has failed, and the old primary takes over again as soon as it is back", () => {
   const cluster = pair(stopped());
   killServer(cluster, "db1");
   untilVacant(cluster);
@@ -91,7 +91,7 @@ test.each([
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2", DB1_STAYS_DOWN);
 });
 
-test("a manual failover tries the stopped replica once, although its restarted server reports no error", () => {
+test("a manual failover tries once to promote a replica whose replay had failed, even if its restarted server reports no error", () => {
   const [cluster, fault] = [pair(stopped()), failingPromotions("not-applied")];
   killServer(cluster, "db1");
   untilVacant(cluster);
@@ -113,7 +113,7 @@ test("promotions that keep failing get growing pauses, and count as one failover
   expectQuickReturn(cluster);
 });
 
-test("a member whose disk is full is tried once, and again as soon as it has space", () => {
+test("the promotion of a member with a full disk is attempted once, and again as soon as it has space", () => {
   const full = { health: { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full" as const, detail: "/data" }] } };
   const cluster = pair(full);
   const { obey } = failingPromotions("fenced");
@@ -130,7 +130,7 @@ test("a member whose disk is full is tried once, and again as soon as it has spa
   expect(activePrimary(cluster.state)).toBe("db2");
 });
 
-test("a healthy replica with as much log takes over, as forecast", () => {
+test("if one replica's replay has failed, a healthy replica with as much log is forecast as the successor, and takes over", () => {
   const cluster = runningCluster();
   say(cluster, "db2", { server: stopped() });
   live(cluster, 200);
@@ -140,7 +140,7 @@ test("a healthy replica with as much log takes over, as forecast", () => {
   expect([activePrimary(cluster.state), epochOf(cluster)]).toEqual(["db3", 2]);
 });
 
-test("log that only the unpromotable replica has is discarded only by an operator, and the loss is reported", () => {
+test("log that only a replica with failed replay has is discarded only by an operator, and the loss is reported", () => {
   const cluster = runningCluster();
   const ended = { state: "ended", upstream: "db1" } as const;
   for (const host of ["db3", "db4"]) say(cluster, host, { server: { receiver: ended } });
@@ -156,7 +156,7 @@ test("log that only the unpromotable replica has is discarded only by an operato
   expect(listProblems(cluster.state).map(({ code }) => code)).toContain("writes-lost");
 });
 
-test("the election stops if only the unpromotable replica may have acknowledged a commit", () => {
+test("the election stops if an acknowledged commit may exist only on a replica whose replay has failed", () => {
   const cluster = synchronous();
   for (let turn = 0; turn < 3; turn += 1) round(cluster);
   talk(cluster, "db2", { server: { ...stopped(), position: AHEAD } });
@@ -170,7 +170,7 @@ test.each([
   ["clone", true],
   ["refuse", false],
 ] as const)(
-  "with auto_rebuild and rebuild = %s, whether the unpromotable replica is recovered is %s",
+  "with auto_rebuild and rebuild = %s, whether a replica with failed replay is recovered automatically is %s",
   (method, isRecovered) => {
     const cluster = pair(stopped());
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });

@@ -178,7 +178,7 @@ describe("an old primary that replicas find writable", () => {
     expect(givenTo(told, "db2").filter((kind) => kind === "ask-upstream")).toHaveLength(1);
   });
 
-  test("is overridden only by a forced failover", () => {
+  test("is replaced only if an operator forces the failover", () => {
     const { cluster, fault } = alarmed();
     const before = cluster.state;
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("needs-force");
@@ -201,7 +201,7 @@ describe("an old primary that replicas find writable", () => {
 });
 
 // Spec: UPSTREAM-1
-describe("an old primary that counted as writable, and whose host has since rebooted", () => {
+describe("an old primary that blocked a failover because it seemed writable, and whose host has since rebooted,", () => {
   const SLOW = "it is running, but could not be queried: no answer in time";
 
   /** The release of an agent from another boot is not believed, so this one reports none. */

@@ -41,7 +41,7 @@ function commandIn({ answer }: ClusterStep): Command | undefined {
 const phaseOf = ({ state }: Cluster) => state.durable.phase;
 
 // Spec: FREEZE-4
-describe("a replica that has the dead primary's whole log", () => {
+describe("after a synchronous primary's crash, a replica that has its whole log", () => {
   test("is elected from reports that were sent before the primary died", () => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
@@ -68,17 +68,17 @@ describe("a replica that has the dead primary's whole log", () => {
   });
 
   test.each<[string, PollPatch & { beyond?: number }]>([
-    ["no replica has it", { beyond: 0x100 }],
-    ["the agent did not see its server end", { releaseCause: "lease-lost" }],
-    ["the log is shorter than it was", { beyond: -0x100 }],
-  ])("is not assumed, and the replicas are checked again, if %s", (_, how) => {
+    ["no replica has reported the end of that log", { beyond: 0x100 }],
+    ["the primary's agent did not see its server exit", { releaseCause: "lease-lost" }],
+    ["the primary's log is shorter than it was", { beyond: -0x100 }],
+  ])("is not assumed to exist, so that the election waits for new reports, if %s", (_, how) => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
     poll(cluster, "db1", death(cluster, how));
     expect(phaseOf(cluster).kind).toBe("collecting");
   });
 
-  test("is not assumed if the dead member was never promoted, because its binary log lacks its relay log", () => {
+  test("is still frozen if the crashed member was elected but never promoted, because its binary log lacks its relay log", () => {
     const cluster = elected();
     const { server } = death(cluster);
     poll(cluster, "db2", { ...releasedPatch(2), server: { ...server } });
@@ -97,15 +97,15 @@ function elected(): Cluster {
 }
 
 // Spec: CHOOSE-12
-describe("the replicas of a synchronous successor", () => {
-  test("are told to poll at once, and follow it before it accepts writes", () => {
+describe("the other replicas, when a successor to a synchronous primary has been elected,", () => {
+  test("are told to poll at once, and follow the successor before it accepts writes", () => {
     const cluster = elected();
     const told = poll(cluster, "db2");
     expect(told.answer).toMatchObject({ reply: { commands: [{ kind: "promote" }], call: ["db3"] } });
     expect(commandIn(poll(cluster, "db3"))).toMatchObject({ kind: "follow", upstream: { member: "db2" }, epoch: 2 });
   });
 
-  test("wait until it has applied what it has received", () => {
+  test("follow the successor only once it has applied all the log that it has received", () => {
     const cluster = elected();
     const received = positionNumber(serverOf(cluster, "db2").position!);
     talk(cluster, "db2", { server: { applied: received - 100, latencyMs: 100 } });
@@ -114,13 +114,13 @@ describe("the replicas of a synchronous successor", () => {
     expect(commandIn(poll(cluster, "db3"))).toMatchObject({ kind: "follow" });
   });
 
-  test("wait for its promotion if durability is asynchronous", () => {
+  test("do not follow the successor before its promotion if durability has become asynchronous", () => {
     const cluster = elected();
     setDurable(cluster, { durability: "async" });
     expect(commandIn(poll(cluster, "db3"))).toBeUndefined();
   });
 
-  test("continue its epoch if it dies before reporting its promotion, after one of them has acknowledged a commit", () => {
+  test("keep a commit that one of them acknowledged to the successor, even if that dies before reporting its promotion", () => {
     const cluster = elected();
     const { lsn } = serverOf(cluster, "db2").position!;
     const acknowledged = position(further(lsn, 0x100), 2, [[1, lsn]]);
@@ -138,7 +138,7 @@ describe("the replicas of a synchronous successor", () => {
   });
 
   // Spec: SYNC-5
-  test("must acknowledge once before the dead primary is removed from the sync set", () => {
+  test("must have log from the successor before the dead primary is removed from the list of synchronous replicas", () => {
     const cluster = elected();
     talk(cluster, "db2");
     const { lsn } = serverOf(cluster, "db2").position!;

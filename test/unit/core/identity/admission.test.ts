@@ -73,7 +73,7 @@ describe("a poll", () => {
   });
 
   // Spec: ID-4
-  test("from an agent for another engine than the designated primary's is refused before the bootstrap, too", () => {
+  test("before the bootstrap is refused if its agent is configured for another engine than the first primary's", () => {
     const cluster = createdCluster();
     const server = { engine: "mariadb", systemId: "7" } as const;
     poll(cluster, "db2", { server });
@@ -134,7 +134,7 @@ describe("a poll", () => {
   });
 
   // Spec: OPEN-9
-  test("from an unknown agent is refused, but the timeline that it reports is never assigned", () => {
+  test("from an unknown agent is refused, but no later promotion reuses the timeline that it reports", () => {
     const cluster = runningCluster();
     const server = { position: position("0/3000500", 7, [[1, "0/3000400"]]) };
     expect(refusalAt(cluster, nextPoll(cluster, "db4", { incarnation: "another", startCount: 9, server }))).toBe(

@@ -44,18 +44,18 @@ test("a primary with a revoked token is reported to its peers, loses its routes 
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2", proof: "expired", opened: true });
 });
 
-test("older agents are not sent the list of barred hosts", () => {
+test("agents with an older protocol are not sent the list of hosts whose tokens were revoked", () => {
   expect(barredAt(changed({ kind: "bar-host", name: "db1" }), "db2", 3)).toBeUndefined();
 });
 
-test("a primary whose agent polls with a new token in time stays the primary", () => {
+test("a primary whose token was revoked stays the primary if its agent polls with a new token in time", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db1")).toBeUndefined();
   expect(routeOf(cluster, "read-write").target?.member).toBe("db1");
   expect(listProblems(cluster.state)).toEqual([]);
 });
 
-test("a barred replica serves no readers, and is not elected on its last report", () => {
+test("a replica with a revoked token gets no read-only clients, and is not elected on its last report", () => {
   const cluster = changed({ kind: "bar-host", name: "db2" });
   expect(routeOf(cluster, "read-only").targets.map(({ member }) => member)).toEqual(["db3", "db4"]);
   killServer(cluster, "db1");
@@ -63,7 +63,7 @@ test("a barred replica serves no readers, and is not elected on its last report"
   expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
 });
 
-test("a replica is not elected on a final position that it reported before it was barred", () => {
+test("a replica is not elected on a final position that it reported before its token was revoked", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
@@ -73,12 +73,12 @@ test("a replica is not elected on a final position that it reported before it wa
   expect(phaseOf(cluster)).toMatchObject({ primary: "db3" });
 });
 
-test("a switch to a barred replica is refused", () => {
+test("a switch to a replica with a revoked token is refused", () => {
   const cluster = changed({ kind: "bar-host", name: "db2" });
   expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
 });
 
-test("a removed router is reported to the primary as barred, and is not listed as a problem", () => {
+test("a removed router is reported to the primary's agent as a host to refuse, and is not listed as a problem", () => {
   const cluster = changed({ kind: "remove-router", name: ROUTER });
   expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
   expect(listProblems(cluster.state)).toEqual([]);

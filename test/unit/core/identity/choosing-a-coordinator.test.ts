@@ -7,7 +7,7 @@ import { commandOf, give, leaseOf, memberPhases, replyWith, TTL_MS } from "../me
 const installation = (number: number, decides = true) => ({ installation: { number, mac: `of ${number}`, decides } });
 
 // Spec: ONE-2
-test("an agent syncs a higher installation number to disk, and confirms it at once", () => {
+test("an agent that hears from a newer installation of the coordinator stores its number with fsync, and confirms it at once", () => {
   const member = memberPhases["closed-idle"]();
   give(member, replyWith(member, {}));
   const { fsync, effects } = give(member, replyWith(member, installation(7, false)));
@@ -17,17 +17,20 @@ test("an agent syncs a higher installation number to disk, and confirms it at on
 });
 
 // Spec: ONE-2
-test.each([[{}], [installation(6)]])("an agent ignores a reply with a lower installation number (%j)", (lower) => {
-  const member = memberPhases["closed-idle"]();
-  give(member, replyWith(member, installation(7)));
-  const before = member.state;
-  const promote = commandOf(member, "promote");
-  give(member, replyWith(member, { ...lower, commands: [promote], lease: leaseOf(promote.epoch) }));
-  expect(member.state).toEqual(before);
-});
+test.each([[{}], [installation(6)]])(
+  "an agent ignores a reply from an older installation of the coordinator than the one that it knows (%j)",
+  (lower) => {
+    const member = memberPhases["closed-idle"]();
+    give(member, replyWith(member, installation(7)));
+    const before = member.state;
+    const promote = commandOf(member, "promote");
+    give(member, replyWith(member, { ...lower, commands: [promote], lease: leaseOf(promote.epoch) }));
+    expect(member.state).toEqual(before);
+  },
+);
 
 // Spec: ONE-3
-test("a primary ignores the policy of an inactive coordinator, and requests promises in time", () => {
+test("a primary ignores the policy sent by a coordinator that has not taken over yet, and asks for promises before its lease ends", () => {
   const member = memberPhases.open();
   const { attempted, version } = member.state.durable;
   const lease = { ...leaseOf(attempted), electorateVersion: 9, electorate: ["db1", "db2"] } as ReturnType<

@@ -33,7 +33,7 @@ function failOver(cluster: Cluster): void {
   }
 }
 
-test("a timeline created by a manual promotion is never assigned, even after a coordinator restart", () => {
+test("a failover never reuses the timeline of a replica that was promoted by hand, even after a coordinator restart", () => {
   const cluster = runningCluster();
   const drawn = position("0/3000100", 5, [[1, "0/3000000"]]);
   poll(cluster, "db4", { server: { report: WRITABLE, position: drawn } });
@@ -55,7 +55,7 @@ describe("an agent that claims to have released future epochs", () => {
   });
 
   // Spec: ID-3
-  test("is not readmitted until its state directory is empty", () => {
+  test("is refused, even after `recover --force`, until its state directory is emptied", () => {
     const cluster = runningCluster();
     passWithout(cluster, 4_000, ["db2"]);
     ask(cluster, { kind: "datasource-recover", member: "db2" }, { force: true });
@@ -75,19 +75,22 @@ describe("an agent that claims to have released future epochs", () => {
   });
 });
 
-describe("counters near the largest integer", () => {
+describe("counters near the largest integer in an agent's poll", () => {
   const LAST = Number.MAX_SAFE_INTEGER;
 
   // Spec: ALONE-6
-  test.each([ROUTER, "db3"])("are not adopted as the electorate version when %s reports one", (host) => {
-    const cluster = runningCluster();
-    const { version } = cluster.state.durable.electorate;
-    poll(cluster, host, { electorateVersion: LAST });
-    passWithout(cluster, 12_000, ["db4"]);
-    const { electorate } = cluster.state.durable;
-    expect(electorate.members).not.toContain("db4");
-    expect(electorate.version).toBe(version + 1);
-  });
+  test.each([ROUTER, "db3"])(
+    "are not adopted as the version of the list of electable members when %s reports one",
+    (host) => {
+      const cluster = runningCluster();
+      const { version } = cluster.state.durable.electorate;
+      poll(cluster, host, { electorateVersion: LAST });
+      passWithout(cluster, 12_000, ["db4"]);
+      const { electorate } = cluster.state.durable;
+      expect(electorate.members).not.toContain("db4");
+      expect(electorate.version).toBe(version + 1);
+    },
+  );
 
   test.each([
     ["epochs", { epochSeen: LAST }],

@@ -84,7 +84,7 @@ function fork(cluster: Cluster, host: string, patch: PollPatch = {}): { copy: Co
   return { copy, step: copy.poll(patch, 5) };
 }
 
-describe("a duplicate agent is not suspected from", () => {
+describe("the coordinator does not conclude that two agents run under one name from", () => {
   test("a lost reply, even three in a row", () => {
     const cluster = runningCluster();
     for (let turn = 0; turn < 3; turn += 1) {
@@ -109,7 +109,7 @@ describe("a duplicate agent is not suspected from", () => {
     expect(cluster.state).toBe(before);
   });
 
-  test("a nonce from another instance of the coordinator", () => {
+  test("a poll that echoes the nonce of a reply from another instance of the coordinator", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2", { nonce: `${cluster.state.live.generation - 1}.3` });
@@ -139,8 +139,8 @@ describe("a duplicate agent is not suspected from", () => {
   });
 });
 
-describe("a duplicate agent is detected by", () => {
-  test("a nonce older than one that was returned before", () => {
+describe("the coordinator detects that two agents run under one name by", () => {
+  test("a poll that echoes the nonce of an older reply than an earlier poll did", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     expect(refusalOf(fork(cluster, "db2").step)).toBe("forked-identity");
@@ -150,7 +150,7 @@ describe("a duplicate agent is detected by", () => {
     expect(stateOf(cluster, "db2")).toBe("replica failed(identity-forked)");
   });
 
-  test("two senders that take turns with their nonces", () => {
+  test("two senders that poll in turns, each echoing the nonce of its own last reply", () => {
     const cluster = runningCluster();
     const copy = new Copy(cluster, "db1");
     const codes: string[] = [];
@@ -185,7 +185,7 @@ describe("a duplicate agent is detected by", () => {
     expect(refusalOf(poll(cluster, "db2", { seq: seq + behind }))).toBe("forked-identity");
   });
 
-  test("a missing nonce after one was returned before", () => {
+  test("a poll that echoes no reply's nonce, although an earlier poll did", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2");
@@ -212,7 +212,7 @@ describe("a duplicate agent is detected by", () => {
   );
 });
 
-describe("a replica with a duplicate agent", () => {
+describe("a replica under whose name two agents run", () => {
   test("has the polls of both agents refused, even after restarts of an agent or the coordinator", () => {
     const cluster = runningCluster();
     const { copy } = fork(cluster, "db2");
@@ -239,7 +239,7 @@ describe("a replica with a duplicate agent", () => {
     expect(phaseOf(cluster)).not.toMatchObject({ primary: "db2" });
   });
 
-  test("leaves the electorate, and is not recovered automatically", () => {
+  test("is removed from the electable members, and is not recovered automatically", () => {
     const cluster = runningCluster();
     fork(cluster, "db2");
     passWithout(cluster, 30_000, []);
@@ -258,7 +258,7 @@ describe("a replica with a duplicate agent", () => {
     expect(stateOf(cluster, "db2")).toBe("replica shunned(manually-shunned)");
   });
 
-  test("no longer counts for the read quorum, even after it is readmitted", () => {
+  test("is no longer trusted to have the commits that it acknowledged, even after `recover --force`", () => {
     const cluster = runningCluster();
     const incarnation = "incarnation-db2";
     const set = { version: 1, epoch: 1, primary: "db1", k: 1, members: [{ name: "db2", incarnation }], from: null };
@@ -274,7 +274,7 @@ describe("a replica with a duplicate agent", () => {
   });
 });
 
-describe("a primary with a duplicate agent", () => {
+describe("a primary under whose name two agents run", () => {
   test("gets no lease renewal, and is replaced only when its lease has expired", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
@@ -297,7 +297,7 @@ describe("a primary with a duplicate agent", () => {
     expect(givenTo(told, "db1")).toEqual([]);
   });
 
-  test("must wait out its lease if the second agent appears after the first released the epoch, before the election", () => {
+  test("is replaced only after its lease has expired, even if one agent reported its server stopped before the second appeared", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     const copy = new Copy(cluster, "db1");
@@ -353,7 +353,7 @@ describe("a primary with a duplicate agent", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", proof: "asserted" });
   });
 
-  test("loses its epoch in MANUAL too, but is not replaced automatically", () => {
+  test("in MANUAL stops being the primary when its lease expires, but is not replaced automatically", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -366,7 +366,7 @@ describe("a primary with a duplicate agent", () => {
     expect(epochOf(cluster)).toBe(2);
   });
 
-  test("cannot stand in for the read quorum with its own log", () => {
+  test("is no longer trusted to have every acknowledged commit in its own log", () => {
     const cluster = runningCluster();
     const members = [{ name: "db2", incarnation: "incarnation-db2" }];
     const set = { version: 1, epoch: 1, primary: "db1", k: 1, members, from: null };
@@ -377,7 +377,7 @@ describe("a primary with a duplicate agent", () => {
   });
 });
 
-describe("a duplicate agent conflict", () => {
+describe("a conflict between two agents under one member's name", () => {
   test("is resolved only by `datasource recover` with force", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
@@ -396,7 +396,7 @@ describe("a duplicate agent conflict", () => {
     expect(stateOf(cluster, "db2")).toBe("replica online(none)");
   });
 
-  test("is detected again if both agents are still running", () => {
+  test("is detected again after `recover --force` if both agents are still running", () => {
     const cluster = runningCluster();
     const { copy } = fork(cluster, "db2");
     ask(cluster, { kind: "datasource-recover", member: "db2" }, { force: true });
@@ -406,7 +406,7 @@ describe("a duplicate agent conflict", () => {
     expect(refusalOf(copy.poll({}, 1_000))).toBe("forked-identity");
   });
 
-  test("of a former primary is resolved with a rebuild, because either copy may have written", () => {
+  test("on a former primary is resolved with a rebuild, because either of the two hosts may have written", () => {
     const cluster = runningCluster();
     fork(cluster, "db1");
     passWithout(cluster, WAIT_MS + 1_000, []);
@@ -425,7 +425,7 @@ describe("a duplicate agent conflict", () => {
   });
 
   // Spec: RECOVER-3
-  test("of a former primary ends with it as a replica, once it has cloned the current primary", () => {
+  test("on a former primary ends with that member as an ONLINE replica, once it is rebuilt from the current primary", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     fork(cluster, "db1");
@@ -440,7 +440,7 @@ describe("a duplicate agent conflict", () => {
     expect(cluster.state.durable.identities["db1"]).toMatchObject({ isStray: false, assumedEpoch: 0 });
   });
 
-  test("of a primary without a successor is resolved by reopening it at the operator's command", () => {
+  test("on a primary without a successor is resolved by `recover --force`, which makes that member the primary again", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });

@@ -53,7 +53,7 @@ const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ events }) => events.m
 
 // Spec: ONE-1
 describe("starting the coordinator", () => {
-  test("in the same place changes nothing", () => {
+  test("on the machine and storage where it ran before leaves its stored state unchanged", () => {
     const first = original();
     expect(startedIn("here", first).state.durable).toBe(first.state.durable);
   });
@@ -63,7 +63,7 @@ describe("starting the coordinator", () => {
     expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
   });
 
-  test("from two copies at the same moment gives them different installation numbers, and a later copy a higher one", () => {
+  test("from two copies of its storage at once gives them different installation numbers, and a later start a higher one", () => {
     const first = original();
     const [a, b] = [0.9, 0.8].map((random) => startedIn("there", first, random).state.durable.installation.number);
     pass(first, 5_000);
@@ -73,7 +73,7 @@ describe("starting the coordinator", () => {
 });
 
 // Spec: ONE-3
-describe("a coordinator that was moved", () => {
+describe("a coordinator that was started elsewhere from a copy of its storage", () => {
   test("grants no lease or route, and starts no failover, while an electable member has not confirmed the move", () => {
     const moved = startedIn("there", original());
     const steps = [...confirm(moved, ["db1", "db2", "db3"]), ...passWithout(moved, 3 * WAIT_MS, ["db4"])];
@@ -95,13 +95,13 @@ describe("a coordinator that was moved", () => {
     });
   });
 
-  test("does not count a poll with an earlier installation number as a confirmation", () => {
+  test("does not take a poll as confirming the move if it names the previous installation of the coordinator", () => {
     const moved = startedIn("there", original());
     for (const host of MEMBERS) poll(moved, host);
     expect(shown(moved).standing).toBe("taking-over");
   });
 
-  test("continues in AUTOMATIC once all members have confirmed, and restarts the lease timeout", () => {
+  test("continues in AUTOMATIC once all members have confirmed the move, and counts the lease timeout from then", () => {
     const moved = startedIn("there", original());
     confirm(moved, ["db1", "db2", "db3"]);
     passWithout(moved, 3 * WAIT_MS, ["db4"]);
@@ -114,7 +114,7 @@ describe("a coordinator that was moved", () => {
     expect(phaseOf(moved).kind).toBe("collecting");
   });
 
-  test("waits only for the electorate while the primary holds its lease, and for all members after it is released", () => {
+  test("needs only the electable members to confirm the move while the primary holds its lease, but all members otherwise", () => {
     const first = original();
     passWithout(first, 12_000, ["db4"]);
     expect(first.state.durable.electorate.members).not.toContain("db4");
@@ -129,7 +129,7 @@ describe("a coordinator that was moved", () => {
     expect(listProblems(other.state)).toMatchObject([{ detail: expect.stringContaining("a report from db4.") }]);
   });
 
-  test("waits for an electable member that was added after the copy was made", () => {
+  test("does not take over until it hears from an electable member that was added after its storage was copied", () => {
     const first = original();
     const moved = startedIn("there", first);
     ask(first, { kind: "set-policy", policy: "manual" });
@@ -141,7 +141,7 @@ describe("a coordinator that was moved", () => {
     expect(listProblems(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
   });
 
-  test("refuses older agents until all have polled, so that they fall back to promises", () => {
+  test("refuses agents with an older protocol until all members have polled, so that they fall back to promises", () => {
     const moved = startedIn("there", original(2));
     for (const host of ["db1", "db2", "db3"]) {
       expect(poll(moved, host).answer).toMatchObject({ refusal: { code: "coordinator-taking-over" } });
@@ -155,7 +155,7 @@ describe("a coordinator that was moved", () => {
 
 // Spec: ONE-2
 describe("the old coordinator after a move", () => {
-  test("becomes inactive at the first poll with a higher installation number, and stays so after a restart", () => {
+  test("becomes inactive at the first poll from an agent that knows the new coordinator, and stays so after a restart", () => {
     const first = original();
     poll(startedIn("there", first), "db3");
     expect(kindsIn([poll(first, "db3")])).toEqual(["coordinator-superseded"]);
@@ -167,7 +167,7 @@ describe("the old coordinator after a move", () => {
     expect(listProblems(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
   });
 
-  test("refuses a host whose installation number is unsigned, and keeps serving the others", () => {
+  test("refuses a host that claims to know a newer coordinator without signed proof, and keeps serving the others", () => {
     const first = original();
     const claim = nextPoll(first, ROUTER, {
       installation: { number: Number.MAX_SAFE_INTEGER, mac: "", electorate: [] },
@@ -179,8 +179,8 @@ describe("the old coordinator after a move", () => {
 });
 
 // Spec: ONE-4
-describe("takeover", () => {
-  test("makes the old coordinator active again, and the other one stops", () => {
+describe("an operator's takeover command to a coordinator", () => {
+  test("makes the old coordinator active again after a move, and the moved one inactive", () => {
     const first = original();
     const moved = startedIn("there", first);
     poll(moved, "db3");
@@ -192,7 +192,7 @@ describe("takeover", () => {
     expect(shown(moved).standing).toBe("superseded");
   });
 
-  test("names the missing members, and with force continues without the primary", () => {
+  test("is refused while the primary has not confirmed the move, names that member, and with force continues without it", () => {
     const moved = startedIn("there", original());
     confirm(moved, REPLICAS);
     expect(ask(moved, TAKEOVER).answer).toMatchObject({
@@ -207,7 +207,7 @@ describe("takeover", () => {
 });
 
 // Spec: ONE-1, ONE-4
-test("a re-created dataservice takes over, and `restored --force` continues without a missing member", () => {
+test("a coordinator with a re-created dataservice grants no lease while a member is missing, until `restored --force`", () => {
   const first = original();
   const { durable } = createdCluster({ isRestored: true }).state;
   const created = startedIn("there", { ...first, state: { ...first.state, durable, lease: null } });
@@ -223,9 +223,9 @@ test("a re-created dataservice takes over, and `restored --force` continues with
 });
 
 // Spec: ONE-5
-describe("the decisions of another coordinator installation", () => {
+describe("the decisions that the old coordinator made after its storage was copied for a move", () => {
   test.each([false, true])(
-    "are adopted even if this installation's version counter is higher (forced: %s)",
+    "are adopted by the new coordinator, even if its own state version is higher (forced: %s)",
     (force) => {
       const first = original();
       const moved = startedIn("there", first);
@@ -241,7 +241,7 @@ describe("the decisions of another coordinator installation", () => {
     },
   );
 
-  test("are not adopted from a router that kept polling it after the members had left", () => {
+  test("are not adopted from a router that kept polling the old coordinator after the members had left", () => {
     const first = original();
     const moved = startedIn("there", first);
     confirm(moved, MEMBERS);
@@ -255,7 +255,7 @@ describe("the decisions of another coordinator installation", () => {
   });
 
   test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)(
-    "travel in a voucher, whose installation number survives serialization (%j)",
+    "reach the new coordinator in a record that agents carry, which survives serialization with its installation number (%j)",
     (sync) => {
       const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
       expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);

@@ -132,7 +132,7 @@ describe("a replica whose data directory was reset to an older copy", () => {
     expect(stateOf(cluster, "db4")).toBe("replica online(none)");
   });
 
-  test("is eligible again after a rebuild, even if its agent restarted right after it", () => {
+  test("can be elected again after a rebuild, even if its agent restarted right after the rebuild", () => {
     const cluster = written(runningCluster());
     poll(cluster, "db3", { server: { position: BACK } });
     const op = cluster.state.durable.op + 1;
@@ -151,7 +151,7 @@ describe("a replica whose data directory was reset to an older copy", () => {
   });
 });
 
-describe("lost log is not reported for", () => {
+describe("the coordinator does not report that a member has lost log in the case of", () => {
   test("a replica that is still reading its log, which is not eligible meanwhile", () => {
     const cluster = written(runningCluster());
     passWithout(cluster, 2_000, []);
@@ -195,7 +195,7 @@ describe("lost log is not reported for", () => {
 });
 
 describe("after a data directory was reset to an older copy", () => {
-  test("a replica's earlier acknowledgements no longer count, even once it has caught up", () => {
+  test("a replica is no longer trusted to have the commits that it acknowledged before, even once it has caught up", () => {
     const cluster = synchronous();
     round(cluster);
     for (const host of ["db1", ...REPLICAS]) talk(cluster, host, { server: { position: FAR } });
@@ -210,7 +210,7 @@ describe("after a data directory was reset to an older copy", () => {
     expect(missingQuorums(cluster.state, REPLICAS)).toEqual([]);
   });
 
-  test("the last primary's own log no longer replaces the read quorum", () => {
+  test("the last primary is no longer trusted to have every acknowledged commit, so a failover needs the replicas' positions", () => {
     const cluster = synchronous();
     round(cluster);
     for (const host of ["db1", ...REPLICAS]) talk(cluster, host, { server: { position: FAR } });
@@ -234,7 +234,7 @@ describe("a last primary whose data directory was reset to an older copy", () =>
   }
 
   test.each(["automatic", "manual", "maintenance"] as const)(
-    "is not reopened under the policy %s, with the reason log-lost",
+    "is not made writable again under the policy %s, with the reason log-lost",
     (policy) => {
       const cluster = comesBack(policy);
       passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
@@ -257,7 +257,7 @@ describe("a last primary whose data directory was reset to an older copy", () =>
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ epoch: 2, member: "db3" });
   });
 
-  test("is reopened if an operator welcomes it by force, and the loss is reported", () => {
+  test("becomes the primary again if an operator welcomes it by force, and the loss is reported", () => {
     const cluster = comesBack();
     passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     const told = listen(cluster);
@@ -277,7 +277,7 @@ test("a primary whose log has become shorter is fenced", () => {
   expect(reasonsOf(told, "primary-fencing")).toMatchObject([{ member: "db1", cause: "log-lost" }]);
 });
 
-describe("a member", () => {
+describe("an agent, to detect that its server has lost log,", () => {
   const view = (at: Position | null, report = IN_RECOVERY) => ({ ...viewOf(report), position: at });
   const seen = (member: Member, at: Position, report = IN_RECOVERY) =>
     give(member, { kind: "observed", clocks: clocksAt(member.atMs), view: view(at, report), after: null });
@@ -330,7 +330,7 @@ describe("a member", () => {
     },
   );
 
-  test("whose agent starts beside a writable older copy fences it, even if the lease is still valid", () => {
+  test("checks a writable server when it starts, and fences it if its log has become shorter, even under a valid lease", () => {
     const open = memberPhases.open();
     const durable = { ...open.state.durable, furthest: FAR };
     const beside = (at: Position) =>

@@ -69,7 +69,7 @@ test.each<[string, PollPatch]>([
   expect(mustFence(forgetful(), "db1", patch)).toBe(false);
 });
 
-test("an unknown agent is not told to fence the only writable server, or a copy of a running member", () => {
+test("an unknown agent is not told to fence its server if no other is known to be writable, or if the known agent of that name still polls", () => {
   const unheard = forgetful();
   passWithout(unheard, MEDIUM_SETTINGS.silentMs, ["db1", "db2", "db3", "db4"]);
   expect(unheard.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db2" });
@@ -107,7 +107,7 @@ test("after a new agent is readmitted, the previous agent is refused", () => {
   expect(refusalOf(poll(cluster, "db1"))).toBe("wrong-incarnation");
 });
 
-test("a readmitted member returns as a replica of the current primary", () => {
+test("a member whose agent lost its state returns as a replica of the current primary after `recover --force`", () => {
   const cluster = forgetful();
   poll(cluster, "db2");
   ask(cluster, { kind: "datasource-recover", member: "db1" }, { force: true });
@@ -120,7 +120,7 @@ test("a readmitted member returns as a replica of the current primary", () => {
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "online" });
 });
 
-test("the primary's agent is not readmitted while its lease may still be valid", () => {
+test("a primary's agent that has lost its state is not readmitted while its lease may still be valid", () => {
   const cluster = secondReign();
   forget(cluster, "db2");
   pass(cluster, 1_000);
@@ -151,21 +151,21 @@ function strangeLog(timeline: number, patch: PollPatch["server"] = {}): Cluster 
 }
 
 // Spec: ID-15
-test("a readmitted member on a timeline that it never reported before is rebuilt", () => {
+test("a member whose agent lost its state and was readmitted is rebuilt if it is on a timeline that it never reported before", () => {
   const cluster = strangeLog(1);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: true, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "rebuild" });
 });
 
 // Spec: ID-15
-test("a readmitted member on a timeline that it had reported before follows without a rebuild", () => {
+test("a member whose agent lost its state and was readmitted needs no rebuild if it had reported its timeline before", () => {
   const cluster = strangeLog(2);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "follow" });
 });
 
 // Spec: ID-15
-test("a readmitted member's timeline is checked once its server reports a position", () => {
+test("if an agent lost its state and was readmitted, the check of its timeline waits until its server reports a position", () => {
   const cluster = strangeLog(1, { position: null });
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: true, timeline: 1 });
   poll(cluster, "db4", { server: { position: cluster.polls["db3"]?.server?.position ?? null } });
@@ -173,7 +173,7 @@ test("a readmitted member's timeline is checked once its server reports a positi
 });
 
 // Spec: ID-15
-test("an agent with different state is also readmitted after a duplicate agent conflict was resolved", () => {
+test("after a conflict between two agents under one name is resolved, an agent with a new state directory is admitted", () => {
   const cluster = secondReign();
   const { identities } = cluster.state.durable;
   const known = identities["db1"];
@@ -195,7 +195,7 @@ function promisedAndForgotten(): Cluster {
   return cluster;
 }
 
-test("a readmitted member, which may have forgotten a promise, is not eligible until the primary confirms the electorate", () => {
+test("a member whose agent lost its state may have forgotten a promise, and cannot be elected until the primary confirms it as electable", () => {
   const cluster = promisedAndForgotten();
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   live(cluster, WAIT_MS + 10_000, { silent: ["db1", "db2", "db4"] });
@@ -205,7 +205,7 @@ test("a readmitted member, which may have forgotten a promise, is not eligible u
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
 });
 
-test("a readmitted member is eligible once the primary has confirmed an electorate that includes it", () => {
+test("a member whose agent lost its state can be elected again once the primary confirms a list of electable members that includes it", () => {
   const cluster = promisedAndForgotten();
   const { version } = cluster.state.durable.electorate;
   poll(cluster, "db1", { ...openPatch(1), electorateVersion: version - 1 });
@@ -214,7 +214,7 @@ test("a readmitted member is eligible once the primary has confirmed an electora
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
 });
 
-test("a readmitted last primary is reopened, although it is no longer in the electorate", () => {
+test("a last primary whose agent lost its state becomes the primary again after `recover --force`, with the proof `asserted`", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   pass(cluster, 1_000);

@@ -50,7 +50,7 @@ function reportCopy(cluster: Cluster, incarnation: string): void {
   cluster.state = step(cluster.state, { kind: "poll", at: cluster.atMs, wallMs: cluster.atMs, poll }).state;
 }
 
-test("a fresh clone under a former primary's name is assumed to have no writes of its own", () => {
+test("a new host that replaces a former primary, with freshly cloned data, is assumed to have no writes of its own", () => {
   const cluster = failedOver();
   expect(replace(cluster, "db1")).toEqual({ kind: "none" });
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
@@ -60,14 +60,14 @@ test("a fresh clone under a former primary's name is assumed to have no writes o
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
 });
 
-test("unknown data under a former primary's name is assumed to hold that primary's writes", () => {
+test("a new host that replaces a former primary, with data of unknown origin, is assumed to hold that primary's writes", () => {
   const cluster = failedOver();
   replace(cluster, "db1");
   reportCopy(cluster, "unknown");
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, assumedEpoch: 1 });
 });
 
-test("the primary is not replaced, not even by force", () => {
+test("replacing the current primary's host with a new one is refused, even with force", () => {
   expect(replace(healthy(), "db1", true)).toMatchObject({ refusal: { code: "primary-is-live" } });
 });
 
@@ -89,7 +89,7 @@ test("replacing a host that still reports needs force, even just after a coordin
   expect(replace(cluster, "db3", true)).toEqual({ kind: "none" });
 });
 
-test("a replaced host keeps its setup, but loses its shun, its place in the electorate and its acknowledgements", () => {
+test("a member whose host is replaced keeps its agent settings, but is no longer shunned, electable or credited with acknowledgements", () => {
   const cluster = healthy();
   const agentKeys = { "monitoring.port": 9187 };
   say(cluster, "db3", { agentKeys });
@@ -111,7 +111,7 @@ test("a replaced host keeps its setup, but loses its shun, its place in the elec
   expect(isFromReplacedHost(cluster.state, old)).toBe(false);
 });
 
-test("sync sets name the new host's replication stream instead of the old one's", () => {
+test("after a host is replaced, the lists of synchronous replicas name the new host's replication stream, not the old one's", () => {
   const cluster = synchronous();
   round(cluster);
   const before = cluster.state.durable.syncTold["db1"];

@@ -51,7 +51,7 @@ function recover(cluster: Cluster, name: string): string[] {
   return commands;
 }
 
-describe("a log that was reset", () => {
+describe("a binary log that was reset", () => {
   test("on the primary marks no replica as diverged, is reported as a possible loss, and forces a clone", () => {
     const cluster = afterSwitches();
     reset(cluster, "db3");
@@ -80,7 +80,7 @@ describe("a log that was reset", () => {
 });
 
 test.each(["automatic", "manual"] as const)(
-  "a primary that was found read-only is reported as such under the policy %s",
+  "if a primary's agent finds its server read-only, the list of problems says so, under the policy %s",
   (policy) => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy });
@@ -101,15 +101,18 @@ describe("a replica that was made writable by hand", () => {
     ["no write of its own", { hasNoOwnWrite: true }, false],
     ["nothing for certain", {}, true],
     ["no write, but less than before", { hasNoOwnWrite: true, position: position("0/3000010") }, true],
-  ] as const)("is checked for the need of a rebuild when its log shows %s", (_, shown, mustBeRebuilt) => {
-    const member = memberPhases["closed-idle"]();
-    const restarted = { ...viewOf(IN_RECOVERY), position: position("0/3000A28") };
-    see(member, restarted);
-    see(member, { ...restarted, report: WRITABLE });
-    see(member, restarted);
-    give(member, finished(member, true));
-    expect([member.state.phase.kind, member.state.durable.wroteOutsideReign]).toEqual(["closed", true]);
-    see(member, { ...restarted, ...shown });
-    expect(member.state.durable.wroteOutsideReign).toBe(mustBeRebuilt);
-  });
+  ] as const)(
+    "needs a rebuild unless its log is intact and has no write of its own (the log shows %s)",
+    (_, shown, mustBeRebuilt) => {
+      const member = memberPhases["closed-idle"]();
+      const restarted = { ...viewOf(IN_RECOVERY), position: position("0/3000A28") };
+      see(member, restarted);
+      see(member, { ...restarted, report: WRITABLE });
+      see(member, restarted);
+      give(member, finished(member, true));
+      expect([member.state.phase.kind, member.state.durable.wroteOutsideReign]).toEqual(["closed", true]);
+      see(member, { ...restarted, ...shown });
+      expect(member.state.durable.wroteOutsideReign).toBe(mustBeRebuilt);
+    },
+  );
 });

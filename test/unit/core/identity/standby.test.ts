@@ -56,7 +56,7 @@ const shown = ({ state }: Cluster) => {
 const codes = ({ state }: Cluster) => listProblems(state).map(({ code }) => code);
 
 // Spec: STANDBY-2
-describe("the standby", () => {
+describe("the standby coordinator", () => {
   test("takes over in AUTOMATIC when the primary and all electable members get no answer from the first coordinator", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS, takeoverMs - 1);
@@ -66,18 +66,21 @@ describe("the standby", () => {
     expect(codes(standby)).toEqual(["standby-missing"]);
   });
 
-  test.each(["db1", "db4"])("waits for %s until an operator forces the takeover", (missing) => {
-    const standby = standbyOf(paired());
-    turnTo(
-      standby,
-      MEMBERS.filter((name) => name !== missing),
-    );
-    expect(listProblems(standby.state)).toMatchObject([{ code: "standby-waits", facts: { hosts: [missing] } }]);
-    ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
-    expect(shown(standby)).toBe("automatic:online");
-  });
+  test.each(["db1", "db4"])(
+    "does not take over while %s has not polled it, unless an operator forces the takeover",
+    (missing) => {
+      const standby = standbyOf(paired());
+      turnTo(
+        standby,
+        MEMBERS.filter((name) => name !== missing),
+      );
+      expect(listProblems(standby.state)).toMatchObject([{ code: "standby-waits", facts: { hosts: [missing] } }]);
+      ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
+      expect(shown(standby)).toBe("automatic:online");
+    },
+  );
 
-  test("ignores polls from an earlier outage, and polls that it would refuse", () => {
+  test("does not count polls from an earlier outage, or polls that it would refuse, towards a takeover", () => {
     const standby = standbyOf(paired());
     turnTo(standby, ["db4"]);
     pass(standby, 60_000);
@@ -96,7 +99,7 @@ describe("the standby", () => {
       "maintenance:restored",
       (first: Cluster) => ask(first, { kind: "set-policy", policy: "maintenance" }),
     ],
-  ])("whose copy lacks %s takes over in the state %s", (_, expected, change) => {
+  ])("whose copy of the state was made before %s takes over in the state %s", (_, expected, change) => {
     const first = paired();
     ask(first, { kind: "datasource-shun", member: "db4" });
     const standby = standbyOf(first);
@@ -110,7 +113,7 @@ describe("the standby", () => {
     expect(standby.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
   });
 
-  test("whose copy lacks a change continues in MANUAL, even after a later command of its own", () => {
+  test("whose copy of the state lacks a change continues in MANUAL, even if an operator forced its takeover", () => {
     const first = paired();
     const standby = standbyOf(first);
     send(first, SETTING);
@@ -120,7 +123,7 @@ describe("the standby", () => {
     expect(shown(standby)).toBe("manual:restored");
   });
 
-  test("that lacks a setting says that its copy was outdated, and where to look", () => {
+  test("that took over without the latest change of a setting reports that its state was outdated, and what to check", () => {
     const first = paired();
     const standby = standbyOf(first);
     send(first, SETTING);
@@ -133,7 +136,7 @@ describe("the standby", () => {
     });
   });
 
-  test("blames the network for promises only if they were given after its takeover", () => {
+  test("advises checking the network only if members still give promises well after its takeover", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS);
     const risk = () => {
@@ -154,7 +157,7 @@ describe("the standby", () => {
   });
 
   // Spec: ONE-3
-  test("waits for the lease that the primary reports, not the one in its copy", () => {
+  test("takes over with the lease that the primary reports, not the one in its copy of the state", () => {
     const standby = standbyOf(paired());
     const far = position("9/0");
     poll(standby, "db1", { leaseRemainingMs: 50_000, fenceMs: 9_000, server: { position: far } });
@@ -164,8 +167,8 @@ describe("the standby", () => {
 });
 
 // Spec: STANDBY-3
-describe("the first coordinator", () => {
-  test("becomes the standby, and takes over again only after the same wait", () => {
+describe("the originally active coordinator of a pair", () => {
+  test("becomes the standby after a takeover, and takes over again only when agents have had no answer for the takeover time", () => {
     const first = paired();
     const second = standbyOf(first);
     turnTo(second, MEMBERS);
@@ -179,7 +182,7 @@ describe("the first coordinator", () => {
   });
 
   // Spec: ONE-1
-  test("that starts on another machine supersedes no coordinator, and takes over only if needed", () => {
+  test("is inactive after a start on another machine, and takes over only when agents get no answer from the other coordinator", () => {
     const first = paired();
     for (const place of ["here", "another network card"]) send(first, { kind: "placed", place, random: 0 });
     expect(describeStanding(first.state)).toMatchObject({ role: "superseded", number: 0 });
@@ -188,7 +191,7 @@ describe("the first coordinator", () => {
     expect(shown(first)).toBe("automatic:online");
   });
 
-  test("refuses a router while no member polls, so that the router's newer voucher leaves the standby in AUTOMATIC", () => {
+  test("refuses a router while no member polls, so that the router brings no newer state that would put the standby in MANUAL", () => {
     const first = paired();
     const second = standbyOf(first);
     expect(poll(first, ROUTER, { startCount: 2 }).answer.kind).toBe("reply");
@@ -208,7 +211,7 @@ describe("the first coordinator", () => {
   });
 
   // Spec: STANDBY-1
-  test("is no longer copied after a takeover, and is overwritten only once it has stepped down", () => {
+  test("no longer has its state copied to the standby after a takeover, and receives the standby's only once it has stepped down", () => {
     const first = paired();
     const [second, old] = [standbyOf(first), first.state.durable];
     expect(mayCopy(second.state.durable, old)).toBe(true);
@@ -225,19 +228,22 @@ describe("the first coordinator", () => {
   test.each([
     ["nothing", "automatic:online"],
     ["a shun", "manual:restored"],
-  ])("has sent %s to a member that missed the takeover, which leaves the standby in %s", (what, expected) => {
-    const first = paired();
-    passWithout(first, silentMs + 3_000, ["db4"]);
-    const second = standbyOf(first);
-    turnTo(second, ELECTORS);
-    if (what === "a shun") ask(first, { kind: "datasource-shun", member: "db3" });
-    for (let startCount = 2; startCount < 20; startCount += 1) poll(first, "db4", { startCount });
-    turnTo(second, MEMBERS);
-    expect(shown(second)).toBe(expected);
-    expect(second.polls["db4"]?.mac).toContain(String(describeStanding(second.state).number));
-  });
+  ])(
+    "has sent %s to a member that missed the takeover, so the new coordinator is %s once that member polls it",
+    (what, expected) => {
+      const first = paired();
+      passWithout(first, silentMs + 3_000, ["db4"]);
+      const second = standbyOf(first);
+      turnTo(second, ELECTORS);
+      if (what === "a shun") ask(first, { kind: "datasource-shun", member: "db3" });
+      for (let startCount = 2; startCount < 20; startCount += 1) poll(first, "db4", { startCount });
+      turnTo(second, MEMBERS);
+      expect(shown(second)).toBe(expected);
+      expect(second.polls["db4"]?.mac).toContain(String(describeStanding(second.state).number));
+    },
+  );
 
-  test("reports the standby as missing, once, unless the standby has the current state", () => {
+  test("lists the standby as missing while that lacks the current state, and logs the change once", () => {
     const first = paired();
     const standby = standbyOf(first);
     expect(codes(first)).toEqual(["standby-missing"]);

@@ -40,7 +40,7 @@ test.each([
   },
 );
 
-test("after the restart the agent gets a normal lease, and the coordinator still waits for the extended one", () => {
+test("after an announced restart the primary's agent gets a normal lease, but the coordinator still counts with the extended one", () => {
   const cluster = runningCluster();
   announce(cluster, "db1");
   leaseMs(cluster);
@@ -48,7 +48,7 @@ test("after the restart the agent gets a normal lease, and the coordinator still
   expect(cluster.state.lease?.ttlMs).toBe(RESTART_LEASE_MS);
 });
 
-test("a replica's restart does not lengthen the primary's lease", () => {
+test("an announced restart of a replica's agent does not lengthen the primary's lease", () => {
   const cluster = runningCluster();
   announce(cluster, "db2");
   expect(leaseMs(cluster)).toBe(MEDIUM_SETTINGS.ttlMs);

@@ -100,7 +100,7 @@ describe("`rex agent continue` on a writable primary", () => {
     ["that member has promised", promised],
     ["that member knows of a successor", (member) => refusal(member, 4)],
     ["the coordinator has granted a lease", (member) => replyWith(member, { lease: leaseOf(4) })],
-  ])("needs the excused member's promise again once %s", (_, eventOf) => {
+  ])("makes it do without the named member's promise only until %s", (_, eventOf) => {
     const member = memberPhases.open();
     order(member, ["db2"]);
     give(member, eventOf(member));
@@ -109,7 +109,7 @@ describe("`rex agent continue` on a writable primary", () => {
 });
 
 describe("`rex agent continue` on a fenced primary", () => {
-  test("reopens it in the next epoch, on a timeline that the coordinator has not assigned", () => {
+  test("makes it writable in the next epoch, on a timeline that the coordinator has not assigned", () => {
     const member = stopped();
     expect(order(member, ["db2"])).toBeUndefined();
     expect(member.state.durable).toMatchObject({ attempted: 5, released: 4, localReigns: [{ epoch: 5, timeline: 6 }] });
@@ -146,7 +146,7 @@ test.each([
   ["follow", 4, "epoch-superseded"],
   ["freeze", 3, "frozen-for-a-successor"],
 ] as const)(
-  "after the command %s in epoch %i, a member's refusal of a promise for local epoch 4 is %s",
+  "after the command %s in epoch %i, a member asked to promise for an epoch 4 begun without the coordinator has the refusal %s",
   (kind, epoch, code) => {
     const member = memberPhases["closed-idle"]();
     give(member, ordered(member, commandOf(member, kind, { epoch })));
@@ -170,18 +170,21 @@ function report(cluster: Cluster, count = 1) {
   return poll(cluster, "db1", { ...open, protocol: 5, released: count, localReigns, waived: ["db2"], server }).answer;
 }
 
-describe("the coordinator, told of epochs that the primary opened on its own,", () => {
+describe("the coordinator, told of epochs that the primary began without it after `rex agent continue`,", () => {
   test.each([
     ["has noticed nothing", runningCluster, 1],
     ["has missed three epochs", runningCluster, 3],
     ["has begun a failover", silencedCluster, 1],
-  ])("renews the lease if it %s, and does not elect the excused member", (_, clusterOf, count) => {
-    const cluster = clusterOf();
-    expect(report(cluster, count)).toMatchObject({ reply: { lease: { epoch: 1 + count }, leaseEndedEpoch: null } });
-    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", opened: true });
-    expect(cluster.state.durable).toMatchObject({ operation: null, members: { db1: { state: "online" } } });
-    expect(isElectable(cluster.state, "db2")).toBe(false);
-  });
+  ])(
+    "renews the lease if it %s, and no longer counts the member that was left out as electable",
+    (_, clusterOf, count) => {
+      const cluster = clusterOf();
+      expect(report(cluster, count)).toMatchObject({ reply: { lease: { epoch: 1 + count }, leaseEndedEpoch: null } });
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", opened: true });
+      expect(cluster.state.durable).toMatchObject({ operation: null, members: { db1: { state: "online" } } });
+      expect(isElectable(cluster.state, "db2")).toBe(false);
+    },
+  );
 
   test.each([1, 2])("ends %i such epochs as diverged if it has promoted another member", (count) => {
     const cluster = secondReign();

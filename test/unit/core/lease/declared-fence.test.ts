@@ -27,7 +27,7 @@ test.each([
   expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", epoch: 1, proof: "expired" });
 });
 
-test("a member's fence has the deadline that it declares", () => {
+test("an agent fences its server within the fence time that it declares to the coordinator", () => {
   const declaredMs = 2_345;
   const live = { ...liveOf(IN_RECOVERY), fenceMs: declaredMs };
   const member: Member = { state: begin(closedDurable({ epoch: 3, op: 30 }), live, clocksAt(0)).state, atMs: 0 };

@@ -44,27 +44,27 @@ function whyNot(cluster: Cluster, name: string) {
   return whyIneligible(cluster.state, { epoch: 1 }, name);
 }
 
-describe("a member", () => {
-  test("leaves the electorate when its agent is silent, and the primary is told with its next lease", () => {
+describe("a replica", () => {
+  test("is removed from the electable members when its agent is silent, and the primary is told with its next lease", () => {
     const cluster = withoutAgents(["db4"]);
     expect(electorateOf(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"], unconfirmed: [] });
     expect(sentTo(cluster)).toEqual({ version: 2, members: ["db1", "db2", "db3"] });
   });
 
-  test("stays in the electorate while the primary is silent too", () => {
+  test("with a silent agent stays electable while the primary is silent too", () => {
     const cluster = runningCluster();
     passWithout(cluster, SILENT_MS + 1_000, ["db1", "db4"]);
     expect(electorateOf(cluster).members).toContain("db4");
   });
 
-  test("leaves the electorate at once when it is shunned", () => {
+  test("is removed from the electable members at once when it is shunned", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     poll(cluster, "db1", openPatch(1));
     expect(electorateOf(cluster).members).toEqual(["db1", "db2", "db4"]);
   });
 
-  test("rejoins the electorate when it is ONLINE, but is eligible only after the primary confirms that", () => {
+  test("is listed as electable again when it is ONLINE, but can be elected only after the primary confirms the new list", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(electorateOf(cluster)).toEqual({
@@ -80,7 +80,7 @@ describe("a member", () => {
     expect(whyNot(cluster, "db4")).toBe(null);
   });
 
-  test("that rejoins the electorate restarts the lease timeout at the primary's confirmation", () => {
+  test("that becomes electable again makes the coordinator count the lease timeout from the primary's confirmation of the new list", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(sentTo(cluster).version).toBe(3);
@@ -96,7 +96,7 @@ describe("a member", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "expired" });
   });
 
-  test("that the primary has not confirmed is not eligible after a lease expiry", () => {
+  test("that has returned cannot be elected after a lease expiry if the primary never confirmed it as electable", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     passWithout(cluster, WAIT_MS + 1_000, ["db1"]);
@@ -105,7 +105,7 @@ describe("a member", () => {
     expect(whyNot(cluster, "db3")).toBe(null);
   });
 
-  test("needs no confirmation once the primary has released its epoch", () => {
+  test("that has returned can be elected without the primary's confirmation once the primary has released its epoch", () => {
     const cluster = withoutAgents(["db4"]);
     pass(cluster, 20);
     poll(cluster, "db4", streamingPatch("db1"));
@@ -116,7 +116,7 @@ describe("a member", () => {
   });
 });
 
-test("an electorate version newer than the coordinator's makes all members unconfirmed", () => {
+test("if an agent knows a newer list of electable members than the coordinator, the primary must confirm all members again", () => {
   const cluster = runningCluster();
   poll(cluster, "db2", { electorateVersion: 7 });
   expect(electorateOf(cluster)).toMatchObject({ version: 8, unconfirmed: ["db1", "db2", "db3", "db4"] });

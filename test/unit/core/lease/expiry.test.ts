@@ -24,8 +24,8 @@ function granted(): Cluster {
 }
 
 // Spec: LEASE-4
-describe("a lease counts as expired", () => {
-  test("when the clocks of both the coordinator and a witness agent say so", () => {
+describe("for the coordinator, the primary's lease", () => {
+  test("expires when both its own clock and that of another host's agent say so", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS - 1);
     poll(cluster, WITNESS);
@@ -35,25 +35,28 @@ describe("a lease counts as expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 1, proof: "expired" });
   });
 
-  test.each(["monoMs", "bootMs", "wallMs"] as const)("not while one clock of the witness is behind: %s", (clock) => {
-    const cluster = granted();
-    pass(cluster, WAIT_MS + 500);
-    const clocks = clocksAt(cluster.atMs);
-    poll(cluster, WITNESS, { clocks: { ...clocks, [clock]: clocks[clock] - 501 } });
-    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
-    pass(cluster, 10);
-    poll(cluster, WITNESS, { clocks: { ...clocksAt(cluster.atMs), [clock]: clocks[clock] - 500 } });
-    expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", proof: "expired" });
-  });
+  test.each(["monoMs", "bootMs", "wallMs"] as const)(
+    "does not expire while one clock of the agent that confirms the elapsed time is behind: %s",
+    (clock) => {
+      const cluster = granted();
+      pass(cluster, WAIT_MS + 500);
+      const clocks = clocksAt(cluster.atMs);
+      poll(cluster, WITNESS, { clocks: { ...clocks, [clock]: clocks[clock] - 501 } });
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
+      pass(cluster, 10);
+      poll(cluster, WITNESS, { clocks: { ...clocksAt(cluster.atMs), [clock]: clocks[clock] - 500 } });
+      expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", proof: "expired" });
+    },
+  );
 
-  test("not while the coordinator's own clock is behind", () => {
+  test("does not expire by an agent's clock alone, while the coordinator's own clock is behind", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS - 100);
     poll(cluster, WITNESS, { clocks: clocksAt(cluster.atMs + 10_000) });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1 });
   });
 
-  test("not by the clock of a witness that has restarted meanwhile", () => {
+  test("does not expire by the clock of an agent that has restarted, until that agent has measured the whole wait again", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS);
     poll(cluster, WITNESS, { startCount: 2, seq: 1, nonce: null, nonceClocks: null });
@@ -66,7 +69,7 @@ describe("a lease counts as expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ epoch: 1, proof: "expired" });
   });
 
-  test("not by the clock of a witness that has had no reply since the last renewal", () => {
+  test("does not expire by the clock of an agent that has had no reply since the last renewal", () => {
     const cluster = granted();
     pass(cluster, 4_000);
     poll(cluster, "db1", openPatch(1));
@@ -78,7 +81,7 @@ describe("a lease counts as expired", () => {
 });
 
 // Spec: LEASE-5
-test("two instances of a coordinator never issue the same nonce, even if they start at the same wall clock time", () => {
+test("two instances of a coordinator never put the same nonce in a reply, even if they start at the same wall clock time", () => {
   const nonceOf = (generation: number) => {
     const cluster = createdCluster();
     cluster.state = { ...cluster.state, live: newLiveState(generation, 0) };

@@ -211,7 +211,7 @@ describe("a member's lease firewall", () => {
     },
   );
 
-  test("is requested again by a restarted agent in MAINTENANCE too", () => {
+  test("is requested again, without a timeout, by a restarted agent in MAINTENANCE after nft answered too late", () => {
     const member = openMember();
     give(member, underPolicy(member, "maintenance"));
     answered(member);
@@ -238,7 +238,7 @@ describe("a member's lease firewall", () => {
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
   });
 
-  test("is not assumed to be in place if the promotion was never seen to succeed", () => {
+  test("that a restarted agent cannot confirm causes a fence if the promotion was never seen to succeed", () => {
     const member = openMember();
     const { durable } = member.state;
     member.state = { ...member.state, durable: { ...durable, opened: SEEN.epoch } };
@@ -263,7 +263,7 @@ describe("a member's lease firewall", () => {
   });
 
   // Spec: KERNEL-4
-  test("has no timeout in MAINTENANCE, and is reported again afterwards only once it has one", () => {
+  test("has no timeout in MAINTENANCE, and after MAINTENANCE is reported to the coordinator only once it has a timeout again", () => {
     const member = openMember();
     expect(ruleOf(give(member, underPolicy(member, "maintenance")))).toEqual({ kind: "endless" });
     answered(member);
@@ -367,10 +367,14 @@ describe("a member's lease firewall", () => {
   });
 
   test.each([
-    ["is required by the lease: the promotion is refused without it", { isEnabled: false }, {}],
+    [
+      "that the lease counts on, but the host has disabled, makes the agent refuse the promotion",
+      { isEnabled: false },
+      {},
+    ],
     // Spec: KERNEL-5
     [
-      "is required by the host: the promotion is refused if the lease assumes none",
+      "that the host requires makes the agent refuse a promotion whose lease does not count on a firewall",
       { isRequired: true },
       { hasLeaseDoor: false },
     ],
@@ -407,7 +411,7 @@ describe("the lease of a primary with a lease firewall", () => {
     [false, "reigning", 6_700],
     [false, "collecting", 8_500],
   ])(
-    "expires without the extra fence time, which applies only without a firewall (%s: %s)",
+    "expires sooner than without a firewall, because no time for fencing is added (firewall: %s, phase: %s)",
     (hasLeaseDoor, phase, afterMs) => {
       const cluster = clusterWithFirewall();
       poll(cluster, "db1", { hasLeaseDoor });
@@ -420,7 +424,7 @@ describe("the lease of a primary with a lease firewall", () => {
     ["no-answer", "clear"],
     ["writable", "asking"],
   ] as const)(
-    "triggers the writability check during the safety margin, and a second only if the first found it writable (%s)",
+    "has replicas check during its safety margin whether the primary is writable, and again only if it was (%s)",
     (value, inquiry) => {
       const cluster = clusterWithFirewall();
       const told = listen(cluster);

@@ -19,7 +19,7 @@ function lengthen(member: Member): void {
   give(member, Object.assign(reply, { sent: clocksAt(member.atMs - LATE_MS) }));
 }
 
-test("promises that were requested for the shorter lease do not extend the longer one", () => {
+test("when the primary's lease is lengthened, promises that were requested for the shorter lease do not extend it", () => {
   const member = awaitingReply();
   const answers = ["db2", "db3"].map((by) => promised(member, { by }));
   lengthen(member);
@@ -27,7 +27,7 @@ test("promises that were requested for the shorter lease do not extend the longe
   expect(openForMs(member)).toBe(LONG_MS - LATE_MS);
 });
 
-test("an old promise combined with a new one does not extend the longer lease", () => {
+test("when the primary's lease is lengthened, one promise from before and one from after the change do not extend it", () => {
   const member = awaitingReply();
   give(member, promised(member, { by: "db2" }));
   lengthen(member);
@@ -35,7 +35,7 @@ test("an old promise combined with a new one does not extend the longer lease", 
   expect(openForMs(member)).toBe(LONG_MS - LATE_MS);
 });
 
-test("new promises from all members extend the longer lease", () => {
+test("when the primary's lease is lengthened, new promises from all members extend it by the new length", () => {
   const member = awaitingReply();
   lengthen(member);
   for (const by of ["db2", "db3"]) give(member, promised(member, { by }));

@@ -23,19 +23,19 @@ describe("a member that gives a promise", () => {
     [1_000, undefined],
     [10_000, 70_000],
     [3_600_000, MAX_EXTRA_MS],
-  ])("after %i ms without a coordinator reply lengthens it by %s ms", (ms, extraMs) => {
+  ])("after %i ms without a coordinator reply makes the promise last %s ms longer", (ms, extraMs) => {
     const member = memberPhases["closed-idle"]();
     expect(askAfter(member, ms)).toEqual({ kind: "answer-promise", refusal: null, extraMs });
     expect(boundForMs(member)).toBe(7_000 + (extraMs ?? 0));
   });
 
-  test("does not lengthen it for an older agent, which would not give it back", () => {
+  test("does not lengthen the promise for a primary with an older agent, which could not give it back early", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 60_000, { ...REQUEST, asker: undefined });
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound for one ordinary period after a long promise is given back", () => {
+  test("stays bound for the length of an ordinary promise after the primary gives a lengthened one back", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     member.atMs += 20_000;
@@ -43,7 +43,7 @@ describe("a member that gives a promise", () => {
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound if it has promised again after the promise that is given back", () => {
+  test("stays bound by its newer promise when the primary gives back an earlier one", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     const promiseReturned = getPromiseId(member.state);
@@ -52,7 +52,7 @@ describe("a member that gives a promise", () => {
     expect(boundForMs(member)).toBe(77_000);
   });
 
-  test("stays bound to the original primary when a clone of it gives back its own promise", () => {
+  test("stays bound to the original primary when a copy of that host gives back the promise that the copy received", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
@@ -65,16 +65,19 @@ describe("a member that gives a promise", () => {
     ["machine-1", null],
     ["a copy", "maybe-a-copy"],
     [undefined, "maybe-a-copy"],
-  ])("is still bound after booting as %s, and its refusal is %s", (machine, refusal) => {
-    const member = memberPhases["closed-idle"]();
-    member.state.live = { ...member.state.live, place: "boot-1/dir", machine: "machine-1" };
-    give(member, replyWith(member, {}));
-    askAfter(member, 10_000);
-    const live = { ...liveOf(IN_RECOVERY, "boot-2"), place: "boot-2/dir", machine };
-    const booted = { state: begin(member.state.durable, live, clocksAt(0)).state, atMs: 0 };
-    expect(askAfter(booted, 0)).toMatchObject({ refusal });
-    expect(boundForMs(booted)).toBe(77_000);
-  });
+  ])(
+    "is still bound after a boot on the machine `%s`, and answers a new request with the refusal %s",
+    (machine, refusal) => {
+      const member = memberPhases["closed-idle"]();
+      member.state.live = { ...member.state.live, place: "boot-1/dir", machine: "machine-1" };
+      give(member, replyWith(member, {}));
+      askAfter(member, 10_000);
+      const live = { ...liveOf(IN_RECOVERY, "boot-2"), place: "boot-2/dir", machine };
+      const booted = { state: begin(member.state.durable, live, clocksAt(0)).state, atMs: 0 };
+      expect(askAfter(booted, 0)).toMatchObject({ refusal });
+      expect(boundForMs(booted)).toBe(77_000);
+    },
+  );
 });
 
 function promiseLong(member: Member, sentMs = member.atMs): Member {
@@ -90,7 +93,7 @@ function promiseLong(member: Member, sentMs = member.atMs): Member {
   return member;
 }
 
-describe("a primary that holds a long promise", () => {
+describe("a primary that holds a lengthened promise from an outage of the coordinator", () => {
   const RETURN = { returnPromises: [{ by: "db2", id: "1.1" }] };
 
   test("keeps writing while the promising member is silent, and stops well before the promise expires", () => {
@@ -131,7 +134,7 @@ describe("a primary that holds a long promise", () => {
     expect(openForMs(member)).toBe(TTL_MS);
   });
 
-  test("does not rely on a promise that was in flight while promises were given back", () => {
+  test("does not rely on a promise that it had requested before it gave its promises back, and that arrives afterwards", () => {
     const member = memberPhases.open();
     member.atMs += 100;
     give(member, replyWith(member, RETURN));
@@ -142,17 +145,20 @@ describe("a primary that holds a long promise", () => {
 test.each([
   ["machine-1", "1.1"],
   ["a copy", undefined],
-])("the coordinator accepts a returned promise only from the machine that holds it: %s", (machine, id) => {
-  const cluster = runningCluster();
-  const replyTo = (host: string, patch: PollPatch) => {
-    const { answer } = poll(cluster, host, { protocol: 5, ...patch });
-    if (answer.kind !== "reply") throw new Error(answer.kind);
-    return answer.reply;
-  };
-  const promises = [{ holder: "db1", epoch: 1, remainingMs: 77_000, long: { id: "1.1", asker: "machine-1" } }];
-  replyTo("db2", { promises });
-  expect(replyTo("db1", { machine }).returnPromises?.[0]?.id).toBe(id);
-  expect(replyTo("db2", {}).promiseReturned).toBeUndefined();
-  replyTo("db1", { returnedPromises: [{ by: "db2", id: "1.1" }] });
-  expect(replyTo("db2", {}).promiseReturned).toBe(id);
-});
+])(
+  "the coordinator lets a primary give a lengthened promise back only from the machine that received it: %s",
+  (machine, id) => {
+    const cluster = runningCluster();
+    const replyTo = (host: string, patch: PollPatch) => {
+      const { answer } = poll(cluster, host, { protocol: 5, ...patch });
+      if (answer.kind !== "reply") throw new Error(answer.kind);
+      return answer.reply;
+    };
+    const promises = [{ holder: "db1", epoch: 1, remainingMs: 77_000, long: { id: "1.1", asker: "machine-1" } }];
+    replyTo("db2", { promises });
+    expect(replyTo("db1", { machine }).returnPromises?.[0]?.id).toBe(id);
+    expect(replyTo("db2", {}).promiseReturned).toBeUndefined();
+    replyTo("db1", { returnedPromises: [{ by: "db2", id: "1.1" }] });
+    expect(replyTo("db2", {}).promiseReturned).toBe(id);
+  },
+);

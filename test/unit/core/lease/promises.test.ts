@@ -64,7 +64,7 @@ function leftMs({ state, atMs }: Member): number | null {
 }
 
 describe("a primary that gets no reply from the coordinator", () => {
-  test("asks its whole electorate for promises, early enough for several tries", () => {
+  test("asks all electable members for promises, early enough for several tries", () => {
     const member = holder(["db1", "db2", "db3"]);
     expect(askedAfter(member, 1_400)).toEqual([]);
     expect(isCoordinatorOverdue(member.state, clocksAt(member.atMs))).toBe(false);
@@ -180,7 +180,7 @@ function troublesOf({ state, atMs }: Member) {
   return buildMemberPoll(state, sending).server?.health.troubles;
 }
 
-describe("a promise that is missing", () => {
+describe("a promise that the primary has requested and not received", () => {
   const trouble = {
     code: "promise-missing" as const,
     detail: "its right to write ended while the coordinator did not answer: no promise of db3",
@@ -250,7 +250,7 @@ describe("a promise that is missing", () => {
     expect(troublesOf(member)).toEqual([]);
   });
 
-  test("is not reported once the server is reopened, or if the coordinator was back in time", () => {
+  test("is not reported once the server is promoted again, or if the coordinator was back before the lease ended", () => {
     const member = closed();
     give(member, observed(member, IN_RECOVERY));
     give(member, finished(member, true));
@@ -273,7 +273,7 @@ function refusalOf(member: Member, epoch: number) {
   return effects.find((effect) => effect.kind === "answer-promise")?.refusal;
 }
 
-describe("a promise", () => {
+describe("a member's promise not to take over from the primary", () => {
   test("is written with fsync before it is answered, and reported with each poll", () => {
     const member = memberPhases["closed-idle"]();
     const { fsync, effects } = give(member, askedToPromise(member, 3));
@@ -284,7 +284,7 @@ describe("a promise", () => {
   });
 
   // Spec: TOKEN-5
-  test("is refused to a primary that the latest reply lists as barred", () => {
+  test("is refused to a primary whose token is revoked according to the coordinator's latest reply", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { barred: ["db2"] }));
     expect(refusalOf(member, 3)).toBe("token-revoked");
@@ -305,7 +305,7 @@ describe("a promise", () => {
   });
 
   // Spec: G7
-  test("is given by a former primary that was fenced in its successor's epoch", () => {
+  test("is given to the successor by a former primary, even if that was fenced in the successor's epoch", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [{ ...commandOf(member, "fence"), epoch: 4 }] }));
     expect(member.state.durable.released).toBe(4);
@@ -314,7 +314,7 @@ describe("a promise", () => {
   });
 
   // Spec: ID-13
-  test("is refused by an agent that started on another boot and has had no reply since", () => {
+  test("is refused after a reboot until the coordinator has replied, because the host may be a copy", () => {
     const member = memberPhases["closed-idle"]();
     const at = (place: string) => {
       member.state = { ...member.state, live: { ...member.state.live, place } };
@@ -328,7 +328,7 @@ describe("a promise", () => {
     expect(refusalOf(member, 3)).toBeNull();
   });
 
-  test("is refused by a member that was frozen to elect that epoch's successor, but not to elect that epoch", () => {
+  test("is refused to the old primary by a member that was frozen for an election, but given to the winner", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [commandOf(member, "freeze")] }));
     expect(refusalOf(member, 3)).toBe("frozen-for-a-successor");
@@ -345,7 +345,7 @@ describe("a promise", () => {
     founded: false,
   };
   test.each(Object.entries(bound) as [ProofKind, boolean][])(
-    "decides whether a promotion with the proof `%s` is refused (%s), and a refused epoch is released",
+    "blocks the member's own promotion depending on the proof (`%s`: %s), and a refused epoch is released",
     (proof, isRefused) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 3));
@@ -359,7 +359,7 @@ describe("a promise", () => {
   );
 
   test.each(["released", "asserted"] as const)(
-    "also blocks a promotion with the proof %s if it was given for that epoch or a later one",
+    "blocks the member's own promotion even with the proof %s, if it was given for the epoch of that promotion",
     (proof) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 4));
@@ -423,7 +423,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ID-13
-  test("keeps counting a promise after its agent restarts elsewhere, because that may be an older clone", () => {
+  test("keeps counting a member's promise after its agent starts on another machine, which may be an older copy of the host", () => {
     const cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(6_000));
@@ -464,7 +464,7 @@ describe("the coordinator", () => {
     expect(effectiveProof({ durable: { ...durable, reigns, identities } }, 2, "released")).toBe("released");
   });
 
-  test("accepts a release as proof if that epoch was seen writable", () => {
+  test("accepts a primary's release as proof for the next election if that primary was seen writable in its epoch", () => {
     const cluster = secondReign();
     poll(cluster, "db2", releasedPatch(2));
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "released" });

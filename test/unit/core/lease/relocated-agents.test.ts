@@ -66,27 +66,30 @@ describe("an agent that starts on another boot or machine", () => {
     expect(cluster.state.durable.identities["db2"]).toMatchObject({ startCount: 2, place: "boot-2" });
   });
 
-  test("is admitted at once if it was only restarted in the same place", () => {
+  test("is told apart from an agent that merely restarted on the same boot, which is admitted at once", () => {
     const cluster = runningCluster();
     expect(refusalOf(poll(cluster, "db2", { ...elsewhere(2), place: "boot-1 of db2" }))).toBe("reply");
   });
 
   // Of a number that was answered already too: it would be refused as late for as long as it is behind, and write on.
-  test.each([900, 1])("with the previous start count is detected as a duplicate, at poll number %i", (seq) => {
-    const cluster = runningCluster();
-    const told = listen(cluster);
-    pass(cluster, 1_000);
-    poll(cluster, "db2");
-    const { clocks } = cluster.polls["db2"] ?? { clocks: clocksAt(0) };
-    expect(refusalOf(poll(cluster, "db2", elsewhere(1, { seq, clocks })))).toBe("forked-identity");
-    expect(reasonsOf(told, "identity-forked")).toMatchObject([{ host: "db2", evidence: "place" }]);
-  });
+  test.each([900, 1])(
+    "with the same start counter as the previous agent is detected as a duplicate, at poll number %i",
+    (seq) => {
+      const cluster = runningCluster();
+      const told = listen(cluster);
+      pass(cluster, 1_000);
+      poll(cluster, "db2");
+      const { clocks } = cluster.polls["db2"] ?? { clocks: clocksAt(0) };
+      expect(refusalOf(poll(cluster, "db2", elsewhere(1, { seq, clocks })))).toBe("forked-identity");
+      expect(reasonsOf(told, "identity-forked")).toMatchObject([{ host: "db2", evidence: "place" }]);
+    },
+  );
 
   const anHour = 3_600_000;
   test.each([
     ["", {}],
     [", though its wall clock was set back", { wallMs: clocksAt(anHour).wallMs }],
-    [", though another copy with its count was heard before", { place: "boot-3", ...clocksAt(anHour) }],
+    [", even if a third agent with the old start counter polled before", { place: "boot-3", ...clocksAt(anHour) }],
   ])(
     "is detected as a duplicate if the agent that it replaced is still running%s",
     (_, { place, ...clocks }: Before) => {
@@ -116,7 +119,7 @@ describe("an agent that starts on another boot or machine", () => {
   );
 });
 
-test("a replaced agent that polls later than its successor, by the clocks of the same boot, is a duplicate at once", () => {
+test("an agent that still polls after a newer agent has started in the same boot is detected as a duplicate at once", () => {
   const cluster = runningCluster();
   const original = structuredClone(cluster.polls["db1"]);
   if (!original) throw new Error("it has spoken");
@@ -138,7 +141,7 @@ test("a replaced agent that polls later than its successor, by the clocks of the
   expect(phaseOf(cluster)).toMatchObject({ kind: "deposing", primary: "db1" });
 });
 
-describe("a release of the epoch by an agent that started on another boot", () => {
+describe("a primary's release of its epoch, reported after a reboot or from a copied host,", () => {
   test("does not cut short the wait for the lease granted before", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
@@ -189,7 +192,7 @@ describe("a release of the epoch by an agent that started on another boot", () =
   });
 });
 
-test("an epoch that was granted to an agent on one boot is not opened on another", () => {
+test("a member that was told to promote gets neither the lease nor the command again after a reboot, because it may be a copied host", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   poll(cluster, "db1", releasedPatch(1));

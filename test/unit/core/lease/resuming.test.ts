@@ -101,8 +101,8 @@ function restarted(): Member {
 }
 
 // Spec: ALONE-10
-describe("a stopped server", () => {
-  test("is started once the coordinator has been silent for 10 s, and then after growing pauses", () => {
+describe("while the coordinator is down, a stopped server", () => {
+  test("is started by its agent after 10 s without a reply, and failed starts are retried after growing pauses", () => {
     const member = crashed();
     expect(listTasks(wait(member, 10_500))).toEqual([]);
     expect(listTasks(wait(member, 1_000))).toEqual(["start"]);
@@ -129,8 +129,8 @@ describe("a stopped server", () => {
 });
 
 // Spec: ALONE-11, ALONE-12
-describe("the last primary", () => {
-  test("resumes without the coordinator when all members have promised, and keeps needing all their promises", () => {
+describe("while the coordinator is down, a last primary whose server has restarted read-only", () => {
+  test("becomes writable when all members have promised, and is fenced again if one of them stops promising", () => {
     const member = restarted();
     const purposes = new Set<unknown>();
     const effects = wait(member, 11_500, (_, { purpose }) => (purposes.add(purpose), SAME_LOG));
@@ -162,7 +162,7 @@ describe("the last primary", () => {
     expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
   });
 
-  test("tells the coordinator that a member had more of its log", () => {
+  test("records that a member has more of its log than it has itself, to report that to the coordinator", () => {
     const member = restarted();
     wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] }));
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
@@ -176,7 +176,7 @@ describe("the last primary", () => {
     }
   });
 
-  test("records no lost log if it was never promoted and the previous primary has more", () => {
+  test("does not record that it has lost log if its promotion never completed and another member has more log", () => {
     const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
     const { furthest } = member.state.durable;
     expect(listTasks(wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] })))).toEqual([]);
@@ -193,7 +193,7 @@ describe("the last primary", () => {
 });
 
 // Spec: ALONE-11, ALONE-15
-describe("a member that is asked for a promise to resume", () => {
+describe("a member that the last primary asks for a promise, in order to resume without the coordinator,", () => {
   function askFor(member: Member, purpose: PromiseRequest["purpose"]) {
     const request = {
       holder: "db2",
@@ -224,7 +224,7 @@ describe("a member that is asked for a promise to resume", () => {
     expect(askFor(patch(unanswered(), changes), "resume")).toMatchObject({ refusal });
   });
 
-  test("is not bound by a trial request", () => {
+  test("reports its log but promises nothing if the request is only a trial", () => {
     const member = unanswered();
     expect(askFor(member, "trial")).toMatchObject({ refusal: null, log: { isWhole: true } });
     expect(member.state.durable.promise).toBeNull();
@@ -233,14 +233,17 @@ describe("a member that is asked for a promise to resume", () => {
   test.each([
     [undefined, "closed"],
     [4, "opening"],
-  ])("with the recorded local epoch %s is %s after a later promotion command", (knownLocalEpoch, phase) => {
-    const member = unanswered();
-    askFor(member, "resume");
-    member.atMs += 100;
-    give(member, replyWith(member, { knownLocalEpoch }));
-    give(member, ordered(member, commandOf(member, "promote", { epoch: 5 })));
-    expect(member.state.phase.kind).toBe(phase);
-  });
+  ])(
+    "obeys a later `promote` only if the coordinator knows of the resumed epoch (known epoch: %s, phase: %s)",
+    (knownLocalEpoch, phase) => {
+      const member = unanswered();
+      askFor(member, "resume");
+      member.atMs += 100;
+      give(member, replyWith(member, { knownLocalEpoch }));
+      give(member, ordered(member, commandOf(member, "promote", { epoch: 5 })));
+      expect(member.state.phase.kind).toBe(phase);
+    },
+  );
 
   test("refuses its own promotion in an epoch that it has promised to another member", () => {
     const member = unanswered();
@@ -265,7 +268,7 @@ describe("after `rex agent continue --without`", () => {
   const listProblems = ({ state, atMs }: Member) =>
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(atMs), connector: null, peer: null }).server?.health.troubles;
 
-  test("commits continue unprotected after two minutes, wait again once the replica is back, and the gap is reported", () => {
+  test("with `degrade`, commits stop waiting for the replica after two minutes, wait again once it is back, and the gap is reported", () => {
     const member = continued("degrade");
     expect(listSets(wait(member, 119_000))).toEqual([]);
     expect(listSets(wait(member, 2_000))).toEqual([0]);
@@ -276,7 +279,7 @@ describe("after `rex agent continue --without`", () => {
     expect(listProblems(member)).toEqual([]);
   });
 
-  test("the status counts down until commits stop waiting, and lists no missing promise of the excused member", () => {
+  test("the agent's status counts down until commits stop waiting, and lists no missing promise of the member that was left out", () => {
     const member = continued("degrade");
     const { epoch } = member.state.durable.lease!;
     wait(member, 30_000);
@@ -299,7 +302,7 @@ describe("after `rex agent continue --without`", () => {
     );
   });
 
-  test("commits keep waiting with `block`", () => {
+  test("with `block`, commits keep waiting for the missing replica", () => {
     expect(listSets(wait(continued("block"), 300_000))).toEqual([]);
   });
 
@@ -308,7 +311,7 @@ describe("after `rex agent continue --without`", () => {
     ["degrade", 100_000, false],
     ["block", 100_000, true],
   ] as const)(
-    "with %s and %i ms more without the primary, a failover counts as protected: %s",
+    "with %s and a primary that is silent for %i ms beyond its lease, a failover counts as losing no commit: %s",
     (onLoss, ms, expected) => {
       const cluster = expiredCluster();
       setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss } });
@@ -332,7 +335,7 @@ describe("the coordinator", () => {
 
   // Spec: ALONE-12
   test.each([true, undefined] as const)(
-    "calls a local epoch lossless only if all logs were compared: %s",
+    "records an epoch that the primary began on its own as lossless only if all members' logs were compared: %s",
     (isCompared) => {
       const cluster = runningCluster();
       poll(cluster, "db1", resumed({ ...LOCAL, isCompared }));
@@ -341,7 +344,7 @@ describe("the coordinator", () => {
   );
 
   // Spec: ALONE-15
-  test("learns of a local epoch from a replica that has followed it, and still renews the primary's lease", () => {
+  test("learns from a replica of an epoch that the primary began on its own, and renews the primary's lease in that epoch", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", {
       protocol: 7,
@@ -355,7 +358,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ALONE-14
-  test("logs each entry of an agent's journal once, with its original time", () => {
+  test("logs each action that an agent took without it once, with the original time", () => {
     const cluster = runningCluster();
     const wallMs = clocksAt(cluster.atMs).wallMs - 30_000;
     const journal = [{ id: 7, wallMs, event: { kind: "server-started" } } as const];
@@ -369,7 +372,7 @@ describe("the coordinator", () => {
     [0, true],
     [1, false],
   ])(
-    "if a member joined %i state versions after the last one that the primary saw, its electability is %s",
+    "can elect an unlisted member only if the last primary knew of it (joined %i state versions later: %s)",
     (ahead, expected) => {
       const cluster = runningCluster();
       const { electorate, identities, version } = cluster.state.durable;

@@ -47,16 +47,19 @@ const REQUESTS: OperatorRequest[] = [
 ];
 
 // Spec: POLICY-7
-test.each(REQUESTS)("$kind is refused while the primary is suspected, even with force", (request) => {
-  const cluster = suspected();
-  pass(cluster, 3_500);
-  for (const host of ["db3", "db4"]) talk(cluster, host);
-  expect(refusalOf(ask(cluster, request))).toBe("operation-under-way");
-  expect(refusalOf(ask(cluster, request, { force: true }))).toBe("operation-under-way");
-  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
-});
+test.each(REQUESTS)(
+  "$kind is refused, even with force, while replicas are being frozen because the synchronous primary is silent",
+  (request) => {
+    const cluster = suspected();
+    pass(cluster, 3_500);
+    for (const host of ["db3", "db4"]) talk(cluster, host);
+    expect(refusalOf(ask(cluster, request))).toBe("operation-under-way");
+    expect(refusalOf(ask(cluster, request, { force: true }))).toBe("operation-under-way");
+    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
+  },
+);
 
-test("a recovery does not unfreeze a replica that was frozen because the primary is suspected", () => {
+test("a recovery does not unfreeze a replica that was frozen because the synchronous primary is silent", () => {
   const cluster = suspected();
   recovering(cluster);
   pass(cluster, 2_100);

@@ -36,7 +36,7 @@ function tolerant(cluster = runningCluster()): Cluster {
 }
 
 // Spec: LEASE-7
-test("the lease is renewed every second, even after an extra poll, and witnesses poll just after the renewal", () => {
+test("the lease is renewed every second, even after an extra poll, and the other agents are told to poll just after the renewal", () => {
   const cluster = tolerant();
   pass(cluster, 800);
   expect(poll(cluster, "db1", { leaseRemainingMs: 11_200 }).answer).toMatchObject({
@@ -100,7 +100,7 @@ describe("a silent synchronous primary", () => {
   test.each([
     ["nobody", []],
     ["all replicas, as a packet filter may,", REPLICAS],
-  ])("whose port refuses %s is suspected after 12 s", (_, hosts) => {
+  ])("whose port refuses %s is suspected of having failed after 12 s, and no sooner", (_, hosts) => {
     const cluster = settled();
     for (const host of hosts) poll(cluster, host, refused);
     passWithout(cluster, 11_999, ["db1"]);
@@ -124,7 +124,7 @@ describe("a silent synchronous primary", () => {
   });
 
   // Spec: PROOF-7
-  test("is not suspected while its replicas are silent too", () => {
+  test("is not suspected of having failed while its replicas are silent too", () => {
     const cluster = settled();
     passWithout(cluster, 10_000, ["db1"]);
     tickOn(cluster, 2_000);
@@ -135,7 +135,7 @@ describe("a silent synchronous primary", () => {
 // Spec: ID-16
 test.each([
   ["the same machine", "machine-1", [], "collecting"],
-  ["a copy", "machine-2", [], "reigning"],
+  ["a copied host", "machine-2", [], "reigning"],
   ["an unknown machine", undefined, [], "reigning"],
   [
     "the same machine, while a promise runs",
@@ -143,10 +143,13 @@ test.each([
     [{ holder: "db1", epoch: 1, remainingMs: 9_000 }],
     "reigning",
   ],
-])("decides whether a release after a reboot ends the epoch at once, for %s", (_, machine, promises, kind) => {
-  const cluster = tolerant();
-  passWithout(cluster, 4_000, ["db1"]);
-  poll(cluster, "db2", { promises });
-  poll(cluster, "db1", { ...begunPatch(2), ...releasedPatch(1), place: "boot-2 of db1", machine });
-  expect(phaseOf(cluster).kind).toBe(kind);
-});
+])(
+  "a primary's release after a reboot ends its epoch at once only from the same machine and with no promise running: %s",
+  (_, machine, promises, kind) => {
+    const cluster = tolerant();
+    passWithout(cluster, 4_000, ["db1"]);
+    poll(cluster, "db2", { promises });
+    poll(cluster, "db1", { ...begunPatch(2), ...releasedPatch(1), place: "boot-2 of db1", machine });
+    expect(phaseOf(cluster).kind).toBe(kind);
+  },
+);
