@@ -22,7 +22,8 @@ export const POSTCONDITIONS = {
   "no-clients": "Its server accepts no writes, and no connector sends it new readers.",
   "policy-known":
     "The agents have stored the policy. In MAINTENANCE no firewall closes the primary's port automatically.",
-  "commits-wait-as-set": "The primary's commits wait for that many replicas.",
+  "commits-wait-as-set":
+    "The primary's commits wait for that many replicas, or with `degrade` for those that are left.",
   "data-replaced": "The member has a new data directory.",
   restarted: "The servers concerned have been started again.",
   "config-in-force": "Every member's server runs with the new configuration.",

@@ -136,9 +136,17 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
     if (watch) return [];
     const k = request.kind === "set-durability" ? (request.sync?.k ?? 0) : 0;
     const primary = hosts.filter(({ name }) => "primary" in phase && name === phase.primary);
-    return [
-      { what: `commits wait for ${k}`, holds: () => primary.every(({ server }) => server.syncNames.k === k), of: [] },
-    ];
+    return primary.map((host) => ({
+      what: `commits wait for ${k}`,
+      holds: () => host.server.syncNames.k === k,
+      of: [],
+      isReplaced: ({ syncPolicy, syncTold: { [host.name]: told }, durabilityChange }) =>
+        // The command has ended, and the server uses the set to which `degrade` has lowered it.
+        durabilityChange === null &&
+        syncPolicy.onLoss === "degrade" &&
+        told?.k === host.server.syncNames.k &&
+        told.members.length < k,
+    }));
   },
   "data-replaced": (typed) =>
     membersOf(typed).map((host) => changed(`${host.name} has new data`, () => host.disk.written.incarnation)),
