@@ -34,7 +34,7 @@ describe("a replica is shunned by hand", () => {
     await story.cluster.untilOnline();
   });
 
-  it("it stays SHUNNED through a failover, and the other replica is promoted", async () => {
+  it("a shunned replica stays SHUNNED through a failover, and the other replica is promoted", async () => {
     await story.type("datasource db3 shun");
     await story.cluster.host("db1").kill();
     await story.untilPage("two-out");

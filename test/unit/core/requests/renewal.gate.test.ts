@@ -466,7 +466,10 @@ describe("a primary on which pg_upgrade was run by hand", () => {
     liveUntil(cluster, () => cluster.state.durable.phase.kind === "reigning", { silent: others });
     liveUntil(cluster, () => operationOf(cluster) === null, { silent: others });
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 2, opened: true });
-    expect(codeOf(send(cluster, { kind: "poll", poll: nextPoll(cluster, "db2") }).answer)).toBe("wrong-system");
+    // The old replica's agent is heard, but its log counts for nothing.
+    expect(codeOf(poll(cluster, "db2").answer)).toBe("reply");
+    expect(cluster.state.live.hosts["db2"]?.poll.server).toMatchObject({ position: null, isDamaged: true });
+    expect(cluster.state.durable.members["db2"]?.state).not.toBe("online");
     const empty = { systemId: null, position: null, report: STOPPED, isDamaged: true, furthest: null } as const;
     say(cluster, "db2", { server: { ...empty, receiver: { state: "none" } } });
     live(cluster, 1_000, { silent: ["db3", "db4"] });
