@@ -35,8 +35,9 @@ export const UPGRADE: CommandSpec = {
     const [words, check] = [call.operands.join(" ").toLowerCase(), call.options["check"] === true];
     const version = /^to (\d{2,3})$/.exec(words)?.[1];
     if (version !== undefined) return upgradeTo(session, Number(version), check);
-    if (check || (words !== "finish" && words !== "undo"))
+    if (words !== "finish" && words !== "undo")
       throw usageFailure("name a major version, as in `upgrade to 18`", formatUsage(UPGRADE));
+    if (check) throw usageFailure("--check is only for `upgrade to`", formatUsage(UPGRADE));
     if (words === "finish") await confirmExpert(session, "upgrade finish", FINISH_WARNING);
     await submitAndFollow(session, { label: `upgrade ${words}`, command: { command: `upgrade-${words}` } });
   },

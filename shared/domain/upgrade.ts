@@ -50,7 +50,7 @@ const NEWS = {
   checked: ({ member, detail }) => `${member}: ${detail}`,
   warning: ({ member, detail }) => `WARNING: ${member}: ${detail}`,
   forecast: ({ ms = 0 }) => `Clients will wait for about ${formatDuration(Math.ceil(ms / 1_000) * 1_000)}`,
-  pausing: ({ member }) => `Making clients wait, and stopping ${member}`,
+  pausing: ({ member }) => `Stopping ${member}. Open transactions get time to end, and then clients wait`,
   converting: ({ member, detail }) => `${detail} has every commit. Running pg_upgrade on ${member}`,
   committed: ({ member, to }) => `${member} runs PostgreSQL ${to}. From here on, the upgrade is not undone by itself`,
   opened: ({ member, ms = 0 }) => `${member} accepts writes, after a pause of ${(ms / 1_000).toFixed(1)} s`,
@@ -64,6 +64,8 @@ const NEWS = {
   abandoned: ({ member, detail }) => `Going back to the old version. ALL WRITES ON ${member} SINCE ${detail} ARE LOST`,
   left: ({ member, detail }) => `${member} is left to do: ${detail}`,
   completed: ({ to }) => `The dataservice runs PostgreSQL ${to}. \`upgrade finish\` deletes the old directories`,
+  begun: ({ to }) =>
+    `Nothing is checked, because the upgrade to ${to} has run. \`upgrade to ${to}\` repeats what is left of it`,
   removed: ({ member, detail }) => `${member}: ${detail}`,
 } satisfies Record<string, (event: UpgradeFacts) => string>;
 

@@ -1,5 +1,5 @@
 /** `upgrade to` with three members, with a primary that is lost for good, and with what it refuses. Spec: UPGRADE-4, UPGRADE-5 */
-import { cpSync, rmSync, truncateSync } from "node:fs";
+import { appendFileSync, cpSync, rmSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
@@ -121,10 +121,42 @@ test("what cannot be upgraded is refused with a remedy, and nothing changes", TI
   await sql(cluster.connectorPort, "create table refers (procedure regproc)");
   await expect(upgrade()).rejects.toThrow(/reg\* data types[^]*upgrade-refused/);
   await sql(cluster.connectorPort, "drop table refers");
+  await sql(cluster.connectorPort, "create database frozen allow_connections false");
+  await expect(upgrade()).rejects.toThrow(/to allow connections \(frozen\)[^]*upgrade-refused/);
+  await sql(cluster.connectorPort, "drop database frozen");
   // This setting is gone in version 17.
   await sql(cluster.member("db2").port, "alter system set old_snapshot_threshold = -1");
   await expect(upgrade()).rejects.toThrow(/FAILED: db2: .*old_snapshot_threshold/);
   await sql(cluster.member("db2").port, "alter system reset old_snapshot_threshold");
   expect(writer.errors).toEqual([]);
   await expectWhole(running, OLD.major);
+});
+
+test("each host keeps its own files, and what is dropped or waited for is named", TIMEOUT, async ({ ownStage }) => {
+  const running = await startWriting(ownStage, { count: 2 });
+  const { cluster, rex } = running;
+  for (const { member, port } of cluster.servers) {
+    await sql(port, `copy (select 'clerk') to program 'mkdir -p scripts logs/pg; tee reporters > scripts/${member}'`);
+    appendFileSync(
+      join(cluster.member(member).dataDirectory, "pg_hba.conf"),
+      "host all @reporters 127.0.0.2/32 scram-sha-256\n",
+    );
+    await sql(port, "alter system set logging_collector = on");
+    await sql(port, "alter system set log_directory = 'logs/pg'");
+  }
+  await sql(cluster.connectorPort, "select pg_create_physical_replication_slot('barman')");
+  const { client } = cluster.database.open(cluster.connectorPort);
+  await client.connect();
+  client.on("error", () => {});
+  await client.query("begin; insert into scratch values (2)");
+  const transcript = await rex(`upgrade to ${NEW.major}`);
+  await client.end();
+  expect(transcript).toMatch(/WARNING: db1: pg_upgrade drops physical slots \(barman\)/);
+  expect(transcript).toMatch(/TERMINATED 1 OPEN TRANSACTION/);
+  expect(transcript).not.toMatch(/Cloning|FAILED/);
+  expect(await rex(`upgrade to ${NEW.major} --check`)).toMatch(/Nothing is checked/);
+  await rex("upgrade finish");
+  await expectWhole(running, NEW.major);
+  for (const { member, port } of cluster.servers)
+    expect(await sql(port, `select pg_read_file('scripts/${member}') as text`)).toEqual([{ text: "clerk\n" }]);
 });

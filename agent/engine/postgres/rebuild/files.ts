@@ -17,6 +17,7 @@ import {
 } from "node:fs";
 import { copyFile, constants, mkdir, open, rename } from "node:fs/promises";
 import { dirname, join, relative, resolve } from "node:path";
+import { readIfReadable } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { labelLike } from "../../../os/selinux.ts";
 import { readSettingsFiles } from "../files/setting-files.ts";
@@ -27,7 +28,7 @@ import { readSettingsFiles } from "../files/setting-files.ts";
  */
 const CONFIGURATION = /\.(conf|crt|key|pem|crl)$/;
 /** Directories that belong to the cluster, even if they are symlinks. */
-const CLUSTER_DIRECTORIES = /^(?:base|global|pg_(?!log$)\w+)$/;
+export const CLUSTER_DIRECTORIES = /^(?:base|global|pg_(?!log$)\w+)$/;
 /**
  * These directories hold no configuration, and are skipped. A symlink with such a name does count as configuration,
  * because it says where this host wants its logs.
@@ -71,7 +72,8 @@ export function configurationFiles(dataDirectory: string): string[] {
   const found = listFiles(data).filter((path) => CONFIGURATION.test(path) || isLink(fullPath(path)));
   const files = readSettingsFiles(fullPath("postgresql.conf"));
   const settings = files.flatMap((file) => file.settings).filter(({ name }) => name.endsWith("_file"));
-  const named = [...files.map(({ path }) => path), ...settings.map(({ value }) => resolve(data, value))]
+  const lists = found.filter((path) => path.endsWith(".conf")).flatMap((path) => listLoginFiles(fullPath(path)));
+  const named = [...files.map(({ path }) => path), ...settings.map(({ value }) => resolve(data, value)), ...lists]
     .map((path) => relative(data, path))
     .filter(
       (path) =>
@@ -79,6 +81,16 @@ export function configurationFiles(dataDirectory: string): string[] {
     );
   const started = ["postmaster.opts"].filter((path) => isFile(fullPath(path)));
   return [...new Set([...found, ...named, ...started])];
+}
+
+/** Returns the files that login rules refer to, as in `@admins` or `include rules`. No server starts without them. */
+function listLoginFiles(path: string, depth = 0): string[] {
+  const text = depth < MAX_DEPTH && isOwnFile(path) ? (readIfReadable(path) ?? "") : "";
+  const names = text
+    .replaceAll(/#.*/g, "")
+    .matchAll(/(?:(?<![^\s,])@|^[ \t]*include(?:_if_exists)?[ \t]+)"?([^\s,"]+)/gm);
+  const paths = new Set(Array.from(names, ([, name = ""]) => resolve(dirname(path), name)));
+  return [...paths, ...[...paths].flatMap((each) => listLoginFiles(each, depth + 1))];
 }
 
 /** Returns the full paths of the symlinks among `configurationFiles`. */

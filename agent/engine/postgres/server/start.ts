@@ -1,6 +1,6 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { TaskContext } from "../../driver.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { buildServerCommand, readConfiguredValue } from "../host/programs.ts";
@@ -133,7 +133,7 @@ async function startOnce(context: StartContext, raised: string[]): Promise<{ out
     if (outcome.ok || !hasEnded) return { outcome, retry: false };
     // The previous server's lock file or shared memory prevents a start only until that server is gone.
     const retry = findPredecessor(options.dataDirectory) !== null || isLockHolderAlive(options.dataDirectory);
-    const detail = spawnError === null ? readLastErrors(log, beforeBytes) : String(spawnError);
+    const detail = spawnError === null ? readLastErrors(log, beforeBytes, options.dataDirectory) : String(spawnError);
     return { outcome: { ok: false, code: "exited", detail }, retry };
   } finally {
     archive.unblock();
@@ -222,12 +222,15 @@ function isLockHolderAlive(dataDirectory: string): boolean {
 }
 
 /** Returns the last errors that the server logged before it exited, or its last lines if it logged no error. */
-function readLastErrors(log: number, fromByte: number): string {
+function readLastErrors(log: number, fromByte: number, dataDirectory: string): string {
   const sizeBytes = fstatSync(log).size;
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
   const buffer = Buffer.alloc(sizeBytes - startByte);
   readSync(log, buffer, 0, buffer.length, startByte);
   const lines = buffer.toString("utf8").trim().split("\n");
+  const collected = /Future log output will appear in directory "(.*)"/.exec(lines.at(-1) ?? "")?.[1];
+  if (collected !== undefined)
+    return `the server has logged the reason in the newest file of ${resolve(dataDirectory, collected)}`;
   const errorLines = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
   const last = errorLines.length > 0 ? errorLines.slice(-3) : lines.slice(-3);
   return last.join(" | ") || "the server's process exited without logging anything";

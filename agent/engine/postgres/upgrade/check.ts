@@ -5,6 +5,7 @@ import type { UpgradeOrder } from "#shared/domain/upgrade.ts";
 import { listIfExists } from "../../../os/files.ts";
 import { readSystemdUnit } from "../../../os/processes.ts";
 import { operatorRestoreCommand } from "../files/operator-arguments.ts";
+import { isMemberSlot } from "../replication/slots.ts";
 import { loginVariables, makeOwnDirectory, query, replicationPassword, runTool, type UpgradeHost } from "./host.ts";
 import {
   type Layout,
@@ -21,10 +22,12 @@ import { removeUnused } from "./sides.ts";
 
 const OBSTACLES_SQL = `
   SELECT ARRAY(SELECT spcname::text FROM pg_tablespace WHERE oid >= 16384) AS tablespaces,
+    ARRAY(SELECT datname::text FROM pg_database WHERE datallowconn = (datname = 'template0') OR datconnlimit = -2) AS closed,
+    ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary) AS physical,
     ARRAY(SELECT gid FROM pg_prepared_xacts) AS prepared,
     ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT active) AS idle`;
 
-type Facts = LiveServerFacts & Record<"tablespaces" | "prepared" | "idle", string[]>;
+type Facts = LiveServerFacts & Record<"tablespaces" | "closed" | "physical" | "prepared" | "idle", string[]>;
 
 /** `pg_upgrade` needs the libraries. The new cluster's control file must have the others, or it would not start as a standby. */
 const KEPT_SETTINGS =
@@ -50,6 +53,9 @@ export async function checkHost(
     host.warn("the agent ends during the upgrade, and its service manager must start it again");
   if (replicationPassword(options) === "")
     host.warn("the replication account has no password in server.password_file, so replicas are cloned");
+  const slots = facts.physical.filter((name) => !isMemberSlot(name));
+  if (slots.length > 0)
+    host.warn(`pg_upgrade drops physical slots (${slots.join(", ")}): create them again afterwards`);
   const live = { ...options, account: options.runAs, environment: loginVariables(options), facts };
   // The layout is stored first, so that whatever is made can be found and deleted.
   storeLayout(stateDirectory, { ...layout, ...(isPrimary && { conversion: planConversion(facts) }) });
@@ -93,6 +99,11 @@ function findObstacle(
     old.version < 17 && list("an upgrade from 16 or older resets subscriptions", facts.subscriptions, MANUAL),
     isPrimary &&
       list("pg_upgrade needs logical slots to be read to their end", facts.idle, "start their consumers, or drop them"),
+    list(
+      "pg_upgrade needs every database but template0 to allow connections",
+      facts.closed,
+      "change ALLOW_CONNECTIONS with ALTER DATABASE, or drop them",
+    ),
     list("pg_upgrade refuses prepared transactions", facts.prepared, "commit them, or roll them back"),
     // Only pgBackRest keeps the WAL of two clusters apart.
     server.backup_tool !== "pgbackrest" &&

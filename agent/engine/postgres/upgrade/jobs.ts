@@ -56,7 +56,7 @@ async function settle(host: UpgradeHost, layout: Layout): Promise<Findings> {
     : null;
   if (outdated)
     host.warn(
-      `the extensions ${[...new Set(outdated)].join(", ")} have newer versions: \`psql -f ${script}\` updates them`,
+      `the extensions ${[...new Set(outdated)].join(", ")} have newer versions: run \`psql -f ${script}\` before \`upgrade finish\``,
     );
   return { detail: "the statistics are renewed" };
 }

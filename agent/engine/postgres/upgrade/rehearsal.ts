@@ -250,7 +250,7 @@ class ScratchClusters {
     const lists = reports
       .filter((path) => path.endsWith(".txt"))
       .flatMap((path) => toReportLines(readOrEmpty(join(this.#home, path))));
-    const messages = toReportLines(rest).filter((line) => !line.includes(this.#home));
+    const messages = toReportLines(rest).filter((line) => !line.includes(this.#home) && line !== "Failure, exiting");
     const database = /^pg_restore: creating DATABASE (".*")$/m.exec(log ?? "")?.[1];
     const why = `pg_upgrade stops at its first error${database === undefined ? "" : `, in the database ${database}`}`;
     return [{ why, lines: from >= 0 ? toReportLines(log?.slice(from) ?? "") : [...messages, ...lists] }];

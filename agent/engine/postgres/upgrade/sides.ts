@@ -38,6 +38,7 @@ import {
   VERSIONED_KEYS,
   workDirectory,
 } from "./layout.ts";
+import { linkOtherFiles } from "./other-files.ts";
 import { copyUnit, removeUnit } from "./units.ts";
 
 /** A replica's replay is waited for until it has made no progress for this long. */
@@ -128,6 +129,7 @@ export async function placeCluster(host: UpgradeHost, layout: Layout): Promise<v
   const [{ old, new: fresh }, staging] = [layout, stagingDirectory(layout)];
   await carryConfiguration(old.data, staging);
   for (const path of configurationFiles(staging)) translateFile(join(staging, path), old, fresh);
+  linkOtherFiles(old.data, staging, host.warn);
   ensureStandbySignal(staging);
   host.signal.throwIfAborted();
   chmodSync(staging, statSync(fresh.data).mode);

@@ -80,11 +80,16 @@ export function handlePrepareResult(
 
 export function emitOpenTransactions(
   ctx: StepContext,
-  { op, primary: member }: SwitchPlan,
+  { op, primary: member, isUpgrade }: SwitchPlan,
   { transactions }: CommandResult,
   fate: TransactionFate,
 ): void {
-  if (transactions) emit(ctx, { kind: "open-transactions", op, member, ...fate, ...transactions }, op);
+  if (!transactions) return;
+  const entry = { kind: "open-transactions", op, member, ...fate, ...transactions } as const;
+  emit(ctx, entry, op);
+  // The operator follows the upgrade's transcript, not that of its switch.
+  const upgrade = isUpgrade && ctx.durable.upgrade?.operation;
+  if (upgrade) ctx.effects.push({ kind: "transcript", op: upgrade.op, entry });
 }
 
 /** Begins a stage, and restarts the switch's timeout. Spec: SWITCH-10 */

@@ -34,8 +34,11 @@ export function handleUpgradeRequest(
   if (request.kind === "upgrade" && !upgrade) return beginUpgrade(ctx, request, logRequest);
   if (!upgrade) return refused("wrong-state", `'${ctx.durable.dataservice}' has no upgrade to finish or undo`);
   // The console checks before it asks, also when it only repeats what is left.
-  if (request.kind === "upgrade" && request.check && refuseToGoOn(upgrade, request) === null)
-    return { kind: "accepted", op: recordFinishedOperation(ctx, "upgrade") };
+  if (request.kind === "upgrade" && request.check && refuseToGoOn(upgrade, request) === null) {
+    const [op, { to, primary: member }] = [recordFinishedOperation(ctx, "upgrade"), upgrade];
+    ctx.effects.push({ kind: "transcript", op, entry: { kind: "upgrade-progress", op, to, news: "begun", member } });
+    return { kind: "accepted", op };
+  }
   const refusal = request.kind === "upgrade-undo" ? refuseUndo(ctx, upgrade) : refuseToGoOn(upgrade, request);
   if (refusal !== null) return refused("wrong-state", refusal);
   logRequest();
@@ -143,7 +146,7 @@ function resume(ctx: StepContext): void {
 function refuseUndo(ctx: StepContext, { isBack, waiting, turn, primary }: Upgrade): string | null {
   if (isBack) return "the upgrade has been undone already";
   if (ctx.durable.phase.kind !== "vacant")
-    return `this is only for a new primary that is lost, and '${primary}' is not known to be`;
+    return `'${primary}' is not known to be lost: \`upgrade undo\` is only for a dataservice without a primary`;
   const hasOldCopy = waiting.some((name) => name !== turn?.member || turn.stage !== "joining");
   return hasOldCopy ? null : "no replica has the old version's data any more";
 }

@@ -277,7 +277,7 @@ function advanceBackup(ctx: StepContext): void {
 
 function complete(ctx: StepContext): void {
   const { failure, isBack, primary } = getUpgrade(ctx);
-  if (!isBack) tell(ctx, "completed", primary);
+  if (!isBack && failure === "") tell(ctx, "completed", primary);
   endUpgradeOperation(ctx, failure);
   setUpgrade(ctx, { step: { kind: "kept" } });
 }

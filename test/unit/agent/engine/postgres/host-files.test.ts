@@ -55,6 +55,14 @@ test("a rebuilt server gets its own host's configuration files, including subdir
   expect(lstatSync(join(directory, "new", "base/1/1")).isFile()).toBe(true);
 });
 
+test("the files that login rules refer to belong to the host's configuration", () => {
+  write("old/pg_hba.conf", 'host all clerk,@admins ::1/128 md5 # @unused\r\ninclude "rules/more"\r\n');
+  write("old/rules/more", "host @databases all ::1/128 md5");
+  for (const path of ["admins", "rules/databases", "unused"]) write(`old/${path}`);
+  const expected = ["admins", "pg_hba.conf", "rules/databases", "rules/more"];
+  expect(configurationFiles(join(directory, "old")).toSorted()).toEqual(expected);
+});
+
 test("mount points are found at a directory and below it", () => {
   expect(listMountsUnder("/proc")).toContain("/proc");
   expect(listMountsUnder(directory)).toEqual([]);
