@@ -258,7 +258,8 @@ function mayHaveComputedSql({ words }: SessionTraces, catalog: Catalog): boolean
   const runners = [
     "do",
     "execute",
-    "pg_settings",
+    // Both words are needed, because many programs only read this view.
+    "update pg_settings",
     "query_to_xml",
     "query_to_xmlschema",
     "query_to_xml_and_xmlschema",
