@@ -215,6 +215,7 @@ export class Connector {
     const epoch = this.#servedEpoch;
     if (epoch === null || route.epoch <= epoch) return false;
     this.#servedEpoch = null;
+    this.snapshots?.leaveOldPrimary();
     if (!this.#moves?.keepsInFailover || this.#switch?.isHolding) return false;
     this.#switch = { epoch, isHolding: false };
     this.#moves.beginFailover();

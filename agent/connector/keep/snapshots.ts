@@ -99,6 +99,7 @@ export class Snapshots {
   readonly #now: () => number;
   readonly #timer: NodeJS.Timeout;
   readonly #closed = new AbortController();
+  #reign = new AbortController();
   /** By key, the latest attempt to read each catalog. */
   #catalogReads = new Map<string | null, CatalogRead>();
   /** When the work done so far will have been paid for by pauses. */
@@ -120,9 +121,16 @@ export class Snapshots {
       .finally(() => (this.#sweep = null)));
   }
 
+  /** Gives up reading a catalog from the old primary, which may never answer. Restores would wait for that read. */
+  leaveOldPrimary(): void {
+    this.#reign.abort();
+    this.#reign = new AbortController();
+  }
+
   close(): void {
     clearInterval(this.#timer);
     this.#closed.abort();
+    this.#reign.abort();
   }
 
   async #visitSessions(): Promise<void> {
@@ -161,7 +169,7 @@ export class Snapshots {
       const last = this.#catalogReads.get(key) ?? NEVER_READ;
       if (!this.#hasBudget || this.#now() < last.endedMs + computeCatalogPauseMs(last, session)) continue;
       const sinceMs = this.#now();
-      const outcome = await session.readCatalog(this.#closed.signal, "failover");
+      const outcome = await session.readCatalog(this.#reign.signal, "failover");
       const [tookMs, isRead] = [this.#charge(sinceMs), outcome === "read"];
       const refused = isRead
         ? []

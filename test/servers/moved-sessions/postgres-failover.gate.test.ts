@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Stage } from "../../support/harness/stage.ts";
+import { until } from "../../support/harness/until.ts";
 import { describeOutcome, sample } from "../../tools/moved-sessions/compare.ts";
 import { DISTURBANCES, ONE_FAILOVER, ONLY_SNAPSHOTS } from "../../tools/moved-sessions/disturbances.ts";
 import type { Subject } from "../../tools/moved-sessions/history.ts";
@@ -205,6 +206,21 @@ test("in a failover, a session in a transaction is cut", async () => {
   expect(rig.expectsSurvival).toBe(true);
   await session.take(send("begin"));
   expect(await rig.losePrimary()).toEqual({ kind: "ended", reason: "busy" });
+});
+
+test("a failover does not wait for a catalog that was being read from the old primary", async () => {
+  const { rig } = subject;
+  const session = await subject.open(rig.port, []);
+  onTestFinished(() => session.end().then(() => rig.untilEmpty()));
+  await rig.takeSnapshots();
+  for (const other of [TABLE, "begin; lock pg_policy"]) await session.take({ other });
+  const reading = rig.takeSnapshots();
+  await until("the read waits for the lock", async () =>
+    JSON.stringify(await session.take({ observe: "select 'waits' from pg_locks where not granted" })).includes("waits"),
+  );
+  const [move] = await Promise.all([rig.losePrimary(), session.take({ other: "commit" })]);
+  expect(move).toEqual({ kind: "moved" });
+  await reading;
 });
 
 test("randomly generated sessions behave as on a direct connection despite failovers, and enough of them are moved", async () => {
