@@ -54,7 +54,9 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
     return { found: [], changes: rules, tasks: [], next };
   }
   const isManaged = found !== null && configured !== null && !isWatching(configured);
-  const repairs = isManaged ? await planRepairs(host, options, { found, configured }) : { changes: [], tasks: [] };
+  // Repairs depend on the host's address, so a lost one is replaced first.
+  const mayRepair = isManaged && addressTasks(configured).length === 0;
+  const repairs = mayRepair ? await planRepairs(host, options, { found, configured }) : { changes: [], tasks: [] };
   const pending = repairs.changes.filter(({ what }) => !options.repaired?.includes(what));
   if (pending.length > 0) {
     // One repair may reveal the need for another, as when setup could not log in before.
