@@ -84,7 +84,8 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
       await mon1.type(`${textOf("upgrade-finish").trim()} --yes`);
       for (const host of [db1, db2]) {
         expect(await host.type("ls /etc/postgresql; pg_lsclusters -h | cut -d' ' -f1")).toBe("18\n18\n");
-        expect(await host.type("rex agent setup --apply")).toMatch(/[Nn]othing was changed/);
+        // The upgrade has written the units as setup would. They are only newer than the agent.
+        expect(await host.type("rex agent setup --apply")).toMatch(/Done:\n {2}restart interrex-agent\.service.*\s*$/);
       }
     });
     await pair.losesNothing("a failover after the upgrade", async () => {
