@@ -27,7 +27,9 @@ const SENSITIVE_FILES = ["peers.json", "secrets.json", "connector.pem", "server-
  */
 const AGENT_FILES = new Set([
   ...SENSITIVE_FILES,
-  ...["state", "lease", "coordinators", "server-options", "upgrade-layout", ...JOB_KINDS].map((name) => `${name}.json`),
+  ...["state", "members", "lease", "coordinators", "server-options", "upgrade-layout", ...JOB_KINDS].map(
+    (name) => `${name}.json`,
+  ),
   ...["lock", "log", "pid", "sock"].map((ending) => `guardian.${ending}`),
   "agent.lock",
   AGENT_SOCKET,
