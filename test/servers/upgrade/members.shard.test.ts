@@ -147,7 +147,6 @@ test("each host keeps its own files, and what is dropped or waited for is named"
   await sql(cluster.connectorPort, "select pg_create_physical_replication_slot('barman')");
   const { client } = cluster.database.open(cluster.connectorPort);
   await client.connect();
-  client.on("error", () => {});
   await client.query("begin; insert into scratch values (2)");
   const transcript = await rex(`upgrade to ${NEW.major}`);
   await client.end();
