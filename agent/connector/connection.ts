@@ -154,6 +154,8 @@ export class Connection {
 
   /** Called when a switch begins. */
   vacate(): void {
+    // The switch does not wait for a login that has not begun, and would terminate it.
+    if (this.destination && this.#context.isVacated(this.destination)) this.dialAgainIfUnsent();
     this.#watchForTermination();
     this.mover?.vacate();
   }
