@@ -30,6 +30,8 @@ import { pollWhilePending, retry, until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 const BUSY_RETRY_MS = 2_000;
+/** A new primary installs the plugin only just after its promotion. */
+const PLUGIN_TIMEOUT_MS = 10_000;
 const KILL_TIMEOUT_MS = 5_000;
 const ORPHAN_TIMEOUT_MS = 20_000;
 /**
@@ -145,6 +147,11 @@ function isSourceBusy(error: unknown): boolean {
   return getErrorCode(error) === 3_862 && /\b3634\b/.test(String(error));
 }
 
+/** ER_CLONE_DONOR, and the source's own ER_PLUGIN_IS_NOT_LOADED in its message. */
+function lacksPlugin(error: unknown): boolean {
+  return getErrorCode(error) === 3_862 && /\b1524\b/.test(String(error));
+}
+
 function findRemedy({ message }: Error): string | null {
   if (/\.ibd' already exists/.test(message))
     return `the clone plugin overwrites no tablespace outside the data directory, so ${TABLESPACE_REMEDY}`;
@@ -160,13 +167,15 @@ async function fetchWithRetry(control: RebuildContext, directory: string): Promi
     if (attemptIndex > 0) assertNotCancelled(control);
     return fetchInto(control, directory);
   };
+  const pluginDeadline = new Deadline(Math.min(PLUGIN_TIMEOUT_MS, control.deadline.remainingMs - BUSY_RETRY_MS));
   await retry({ everyMs: BUSY_RETRY_MS }, fetch, async (error) => {
     // Check for cancellation first: a fence stops the server, and so also makes the CLONE statement fail.
     assertNotCancelled(control);
     const remedy = findRemedy(error);
     if (remedy !== null) throw new Refusal(CLONE_FAILED, `${error.message}: ${remedy}`);
-    if (!isSourceBusy(error)) return false;
-    if (control.deadline.remainingMs <= BUSY_RETRY_MS)
+    const isBusy = isSourceBusy(error);
+    if (!isBusy && (!lacksPlugin(error) || pluginDeadline.isExpired)) return false;
+    if (isBusy && control.deadline.remainingMs <= BUSY_RETRY_MS)
       throw new Refusal(CLONE_FAILED, "the source is sending another copy: try again when that is done");
     await rm(directory, { recursive: true, force: true });
     return true;
