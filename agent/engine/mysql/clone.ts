@@ -34,6 +34,8 @@ const BUSY_RETRY_MS = 2_000;
 const PLUGIN_TIMEOUT_MS = 10_000;
 const KILL_TIMEOUT_MS = 5_000;
 const ORPHAN_TIMEOUT_MS = 20_000;
+const TOO_MANY_CLONES = 3_634;
+const PLUGIN_IS_NOT_LOADED = 1_524;
 /**
  * About three weeks, which amounts to no timeout. The rebuild has its own deadline, which restarts while the copy
  * grows.
@@ -142,14 +144,9 @@ async function ensureClonePlugin(control: RebuildContext): Promise<boolean> {
   }
 }
 
-/** ER_CLONE_DONOR, and the source's own ER_CLONE_TOO_MANY_CONCURRENT_CLONES in its message. */
-function isSourceBusy(error: unknown): boolean {
-  return getErrorCode(error) === 3_862 && /\b3634\b/.test(String(error));
-}
-
-/** ER_CLONE_DONOR, and the source's own ER_PLUGIN_IS_NOT_LOADED in its message. */
-function lacksPlugin(error: unknown): boolean {
-  return getErrorCode(error) === 3_862 && /\b1524\b/.test(String(error));
+/** Whether this is ER_CLONE_DONOR, with the source's own error `code` in its message. */
+function isSourceError(error: unknown, code: number): boolean {
+  return getErrorCode(error) === 3_862 && new RegExp(String.raw`\b${code}\b`).test(String(error));
 }
 
 function findRemedy({ message }: Error): string | null {
@@ -173,8 +170,9 @@ async function fetchWithRetry(control: RebuildContext, directory: string): Promi
     assertNotCancelled(control);
     const remedy = findRemedy(error);
     if (remedy !== null) throw new Refusal(CLONE_FAILED, `${error.message}: ${remedy}`);
-    const isBusy = isSourceBusy(error);
-    if (!isBusy && (!lacksPlugin(error) || pluginDeadline.isExpired)) return false;
+    const isBusy = isSourceError(error, TOO_MANY_CLONES);
+    const awaitsPlugin = isSourceError(error, PLUGIN_IS_NOT_LOADED) && !pluginDeadline.isExpired;
+    if (!isBusy && !awaitsPlugin) return false;
     if (isBusy && control.deadline.remainingMs <= BUSY_RETRY_MS)
       throw new Refusal(CLONE_FAILED, "the source is sending another copy: try again when that is done");
     await rm(directory, { recursive: true, force: true });
