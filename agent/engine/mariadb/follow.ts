@@ -10,9 +10,9 @@ import { Refusal } from "../refusal.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { chooseCredentials, type Login } from "../binlog/replication/login.ts";
-import { formatGtid } from "./gtid.ts";
-import { findOwnWrite } from "./own-write.ts";
-import { applyReceived, retryApplier, startApplying } from "./relay-log.ts";
+import { formatGtid, type Gtid } from "./gtid.ts";
+import { findOwnWrite, GTID_COLUMNS, recordFollowing } from "./own-write.ts";
+import { applyReceived, readLastApplied, retryApplier, startApplying } from "./relay-log.ts";
 import { replicaStatus } from "../binlog/replication/status.ts";
 import { stopReceiving } from "../binlog/replication/receiver.ts";
 
@@ -50,9 +50,13 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   updateMetadata(dataDirectory, { upstream });
   await runQuery(control, "STOP SLAVE");
   const own = await findOwnWrite(control);
+  // The log already ends after the transaction that this write has displaced, so replication would never bring it.
+  if (own !== null && own.sequence < ((await readLastApplied(control))?.sequence ?? 0)) throw ownWriteRefusal(own);
   // Record a local write now, because from here on the server counts it as replicated.
   updateMetadata(dataDirectory, { ownWrite: own ? formatGtid(own) : "" });
   await setReplicaServerId((sql) => runQuery(control, sql), applicationName);
+  const [facts = {}] = await runQuery(control, `SELECT ${GTID_COLUMNS}`);
+  recordFollowing(dataDirectory, facts);
   // An old primary wrote its transactions itself, so they are not in `gtid_slave_pos` yet.
   await runQuery(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   updateMetadata(dataDirectory, { hasLogGap: false });
@@ -81,7 +85,7 @@ function receivesWithFailedApplier(status: Row, { host, port }: Endpoint): boole
 }
 
 /**
- * Fails if the replica's newest transaction was written locally. Such a write takes the sequence number of the
+ * Fails if a transaction was written locally on the replica. Such a write takes the sequence number of the
  * primary's next transaction. Resuming after that number would skip the primary's transaction, and hide the write
  * behind later ones. A write that an earlier `follow` recorded is allowed, because it has not displaced any
  * transaction. Spec: RECOVER-1
@@ -89,10 +93,14 @@ function receivesWithFailedApplier(status: Row, { host, port }: Endpoint): boole
 async function assertNoOwnWrite(control: Control): Promise<void> {
   const own = await findOwnWrite(control);
   if (own !== null && formatGtid(own) !== readMetadata(control.options.dataDirectory).ownWrite)
-    throw new Refusal(
-      "not-applied",
-      `${formatGtid(own)} was written on this replica, so its relay log does not continue its data`,
-    );
+    throw ownWriteRefusal(own);
+}
+
+function ownWriteRefusal(own: Gtid): Refusal {
+  return new Refusal(
+    "not-applied",
+    `${formatGtid(own)} was written on this replica, so its relay log does not continue its data`,
+  );
 }
 
 /**

@@ -73,7 +73,7 @@ export interface MariadbLogState {
   written: readonly Gtid[];
   /** The GTIDs that were received after those, oldest first. */
   received?: readonly Gtid[];
-  /** The newest GTID of `written`, if it was written locally on this replica. */
+  /** The GTID of `written` that was written locally on this replica. */
   own?: Gtid | null;
 }
 

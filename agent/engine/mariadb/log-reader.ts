@@ -13,8 +13,8 @@ import {
   computeMariadbPosition,
   getGtidTimeline,
 } from "./gtid.ts";
-import { decodePrimaryTimeline } from "../binlog/replication/server-id.ts";
-import { GTID_COLUMNS, detectOwnWrite } from "./own-write.ts";
+import { decodePrimaryTimeline, isReplicaServerId } from "../binlog/replication/server-id.ts";
+import { GTID_COLUMNS, detectOwnWrite, findWriteSince, recordFollowing } from "./own-write.ts";
 import { lastReceived, findUnlogged } from "./relay-log.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
@@ -61,6 +61,7 @@ export class MariadbLogReader implements LogReader {
     const isReigning = !isReadOnly && decodePrimaryTimeline(Number(facts["server_id"])) !== null;
     const own = isReigning ? null : await this.#findOwnWrite(results);
     this.#own = own;
+    if (own === null) recordEarlierFollowing(results);
     // Sequence numbers of different domains cannot be compared. Such a server gets no position, so it is neither
     // bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
@@ -76,7 +77,7 @@ export class MariadbLogReader implements LogReader {
   }
 
   /**
-   * Returns the replica's newest GTID if it was written locally. A suspected local write is confirmed with fresh
+   * Returns the GTID of the replica's last local write. A suspected local write is confirmed with fresh
    * values. If `follow` ran between the probe's queries, an old primary would otherwise look like a replica that wrote
    * everything locally.
    */
@@ -88,22 +89,21 @@ export class MariadbLogReader implements LogReader {
     query,
     dataDirectory,
   }: ProbeFacts): Promise<Gtid | null> {
-    const server = {
-      member: this.#member,
-      facts,
-      replica: isReadOnly ? replica : undefined,
-      recorded: metadata.ownWrite,
-    };
+    const server = { member: this.#member, facts, replica: isReadOnly ? replica : undefined, metadata };
     if (detectOwnWrite(server) === null) return null;
     const [newer] = await query("SELECT @@global.gtid_slave_pos AS replicated");
-    return detectOwnWrite({ ...server, facts: { ...facts, ...newer }, recorded: readMetadata(dataDirectory).ownWrite });
+    return detectOwnWrite({ ...server, facts: { ...facts, ...newer }, metadata: readMetadata(dataDirectory) });
   }
 
   async readDead({ logIndex, dataDirectory, systemId, ownWrite }: DeadServer) {
     const { held: written, isClosed } = (await this.newest.read(logIndex, dataDirectory)) ?? NO_LOG;
     const last = findLastGtid(written);
-    const isOwn = last !== null && (last.server === this.#own?.server || formatGtid(last) === ownWrite);
-    return { position: computeMariadbPosition({ systemId, written, own: isOwn ? last : null }), isClosed };
+    const recorded = last !== null && formatGtid(last) === ownWrite ? last : null;
+    const own =
+      written.find(({ server }) => server === this.#own?.server) ??
+      recorded ??
+      findWriteSince(written, readMetadata(dataDirectory));
+    return { position: computeMariadbPosition({ systemId, written, own }), isClosed };
   }
 
   forget(): void {
@@ -142,6 +142,19 @@ export class MariadbLogReader implements LogReader {
       this.#relay = { state, after, received: last };
     }
     return this.#relay.received.filter(({ sequence }) => sequence > after);
+  }
+}
+
+/** An older agent may have made the server follow, and did not record that. */
+function recordEarlierFollowing({ facts, replica, metadata, dataDirectory }: ProbeFacts): void {
+  if (metadata.followedAt !== undefined || replica?.["Slave_SQL_Running"] !== "Yes") return;
+  const server = Number(facts["server_id"]);
+  // Any other id may be that of the primary too, because packages give all servers the same one.
+  if (!isReplicaServerId(server)) return;
+  try {
+    recordFollowing(dataDirectory, facts);
+  } catch {
+    // A full disk must not fail the probe. The next one tries again.
   }
 }
 

@@ -4,7 +4,7 @@ import { markerServerId, primaryServerId } from "../binlog/replication/server-id
 import { type ServerConnection, columnText } from "../binlog/connection/connection.ts";
 import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
 import type { PromotionContext } from "../binlog/dialect.ts";
-import { readMetadata } from "../binlog/server/metadata.ts";
+import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { killOlderSessions, createApplyProgressCallback } from "../binlog/server/sessions.ts";
 import { buildServiceStatements, findServiceFault } from "../binlog/service-table.ts";
 import { SERVICE_TABLE_SQL } from "./check.ts";
@@ -47,6 +47,8 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
       remainingMs,
     );
     await logEndOfReign(control, opener, timeline);
+    // From here on a local write counts as part of the history.
+    updateMetadata(control.options.dataDirectory, { followedAt: undefined });
     const query = (sql: string) => opener.query(sql, remainingMs);
     const { systemId } = readMetadata(control.options.dataDirectory);
     // Setup restores the table only on a primary, so a promotion cannot leave that to it. Spec: FOUND-15

@@ -4,14 +4,29 @@
  */
 import { existsSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
+import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Errant, withoutStatements } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
-import { type EngineOutcome, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
+import { type EngineOutcome, type Observation, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
+import { AGENT } from "../../support/harness/mariadb.ts";
 import { until } from "../../support/harness/until.ts";
-import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
+import {
+  follow,
+  KILL,
+  makePair,
+  OK,
+  open,
+  type Pair,
+  type Server,
+  sharePair,
+  STEP_MS,
+  untilLevel,
+  untilSeen,
+} from "./pair.ts";
 
 const SLOW_STOP = { fastMs: 120_000, killMs: 120_000, deadlineMs: 150_000 };
 const FORK = { timeline: 1, lsn: "0/0" };
@@ -187,5 +202,57 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       });
     }
     expect(await untilErrant(db2, db1, 1)).toMatchObject({ listed: [], unread: 1, isHarmless: false });
+  });
+});
+
+describe("a MariaDB replica that applies transactions in parallel", () => {
+  let db1: Server;
+  let db2: Server;
+  sharePair("mariadb", (pair) => ({ db1, db2 } = pair));
+
+  async function lockRow(id: number) {
+    const session = await createConnection({ socketPath: getSocketPath(db2.member), user: AGENT });
+    await session.query("BEGIN");
+    await session.query(`SELECT * FROM app.kept WHERE id = ${id} FOR UPDATE`);
+    return session;
+  }
+
+  function untilCount(rows: string, count: number): Promise<unknown> {
+    // MariaDB refreshes its tables of InnoDB's locks only if nobody has read them for 100 ms.
+    return until(`${count} in ${rows}`, { everyMs: 250 }, async () => {
+      return (await valueOn(db2, `SELECT COUNT(*) FROM information_schema.${rows}`)) === String(count);
+    });
+  }
+
+  // Spec: RECOVER-1
+  test("reports a local write although the primary's later transaction is logged after it, and never skips a transaction", async () => {
+    await db1.sql("INSERT INTO app.kept VALUES (1), (2), (3)");
+    await untilLevel(db2, db1);
+    const [first, second] = [await lockRow(1), await lockRow(2)];
+    await db1.sql("DELETE FROM app.kept WHERE id = 1", "DELETE FROM app.kept WHERE id = 2");
+    await untilCount("INNODB_LOCK_WAITS", 2);
+    const own = await db2.sql("INSERT INTO app.kept VALUES (9)", "SELECT @@last_gtid AS gtid");
+    // Both deletions now commit as one group. The first fails because its sequence number is taken.
+    await second.end();
+    await untilCount("PROCESSLIST WHERE state = 'Waiting for prior transaction to commit'", 1);
+    await first.end();
+    await untilCount("PROCESSLIST WHERE command = 'Slave_SQL'", 0);
+    expect(await valueOn(db2, "SELECT @@gtid_binlog_pos")).toBe(await valueOn(db1, "SELECT @@gtid_binlog_pos"));
+
+    const isReported = ({ position }: Observation) => position?.own === own[0]?.["gtid"];
+    await untilSeen(db2, "the write is reported", isReported);
+    expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toMatchObject({ ok: false, code: "not-applied" });
+    expect(await db2.engine.fence(KILL)).toEqual(OK);
+    await untilSeen(db2, "the write is reported for the stopped server", isReported);
+    expect(await db2.engine.start(STEP_MS)).toEqual(OK);
+    expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toMatchObject({ ok: false, code: "not-applied" });
+    await untilSeen(db2, "the write is reported after a restart", isReported);
+
+    expect(await recover(db2, db1)).toMatchObject({
+      ok: true,
+      detail: expect.stringContaining(".diverged-") as string,
+    });
+    await rejoin(db2, db1);
+    expect(await valueOn(db2, "SELECT GROUP_CONCAT(id) FROM app.kept")).toBe("3");
   });
 });

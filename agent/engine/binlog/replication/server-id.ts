@@ -23,9 +23,13 @@ const FIRST_REPLICA_ID = FIRST_REIGN_ID + REIGN_IDS;
  * same id, a primary ends the older one.
  */
 export function replicaServerId(server: number, member: string): number {
-  return server >= FIRST_REPLICA_ID && server < FIRST_REPLICA_ID + REIGN_IDS
+  return isReplicaServerId(server)
     ? server
     : FIRST_REPLICA_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
+}
+
+export function isReplicaServerId(server: number): boolean {
+  return server >= FIRST_REPLICA_ID && server < FIRST_REPLICA_ID + REIGN_IDS;
 }
 
 export async function setReplicaServerId(query: QueryFn, member: string): Promise<void> {

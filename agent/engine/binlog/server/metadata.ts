@@ -39,6 +39,11 @@ export interface Metadata {
    * empty.
    */
   ownWrite: string;
+  /**
+   * A MariaDB replica's server id, and the sequence number at which its log ended when it began to follow. Whatever is
+   * logged under that id later is a local write. A promotion removes it.
+   */
+  followedAt?: { server: number; sequence: number } | undefined;
   /** Whether the replica kept applying after its binary log had stopped, and has not begun to follow since. */
   hasLogGap: boolean;
   /** GTIDs that the server once had in this data directory (`../errant/history.ts`); empty if none are known. */

@@ -109,8 +109,17 @@ describe("a write that somebody made on a replica", () => {
     ["not a write on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
     ["not a write on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
   ])("is detected correctly: %s", (_, written, replicated, replica, recorded, isOwn) => {
-    const own = detectOwnWrite({ member: "db2", facts: { written, replicated, server_id: 3 }, replica, recorded });
+    const facts = { written, replicated, server_id: 3 };
+    const own = detectOwnWrite({ member: "db2", facts, replica, metadata: { ownWrite: recorded } });
     expect(own).toEqual(isOwn ? findLastGtid(parseGtids(written)) : null);
+  });
+  test("is found before later transactions of the primary, unless it was there when the replica began to follow", () => {
+    const facts = { written: `0-3-11,0-${R2}-12`, replicated: `0-${R2}-12`, server_id: 3 };
+    const detect = (sequence: number) => {
+      const metadata = { ownWrite: "", followedAt: { server: 3, sequence } };
+      return detectOwnWrite({ member: "db2", facts, replica: applying, metadata });
+    };
+    expect([detect(10), detect(11)]).toEqual([{ domain: 0, server: 3, sequence: 11 }, null]);
   });
   test("becomes part of the history if that replica is promoted, and members that are behind the write can still follow", () => {
     const successor = at(`0-1-5,0-${R2}-10,0-3-11,0-${R3}-12`);
