@@ -16,7 +16,10 @@ import { HEAD, rowOf, sumOf, type By, type Findings } from "./page.ts";
 const ROOT = join(import.meta.dirname, "../../..");
 const NODE = process.execPath;
 /** Ignored by git, and below the packages that the tests need. */
-const COPIES = join(ROOT, ".tsbuild", "mutants");
+const SCRATCH = join(ROOT, ".tsbuild", `mutants-${process.pid}`);
+/** Every copy has the same path, so that only the file with the fault is compiled again. */
+const COPY = join(SCRATCH, "copy");
+const ENVIRONMENT = { ...process.env, NODE_COMPILE_CACHE: join(SCRATCH, "compiled") };
 const COPIED = [
   "package.json",
   "tsconfig.base.json",
@@ -101,7 +104,7 @@ for (const fault of FAULTS.filter(({ id }) => wanted.includes(id))) {
 }
 const tookS = Math.round((performance.now() - startedMs) / 1_000);
 console.log(`\n${sumOf(found)}${last ? "" : `, in ${tookS} s`}`);
-if (!last) rmSync(COPIES, { recursive: true, force: true });
+rmSync(SCRATCH, { recursive: true, force: true });
 process.exitCode = found.some((by) => by?.kind === "nobody") ? 1 : 0;
 
 /** Before the hunt, which may take an hour: a file that cannot be written is told at once. */
@@ -138,69 +141,73 @@ function readFindings(): Findings {
 }
 
 function judge(fault: Fault): By {
-  const copy = join(COPIES, fault.id);
-  rmSync(copy, { recursive: true, force: true });
-  mkdirSync(copy, { recursive: true });
+  rmSync(COPY, { recursive: true, force: true });
+  mkdirSync(COPY, { recursive: true });
   for (const part of [...COPIED, ...(fault.tests ? COPIED_FOR_TESTS : [])])
-    cpSync(join(ROOT, part), join(copy, part), { recursive: true });
-  const file = join(copy, fault.file);
+    cpSync(join(ROOT, part), join(COPY, part), { recursive: true });
+  const file = join(COPY, fault.file);
   writeFileSync(file, plant(readFileSync(file, "utf8"), fault));
   const mayTest = !values.quick && values.by !== "simulator";
-  const again = mayTest ? likelyTest(copy, fault) : null;
-  const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(copy, fault);
+  const again = mayTest ? likelyTest(fault) : null;
+  const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(fault);
   if (caught) return { kind: "simulator", caught };
-  const test = again ?? (mayTest ? failingTest(copy, fault.tests, fault.titles) : null);
-  rmSync(copy, { recursive: true, force: true });
+  const test = again ?? (mayTest ? failingTest(fault.tests, fault.titles) : null);
   return test === null ? { kind: "nobody" } : { kind: "test", test };
 }
 
-function hunt(copy: string, { world }: Fault): Catch | null {
+function hunt({ world }: Fault): Catch | null {
   const seeds = values.quick ? String(QUICK_SEEDS) : values.seeds;
   const others = values.quick ? "0" : values["other-seeds"];
   const { stdout, status, stderr } = spawnSync(
     NODE,
     [
-      join(copy, "test/tools/mutants/hunt.ts"),
+      join(COPY, "test/tools/mutants/hunt.ts"),
       "--seeds",
       seeds,
       "--other-seeds",
       others,
       ...(world ? ["--first", world] : []),
     ],
-    { cwd: copy, encoding: "utf8" },
+    { cwd: COPY, env: ENVIRONMENT, encoding: "utf8" },
   );
-  if (status !== 0) throw new Error(`the hunt in ${copy} ended with ${status}: ${stderr}`);
+  if (status !== 0) throw new Error(`the hunt in ${COPY} ended with ${status}: ${stderr}`);
   return JSON.parse(stdout) as Catch | null;
 }
 
 /** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
-function likelyTest(copy: string, { id, rule, titles }: Fault): string | null {
+function likelyTest({ id, rule, titles }: Fault): string | null {
   if (titles !== undefined) return null;
   const by = readFindings()[id];
   if (by?.kind === "simulator") return null;
   const citesRule = (file: string): boolean =>
-    tagsIn(file, readFileSync(join(copy, file), "utf8")).some((tag) => tag.rule === rule);
+    tagsIn(file, readFileSync(join(COPY, file), "utf8")).some((tag) => tag.rule === rule);
   const files =
     by?.kind === "test"
-      ? by.test.split(": ", 1).filter((file) => existsSync(join(copy, file)))
-      : globSync(MACHINE_TESTS, { cwd: copy }).filter(citesRule);
-  return files.length > 0 ? failingTest(copy, files) : null;
+      ? by.test.split(": ", 1).filter((file) => existsSync(join(COPY, file)))
+      : globSync(MACHINE_TESTS, { cwd: COPY }).filter(citesRule);
+  return files.length > 0 ? failingTest(files) : null;
 }
 
 /** The first test that fails, in the quick files or else in all of them; null when all pass. */
-function failingTest(copy: string, named: Fault["tests"], testNamePattern?: string): string | null {
+function failingTest(named: Fault["tests"], testNamePattern?: string): string | null {
   const include = named ?? MACHINE_TESTS;
   const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
   const timeoutMs = isLive ? 120_000 : 30_000;
-  const config = { test: { include, testNamePattern, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false } };
-  writeFileSync(join(copy, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
+  // Node can import the machines' tests itself, which is faster.
+  const loader = include.every((file) => /^test\/unit\/(?:core|domain)\//.test(file))
+    ? { experimental: { viteModuleRunner: false, nodeLoader: false } }
+    : { fsModuleCache: true, fsModuleCachePath: join(SCRATCH, "transformed") };
+  const config = {
+    test: { include, testNamePattern, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false, ...loader },
+  };
+  writeFileSync(join(COPY, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
   // Tests of real servers clean up after themselves: these are not cut short by the first that fails.
-  if (named) return failingAmong(copy, { files: named, bail: isLive ? 0 : 1 });
-  return failingAmong(copy, { files: QUICK_TESTS, bail: 1 }) ?? failingAmong(copy, { files: [], bail: 1 });
+  if (named) return failingAmong({ files: named, bail: isLive ? 0 : 1 });
+  return failingAmong({ files: QUICK_TESTS, bail: 1 }) ?? failingAmong({ files: [], bail: 1 });
 }
 
-function failingAmong(copy: string, { files, bail }: { files: readonly string[]; bail: number }): string | null {
-  const report = join(copy, "report.json");
+function failingAmong({ files, bail }: { files: readonly string[]; bail: number }): string | null {
+  const report = join(COPY, "report.json");
   rmSync(report, { force: true });
   spawnSync(
     NODE,
@@ -209,12 +216,12 @@ function failingAmong(copy: string, { files, bail }: { files: readonly string[];
       "run",
       ...files,
       "--root",
-      copy,
+      COPY,
       `--bail=${bail}`,
       "--reporter=json",
       `--outputFile=${report}`,
     ],
-    { cwd: copy, timeout: TESTS_DEADLINE_MS, stdio: "ignore" },
+    { cwd: COPY, env: ENVIRONMENT, timeout: TESTS_DEADLINE_MS, stdio: "ignore" },
   );
   // Ended by the deadline: whatever hangs is no test that passes.
   if (!existsSync(report)) return `${files.join(", ")}: does not end`;
@@ -230,7 +237,7 @@ function failingAmong(copy: string, { files, bail }: { files: readonly string[];
     const where = name.slice(name.indexOf("/test/") + 1);
     if (failed) return `${where}: ${failed.fullName}`;
     // A copy that cannot be tested at all has caught nothing.
-    if (status === "failed" && assertionResults.length === 0) throw new Error(`${where} of ${copy} does not load`);
+    if (status === "failed" && assertionResults.length === 0) throw new Error(`${where} of ${COPY} does not load`);
   }
   return null;
 }

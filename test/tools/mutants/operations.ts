@@ -218,4 +218,13 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     replace: "",
     tests: ["test/servers/binlog/repairs.shard.test.ts"],
   },
+  {
+    id: "own-write-overtaken",
+    rule: "RECOVER-1",
+    what: "a MariaDB replica's own write is not found once a later transaction of the primary is logged",
+    file: "agent/engine/mariadb/own-write.ts",
+    search: "own.sequence > followedAt.sequence ? own : null",
+    replace: "own.sequence < 0 ? own : null",
+    tests: ["test/unit/agent/engine/mariadb/gtid.test.ts"],
+  },
 ];
