@@ -30,6 +30,8 @@ export default defineConfig({
           include: LIVE,
           // Real servers: one file at a time. `test/support/runner/main.ts` runs several such lanes.
           fileParallelism: false,
+          // Each file has a vitest of its own, which would otherwise spend seconds on transforming the same sources.
+          fsModuleCache: true,
           globalSetup: ["test/support/runner/servers.ts"],
           runner: "test/support/runner/skipping.ts",
           setupFiles: ["test/support/servers/report-failures.ts", "test/support/servers/pace.ts"],

@@ -1,15 +1,16 @@
 /** A package signing key for the tests, in its own GnuPG home directory. */
 import { execFileSync } from "node:child_process";
-import { mkdtempSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, mkdirSync } from "node:fs";
 
 export class Signer {
   readonly key = "packages@example.com";
   readonly env: NodeJS.ProcessEnv;
 
-  /** The home directory is created in `parent`, and is removed with it. */
-  constructor(parent: string) {
-    this.env = { ...process.env, GNUPGHOME: mkdtempSync(join(parent, "gpg-")) };
+  /** Uses the key in `home`. If that directory is missing, it is created with a new key. */
+  constructor(home: string) {
+    this.env = { ...process.env, GNUPGHOME: home };
+    if (existsSync(home)) return;
+    mkdirSync(home, { mode: 0o700 });
     this.#run("gpg", "--batch", "--passphrase", "", "--quick-generate-key", this.key, "rsa2048", "sign", "never");
   }
 

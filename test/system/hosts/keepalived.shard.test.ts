@@ -4,7 +4,7 @@ import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import type { Company } from "./company.ts";
-import { onHosts } from "./story.ts";
+import { onInstalledHosts } from "./story.ts";
 
 const ADDRESS = "10.77.0.100";
 
@@ -22,7 +22,7 @@ function holderIn({ at }: Company): Promise<Machine> {
   });
 }
 
-onHosts("a virtual address before two connectors, and a hook", "postgres", (get) => {
+onInstalledHosts("a virtual address before two connectors, and a hook", (get) => {
   test("hooks and a virtual IP address are set up by the manual's steps", async () => {
     const company = get();
     for (const step of ["1.", "2."]) await company.follow("install/postgresql.md", step);

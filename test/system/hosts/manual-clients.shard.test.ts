@@ -13,7 +13,7 @@ import {
   textOf,
 } from "./examples.ts";
 import { installOnly } from "./life/install.ts";
-import { onHosts } from "./story.ts";
+import { onInstalledHosts } from "./story.ts";
 
 const WHERE = { input: "SELECT inet_server_addr()" };
 /** A load balancer before the connector, and a proxy beside the server. */
@@ -25,7 +25,7 @@ listen beside
   server own 127.0.0.1:5432
 `;
 
-onHosts("the examples for clients", "postgres", (get) => {
+onInstalledHosts("the examples for clients", (get) => {
   test("a client that verifies the servers' certificate connects to the primary", async () => {
     const company = get();
     const { app1, db1, db2, db3 } = company.at;

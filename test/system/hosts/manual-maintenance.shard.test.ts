@@ -4,15 +4,14 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { configure, expectSample, feed, issueCertificate, psql, returnToDb1, run, textOf } from "./examples.ts";
 import { install } from "./life/install.ts";
-import { onHosts } from "./story.ts";
+import { onInstalledHosts } from "./story.ts";
 
 /** Debian 13 has only PostgreSQL 17. `.ci/install` puts conda-forge's 18 there. */
 const NEXT_MAJOR = "/opt/interrex-postgresql-18";
 const [OLD, NEW] = ["/var/lib/postgresql/17/main", "/var/lib/postgresql/18/main"];
 
-onHosts(
+onInstalledHosts(
   "the examples for maintenance",
-  "postgres",
   (get) => {
     test("the manual's commands check the coordinator, copy its folder and restart it, and no write is lost", async () => {
       const company = get();

@@ -5,13 +5,12 @@ import { RECEIVER_URL, startReceiver } from "../../support/harness/hosts/product
 import { allowSsh } from "../../support/harness/hosts/ssh.ts";
 import { configure, expectSample, feed, psql, returnToDb1, run, textOf } from "./examples.ts";
 import { installOnly, installPackages } from "./life/install.ts";
-import { onHosts } from "./story.ts";
+import { onInstalledHosts } from "./story.ts";
 
 const SLACK = "https://hooks.slack.com/services/...";
 
-onHosts(
+onInstalledHosts(
   "the examples for production",
-  "postgres",
   (get) => {
     test("following the production checklist leaves nothing missing", async ({ onTestFinished }) => {
       const company = get();

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import type { Engine } from "./company.ts";
 import { replicateByHand } from "./servers.ts";
-import { onHosts } from "./story.ts";
+import { onHosts, onInstalledHosts } from "./story.ts";
 import { TUNED } from "./tuned.ts";
 
-onHosts("PostgreSQL servers that serve already", "postgres", (get) => {
+onInstalledHosts("PostgreSQL servers that serve already", (get) => {
   // Spec: FOUND-9, FOUND-11
   test("servers that already replicate are taken over by the same commands, and nothing is copied or restarted", async () => {
     const company = get();

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import type { Company } from "./company.ts";
-import { onHosts } from "./story.ts";
+import { onInstalledHosts } from "./story.ts";
 
 const INSTALL = "install/postgresql.md";
 const PAGE = "operate/disaster-recovery.md";
@@ -24,9 +24,8 @@ async function bringEastBack(company: Company): Promise<void> {
   expect([db1.name, db2.name]).toContain((await company.settled()).primary.name);
 }
 
-onHosts(
+onInstalledHosts(
   "two sites",
-  "postgres",
   (get) => {
     test("two sites are set up by the manual's steps, and `validate` passes", async () => {
       const company = get();

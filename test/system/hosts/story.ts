@@ -18,12 +18,19 @@ const ENGINES = {
   },
 };
 
+interface Start extends HostOptions {
+  /** Returns the checkout from which the first packages are built. */
+  findSources?: (company: Company) => Promise<string>;
+  /** Whether the hosts already have the packages of Interrex and PostgreSQL. */
+  isPreinstalled?: boolean;
+}
+
 /** Declares tests that share five hosts. Once the dataservice does not settle, the others are skipped. */
 export function onHosts(
   title: string,
   engine: Engine,
   declare: (company: () => Company) => void,
-  { findSources, ...options }: HostOptions & { findSources?: (company: Company) => Promise<string> } = {},
+  { findSources, isPreinstalled = false, ...options }: Start = {},
 ): void {
   const why = whyNoHosts();
   describe.skipIf(why !== null)(`${title}${why === null ? "" : ` (no test hosts: ${why})`}`, () => {
@@ -34,6 +41,7 @@ export function onHosts(
       const image = [join(ROOT, "scripts/run.mjs"), join(ROOT, "test/support/harness/hosts/make-image.ts")];
       await promisify(execFile)(process.execPath, image, { maxBuffer: 2 ** 26 });
       company = new Company(engine, options);
+      if (isPreinstalled) await company.preinstall();
       await company.powerOn(await findSources?.(company));
     }, 1_200_000);
     afterAll(() => company?.remove());
@@ -51,6 +59,15 @@ export function onHosts(
     });
     declare(() => company);
   });
+}
+
+/** Like `onHosts`, for tests that are not about the installation of PostgreSQL's and Interrex's packages. */
+export function onInstalledHosts(
+  title: string,
+  declare: (company: () => Company) => void,
+  options: HostOptions = {},
+): void {
+  onHosts(title, "postgres", declare, { ...options, isPreinstalled: true });
 }
 
 export function story(engine: keyof typeof ENGINES, more: (company: () => Company) => void): void {

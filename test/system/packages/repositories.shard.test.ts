@@ -146,7 +146,11 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
   beforeAll(async () => {
     scratch = fs.mkdtempSync(join(tmpdir(), "interrex-repositories-"));
     fs.chmodSync(scratch, 0o755);
-    [out, signer, stranger] = [join(scratch, "out"), new Signer(scratch), new Signer(scratch)];
+    [out, signer, stranger] = [
+      join(scratch, "out"),
+      new Signer(join(scratch, "signer")),
+      new Signer(join(scratch, "stranger")),
+    ];
     await pack(["--revision", "9"]);
     [debian, redHat] = [aptHost("debian", "amd64"), await dnfHost("red-hat")];
   }, LONG_MS);

@@ -43,6 +43,8 @@ export interface HostOptions {
 }
 
 export class Hosts {
+  /** Holds the hosts' files, and is removed with them. */
+  readonly directory: string;
   /** Every host sees this directory as /share. */
   readonly share: string;
   readonly at: Record<HostName, Machine>;
@@ -57,6 +59,7 @@ export class Hosts {
     const image = hostImage();
     // This is in /var/tmp because an overlay mount needs a disk file system.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
+    this.directory = directory;
     const disks = hasDisks ? makeDirectoryForDisks() : null;
     const storage = disks === null ? null : new Storage(join(disks, "storage"), join(directory, "storage"));
     this.storage = storage;

@@ -1,12 +1,23 @@
 /** Test hosts on which Interrex is installed from its packages, by the commands of its manual. */
 import { execFile } from "node:child_process";
-import { dirname } from "node:path";
+import { join } from "node:path";
 import { promisify } from "node:util";
 import type { Status } from "#shared/protocol/api.ts";
 import { Signer } from "../signer.ts";
-import type { HostName, Hosts } from "./hosts.ts";
+import { type HostName, Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 import { readSectionBlocks, ROOT } from "./page.ts";
+import { copyInto, makeTemplate } from "./templates.ts";
+
+const ON_MEMBER = "interrex postgresql pgbackrest nftables";
+/** What docs/install/postgresql.md installs. */
+const PREINSTALLED = {
+  mon1: "interrex interrex-coordinator",
+  db1: ON_MEMBER,
+  db2: ON_MEMBER,
+  db3: ON_MEMBER,
+  app1: "interrex interrex-coordinator postgresql-client",
+};
 
 export class Installation {
   readonly hosts: Hosts;
@@ -17,7 +28,6 @@ export class Installation {
   lines = "";
   /** The revision of the latest packages. */
   revision = 0;
-  #signer: Signer | undefined;
 
   constructor(hosts: Hosts) {
     this.hosts = hosts;
@@ -31,21 +41,35 @@ export class Installation {
     await Promise.all(this.hosts.all.map((host) => this.prepare(host)));
   }
 
+  /**
+   * Makes the hosts boot with the packages of `PREINSTALLED`, for a test that is not about their installation. Call it
+   * before `powerOn`.
+   */
+  async preinstall(): Promise<void> {
+    const names = Object.keys(PREINSTALLED) as (keyof typeof PREINSTALLED)[];
+    const template = await makeTemplate("installed", this.hosts.directory, async (directory) => {
+      const bare = new Installation(new Hosts({ only: names }));
+      const install = async (name: (typeof names)[number]): Promise<void> => {
+        await bare.at[name].type(`apt-get install ${PREINSTALLED[name]}; systemctl stop 'postgresql*'`);
+        await bare.at[name].saveAs(join(directory, name));
+      };
+      try {
+        await bare.powerOn();
+        await Promise.all(names.map(install));
+      } finally {
+        await bare.hosts.remove();
+      }
+    });
+    for (const name of names) this.at[name].template = join(template, name);
+  }
+
   /** Adds the next revision of the packages to the repository. */
   async publish(sources = ROOT): Promise<void> {
-    const signer = (this.#signer ??= new Signer(dirname(this.hosts.share)));
-    const args = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
-    args.push("--key", signer.key, "--url", "file:///share", "--revision", String(++this.revision));
-    try {
-      // This takes a lock, because all runs in one checkout share its bundles.
-      await promisify(execFile)("flock", ["packaging", "npm", ...args], {
-        cwd: sources,
-        env: signer.env,
-        timeout: 600_000,
-      });
-    } finally {
-      signer.stopAgent();
-    }
+    const { directory } = this.hosts;
+    this.revision += 1;
+    if (sources !== ROOT || this.revision > 1) return buildRepository(sources, directory, this.revision);
+    const template = await makeTemplate("packages", directory, (draft) => buildRepository(ROOT, draft, 1));
+    await copyInto(directory, join(template, "share"), join(template, "gpg"));
   }
 
   /** `apt-get update`, without Debian's repository, which the hosts cannot reach. */
@@ -108,5 +132,22 @@ export class Installation {
 
   async status(): Promise<Status> {
     return JSON.parse(await this.rex("--json ls")) as Status;
+  }
+}
+
+/** Adds the packages to the repository in `directory`/share, and signs it with the key in `directory`/gpg. */
+async function buildRepository(sources: string, directory: string, revision: number): Promise<void> {
+  const signer = new Signer(join(directory, "gpg"));
+  const args = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", join(directory, "share")];
+  args.push("--key", signer.key, "--url", "file:///share", "--revision", String(revision));
+  try {
+    // This takes a lock, because all runs in one checkout share its bundles.
+    await promisify(execFile)("flock", ["packaging", "npm", ...args], {
+      cwd: sources,
+      env: signer.env,
+      timeout: 600_000,
+    });
+  } finally {
+    signer.stopAgent();
   }
 }

@@ -17,6 +17,7 @@ import { notYet, until } from "../until.ts";
 import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
 import { STORAGE, type Storage } from "./storage.ts";
+import { copyInto } from "./templates.ts";
 
 /** The exit status with which systemd-nspawn requests a reboot. */
 const REBOOT = 133;
@@ -49,6 +50,7 @@ echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
 [ -z "$LOOP" ] || mount -o loop,noatime,discard "$LOOP" "$DISK"
 [ -z "$SHARED" ] || mount -o loop,noatime,discard "$SHARED" "$SHARED_AT"
+[ -z "$SAVED" ] || cp -a "$SAVED/." "$DISK/upper"
 # Without xino, a directory on such a disk would get another inode number with each boot.
 mount -t overlay overlay -o "xino=on,lowerdir=$IMAGE,upperdir=$DISK/upper,workdir=$DISK/work" "$DISK/root"
 mkdir -p /run/systemd/nspawn
@@ -74,6 +76,8 @@ export class Machine {
   /** The host's network namespace, which each boot creates again. */
   readonly namespace: string;
   readonly disk: Disk | null;
+  /** A directory that `saveAs` has written. If it is set before the first boot, the host starts with those files. */
+  template: string | null = null;
   readonly #site: Site;
   readonly #directory: string;
   readonly #group: string;
@@ -122,6 +126,19 @@ export class Machine {
     const group = [join(this.#group, "payload"), this.#group].find((path) => existsSync(path));
     if (group !== undefined) writeFileSync(join(group, "cgroup.kill"), "1");
     await running;
+  }
+
+  /**
+   * Powers the host off, and saves what was installed on it. Other hosts share its programs as a layer of their overlay.
+   * They get copies of the rest, because an overlay cannot rename a directory of a lower layer.
+   */
+  async saveAs(template: string): Promise<void> {
+    await this.type("rm -rf /var/log/journal/*");
+    await this.powerOff();
+    for (const [part, folders] of Object.entries({ shared: ["usr"], own: ["etc", "var"] })) {
+      mkdirSync(join(template, part), { recursive: true, mode: 0o755 });
+      await copyInto(join(template, part), ...folders.map((folder) => join(this.#directory, "upper", folder)));
+    }
   }
 
   /** Powers the host off permanently. */
@@ -196,7 +213,8 @@ export class Machine {
 
   async #bootUntilPowerOff(): Promise<void> {
     const { name: bridge, image, cgroups, directory } = this.#site;
-    const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#directory };
+    const layers = this.template === null ? image : `${this.template}/shared:${image}`;
+    const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: layers, DISK: this.#directory };
     const nspawn = { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: "1", SYSTEMD_NSPAWN_LOCK: "0" };
     const mac = `02:77:00:00:00:${this.address.split(".").at(-1)}`;
     const storage = this.name.startsWith("db") ? this.#site.storage : null;
@@ -231,8 +249,9 @@ export class Machine {
       );
       ip("-n", bridge, "link", "set", this.id, "master", this.bridge, "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
+      const SAVED = this.template !== null && this.#boots === 1 ? `${this.template}/own` : undefined;
       const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...args], {
-        env: { ...env, ...nspawn, LOOP: this.disk?.file, SHARED: storage?.file, SHARED_AT: storage?.directory },
+        env: { ...env, ...nspawn, SAVED, LOOP: this.disk?.file, SHARED: storage?.file, SHARED_AT: storage?.directory },
         stdio: ["ignore", log, log],
       });
       closeSync(log);
