@@ -79,7 +79,7 @@ test("on MariaDB a commit can wait for one replica, and more are refused", () =>
   expect(set(cluster, ONE).answer).toMatchObject({ kind: "accepted" });
 });
 
-test("on MySQL a commit can wait for several replicas, once no agent is too old for that", () => {
+test("on MySQL, making commits wait for two replicas is refused while an agent is too old to support it, and accepted afterwards", () => {
   const cluster = running();
   const two = { ...ONE, k: 2 };
   for (const host of ["db1", ...REPLICAS]) {
@@ -161,7 +161,7 @@ describe("a change of durability from asynchronous to synchronous", () => {
     expect(isProtected(cluster.state)).toBe(true);
   });
 
-  test("is abandoned in a failover, which waits for no particular replica and leaves all members asynchronous", () => {
+  test("is abandoned if a failover begins, and all members are left asynchronous", () => {
     const cluster = armed();
     talk(cluster, "db1");
     poll(cluster, "db1", releasedPatch(1));
@@ -235,8 +235,8 @@ describe("a change of durability from asynchronous to synchronous", () => {
   });
 });
 
-describe("after a change of durability from synchronous to asynchronous", () => {
-  test("new commits are unprotected at once, but a failover still needs the replicas that may have acknowledged earlier ones", () => {
+describe("after a change of durability from synchronous to asynchronous,", () => {
+  test("new commits can be lost at once, but a failover still waits for the replicas that may have acknowledged earlier commits", () => {
     const cluster = withdrawn();
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: false, step: "relaxing" });
     expect(isProtected(cluster.state)).toBe(false);
@@ -247,7 +247,7 @@ describe("after a change of durability from synchronous to asynchronous", () => 
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
   });
 
-  test("a failover needs only one replica if that has the log up to the change", () => {
+  test("a failover can proceed with a single replica if that replica has all log written before the change", () => {
     const cluster = relaxed();
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
     talk(cluster, "db3", { server: { position: AHEAD } });
@@ -264,7 +264,7 @@ describe("after a change of durability from synchronous to asynchronous", () => 
     expect(viewOf(cluster)).toMatchObject({ mode: "async", goal: "async", settled: true });
   });
 
-  test("the old list of synchronous replicas is kept while an absent member, which may become electable again, is behind", () => {
+  test("the old list of synchronous replicas is kept while an absent member still lacks log written before the change", () => {
     const cluster = relaxed();
     round(cluster, ["db4"]);
     round(cluster, ["db4"]);
@@ -314,7 +314,7 @@ describe("after a change of durability from synchronous to asynchronous", () => 
     ]);
   });
 
-  test("and a quick return to sync, failovers heed the old list of synchronous replicas until the new one has its commits", () => {
+  test("a quick return to sync keeps the old list of synchronous replicas for failovers until the new change is complete", () => {
     const cluster = withdrawn();
     set(cluster, ONE);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
@@ -332,7 +332,7 @@ describe("after a change of durability from synchronous to asynchronous", () => 
     expect(toldOf(cluster)[0]).toBe(0);
   });
 
-  test("a silent primary is no longer suspected of having failed before its lease expires", () => {
+  test("the coordinator drops its suspicion that a silent primary has failed, although the lease has not expired yet", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -373,7 +373,7 @@ function restore(cluster: Cluster, past: Cluster): void {
 }
 
 describe("a coordinator that was restored from a backup", () => {
-  test("with async durability learns from the members that the dataservice is now synchronous", () => {
+  test("learns from the members that durability is now synchronous, although the backup says asynchronous", () => {
     const cluster = settled({ k: 2, onLoss: "degrade" });
     restore(cluster, running());
     report(cluster);
@@ -384,7 +384,7 @@ describe("a coordinator that was restored from a backup", () => {
     });
   });
 
-  test("with sync durability learns that it is now async, but a failover still needs the replicas that acknowledged earlier commits", () => {
+  test("learns that durability is now asynchronous, but a failover still waits for replicas that acknowledged earlier commits", () => {
     const cluster = settled();
     const past: Cluster = { ...cluster };
     set(cluster, null);
@@ -408,7 +408,7 @@ describe("a coordinator that was restored from a backup", () => {
   });
 
   // Spec: POLICY-7
-  test("never uses an operation number below one that the members have seen", () => {
+  test("resumes numbering its operations no lower than the highest number that the members have seen", () => {
     const cluster = running();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     ask(cluster, { kind: "datasource-recover", member: "db3" });
@@ -422,7 +422,7 @@ describe("a coordinator that was restored from a backup", () => {
 });
 
 // Spec: SYNC-8
-test("a change to sync waits for a replica that reconnects to apply its settings, as on MySQL", () => {
+test("a change to sync durability survives a replica's brief disconnection, which MySQL needs in order to apply the settings", () => {
   const cluster = running();
   set(cluster, { ...ONE, k: REPLICAS.length });
   endStreams(cluster, ["db2"]);

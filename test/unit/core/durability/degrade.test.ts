@@ -55,7 +55,7 @@ function block(cluster: Cluster, count: number, others: Record<string, PollPatch
 }
 
 // Spec: SYNC-13
-describe("when a synchronous replica does not acknowledge commits,", () => {
+describe("with the policy `degrade`, when a synchronous replica does not acknowledge commits,", () => {
   test.each<[string, PollPatch | null]>([
     ["is lost", null],
     ["streams and has all the log", {}],
@@ -84,7 +84,7 @@ describe("when a synchronous replica does not acknowledge commits,", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("a restarted coordinator ends the wait at the primary's first poll, if that reports a wait of degrade_ms", () => {
+  test("a restarted coordinator lets commits continue as soon as the primary's first poll says that they have waited for degrade_ms", () => {
     const cluster = pair();
     restartCoordinator(cluster);
     poll(cluster, "db1", waiting(degradeMs));
@@ -127,7 +127,7 @@ describe("when a synchronous replica does not acknowledge commits,", () => {
     expect(durabilityProblem(cluster.state)?.remedy).toMatch(/^Much log has not reached db2 yet. If VACUUM FULL/);
   });
 
-  test("commits never stop waiting with the policy `block`", () => {
+  test("commits never stop waiting if the policy is `block` instead", () => {
     const cluster = pair({ onLoss: "block" });
     const told = listen(cluster);
     block(cluster, 60, { db2: null });
@@ -141,17 +141,17 @@ describe("when a synchronous replica does not acknowledge commits,", () => {
     expect(cluster.state.durable.electorate.members).toEqual(["db1"]);
   });
 
-  test("the primary's agent knows how long commits may wait, because replies carry degrade_ms unless it is too old to read that", () => {
+  test("the coordinator sends degrade_ms to the primary's agent in its replies, unless that agent's protocol is too old", () => {
     const cluster = pair();
     expect(poll(cluster, "db1").answer).toMatchObject({ reply: { degradeMs } });
     expect(poll(cluster, "db1", { protocol: 6 }).answer).not.toHaveProperty("reply.degradeMs");
   });
 });
 
-describe("set durability sync 1 degrade", () => {
+describe("the command `set durability sync 1 degrade`", () => {
   const command = { kind: "set-durability", sync: { k: 1, onLoss: "degrade" } } as const;
 
-  test("succeeds while the replica is lost, as soon as commits continue", () => {
+  test("succeeds even while the replica is lost, as soon as commits have stopped waiting for that replica", () => {
     const cluster = pair({ onLoss: "block" });
     const told = listen(cluster);
     seconds(cluster, 30, (second) => ({ db1: waiting(second * 1_000), db2: null }));
@@ -161,7 +161,7 @@ describe("set durability sync 1 degrade", () => {
     expect(endOf(told, "set-durability")).toBe("succeeded");
   });
 
-  test("from async is given up after degrade_ms if the replica acknowledges nothing", () => {
+  test("fails after degrade_ms if the dataservice was asynchronous and the replica acknowledges no commit", () => {
     const cluster = pair();
     ask(cluster, { kind: "set-durability", sync: null });
     round(cluster);
@@ -174,7 +174,7 @@ describe("set durability sync 1 degrade", () => {
   });
 });
 
-test("changing to `block` is refused while replication is degraded to async", () => {
+test("changing the policy from `degrade` to `block` is refused while commits have stopped waiting for a lost replica", () => {
   const command = { kind: "set-durability", sync: { k: 1, onLoss: "block" } } as const;
   const cluster = pair();
   block(cluster, 12, { db2: null });
@@ -199,7 +199,7 @@ describe("with `degrade`, a synchronous replica whose agent is silent", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("is no longer waited for after silent_ms if the primary's agent is too old to measure how long commits wait", () => {
+  test("stops holding up commits after silent_ms if the primary's agent is too old to measure how long commits wait", () => {
     const cluster = pair();
     seconds(cluster, 23, () => ({ db1: { protocol: 6 }, db2: null }));
     expect(primarySet(cluster)).toEqual(UNPROTECTED);

@@ -48,17 +48,20 @@ function statusNow({ state }: Cluster) {
 test.each([
   ["unacknowledged-commits", "sync"],
   [LOCAL.code, "async"],
-] as const)("a change to sync during which the primary briefly reports %s ends as %s", (code, durability) => {
-  const cluster = runningCluster();
-  round(cluster);
-  ask(cluster, ONE);
-  report(cluster, "db1", { troubles: [{ ...LOCAL, code }] });
-  round(cluster);
-  expect(cluster.state.durable.durability).toBe("async");
-  report(cluster, "db1", {});
-  round(cluster);
-  expect(cluster.state.durable).toMatchObject({ durability, durabilityChange: null });
-});
+] as const)(
+  "if the primary briefly reports the problem %s during a change to sync, the durability ends up as %s",
+  (code, durability) => {
+    const cluster = runningCluster();
+    round(cluster);
+    ask(cluster, ONE);
+    report(cluster, "db1", { troubles: [{ ...LOCAL, code }] });
+    round(cluster);
+    expect(cluster.state.durable.durability).toBe("async");
+    report(cluster, "db1", {});
+    round(cluster);
+    expect(cluster.state.durable).toMatchObject({ durability, durabilityChange: null });
+  },
+);
 
 // Spec: WATCH-3
 test.each(["db1", "db2"])(
@@ -101,7 +104,7 @@ test.each([
 });
 
 // Spec: WATCH-1, WATCH-4
-test("an agent's repair of a sync setting is logged once, and earlier commits count as unprotected until a replica has them", () => {
+test("after an agent repairs a setting of synchronous replication, earlier commits count as unprotected until a replica has them", () => {
   const cluster = settled();
   poll(cluster, "db1", { server: { position: AHEAD } });
   expect(report(cluster, "db1", { repairs: [REPAIR] })).toEqual(["condition-restored", "durability-broken"]);
@@ -119,7 +122,7 @@ test.each([
   [true, []],
   [false, [LOCAL]],
 ])(
-  "whether a silent primary is suspected of having failed before its lease expires is %s if it last reported the troubles %j",
+  "a silent synchronous primary is suspected before its lease expires only if it reported no problem (suspected: %s, problems: %j)",
   (isSuspected, troubles) => {
     const cluster = settled();
     report(cluster, "db1", { troubles });
@@ -150,7 +153,7 @@ test.each([
 );
 
 // Spec: WATCH-4
-test("a failover counts as unprotected if commits did not wait for a replica, even if the old primary reports that only in the election", () => {
+test("commits no longer count as protected if the old primary reports during the election that some did not wait for a replica", () => {
   const cluster = settled();
   poll(cluster, "db1", releasedPatch(1));
   expect([phaseOf(cluster).kind, isProtected(cluster.state)]).toEqual(["collecting", true]);
@@ -165,7 +168,7 @@ test.each<[string, { polls: number; isWhole?: boolean; answersAgain?: boolean },
   ["is not logged if the winner has the whole log", { polls: 3, isWhole: true }, 0],
   ["is not logged if the server responded again", { polls: 3, answersAgain: true }, 0],
 ])(
-  "after a failover from an unresponsive server, the warning of unconfirmed durability %s",
+  "after a failover from a hung synchronous primary, a warning that its commits may not have waited for a replica %s",
   (_, { polls, answersAgain = false, isWhole = false }, count) => {
     const cluster = settled();
     const running = cluster.state.live.hosts["db1"]?.poll.server?.report;

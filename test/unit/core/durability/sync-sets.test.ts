@@ -106,7 +106,7 @@ describe("a sync set (the list of replicas that may acknowledge a commit)", () =
   });
 
   // Spec: SYNC-1
-  test("does not replace the previous set while its members are behind the position where it took effect", () => {
+  test("does not replace the previous set until one of its replicas has the log written before the change", () => {
     const cluster = synchronous();
     pass(cluster, 1_000);
     talk(cluster, "db1", { server: { position: position("0/4000000") } });
@@ -144,7 +144,7 @@ describe("a sync set (the list of replicas that may acknowledge a commit)", () =
   });
 });
 
-describe("a replica that receives no log while its agent still polls", () => {
+describe("with synchronous durability, a replica that receives no log while its agent still polls", () => {
   /** The primary writes, and these replicas get no further. */
   function cutOff(cluster: Cluster, names: readonly string[], seconds: number): void {
     let end = positionNumber(cluster.polls["db1"]?.server?.position ?? position("0/5000000"));
@@ -193,7 +193,7 @@ describe("a replica that receives no log while its agent still polls", () => {
 
   // Spec: SYNC-5
   test.each(["block", "degrade"] as const)(
-    "is logged as `sync-degraded` once per outage if no other replica is left, with onLoss %s",
+    "causes one `sync-degraded` event per outage if no other replica is left (policy `%s`)",
     (onLoss) => {
       const cluster = synchronous({ onLoss });
       const events = shortagesOf(cluster);
@@ -206,7 +206,7 @@ describe("a replica that receives no log while its agent still polls", () => {
     },
   );
 
-  test("is not logged as `sync-degraded` while the replicas of a new dataservice are only beginning to stream", () => {
+  test("causes no `sync-degraded` event while the replicas of a new dataservice are only beginning to stream", () => {
     const cluster = createdCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     const events = shortagesOf(cluster);
@@ -219,7 +219,7 @@ describe("a replica that receives no log while its agent still polls", () => {
     expect(events).toHaveLength(1);
   });
 
-  test("is logged as `sync-degraded` at once, even in a new dataservice, if commits stop waiting because all replicas are shunned", () => {
+  test("causes a `sync-degraded` event at once, even in a new dataservice, if an operator has shunned all replicas", () => {
     const cluster = createdCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     const events = shortagesOf(cluster);
@@ -250,7 +250,7 @@ describe("a replica that receives no log while its agent still polls", () => {
 
 describe("a failover with synchronous durability", () => {
   // Spec: SYNC-1
-  test("needs the positions of all three replicas if one must acknowledge", () => {
+  test("needs the log positions of all three replicas if each commit waits for any one of them", () => {
     const cluster = synchronous();
     round(cluster);
     expect(missingQuorums(cluster.state, REPLICAS)).toEqual([]);
@@ -258,7 +258,7 @@ describe("a failover with synchronous durability", () => {
     expect(missingQuorums(cluster.state, ["db2"])).toMatchObject([{ missing: ["db3", "db4"] }]);
   });
 
-  test("needs the positions of fewer replicas if more must acknowledge", () => {
+  test("needs the log positions of fewer replicas if each commit waits for more of them", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toEqual([]);
@@ -325,7 +325,7 @@ describe("a failover with synchronous durability", () => {
 
 // Spec: SYNC-6
 describe("a synchronous primary that is silent", () => {
-  test("is suspected of having failed after two seconds, and replaced once too few unfrozen replicas are left to acknowledge its commits", () => {
+  test("is suspected of having failed after two seconds, and is replaced as soon as all its replicas are frozen", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -410,7 +410,7 @@ describe("with synchronous durability", () => {
   });
 
   // Spec: SYNC-6
-  test("a silent primary is not suspected of having failed until it has confirmed the list of electable members", () => {
+  test("a silent primary is not suspected of having failed if it has not confirmed the current list of electable members", () => {
     const cluster = synchronous();
     round(cluster);
     poll(cluster, "db2", { electorateVersion: 7 });
@@ -496,7 +496,7 @@ describe("the list of synchronous replicas that a restored coordinator assumes, 
     return cluster;
   }
 
-  test("says which replicas a failover needs, but neither counts as protection nor allows a failover before the lease expires", () => {
+  test("does not make commits count as protected, and allows no failover before the primary's lease expires", () => {
     const cluster = assumed();
     expect(isProtected(cluster.state)).toBe(false);
     pass(cluster, MEDIUM_SETTINGS.suspicionMs);
@@ -518,7 +518,7 @@ describe("the list of synchronous replicas that a restored coordinator assumes, 
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
   });
 
-  test("makes a failover need the newest primary's log, even after `restored --force` has continued without that member", () => {
+  test("makes a failover wait for the log of the missing last primary, even after `restored --force`", () => {
     const cluster = synchronous();
     round(cluster);
     const past: Pick<ClusterState, "durable" | "lease"> = structuredClone(cluster.state);

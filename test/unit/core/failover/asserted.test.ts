@@ -64,8 +64,8 @@ function proofsOf({ state }: Cluster): string[] {
   return state.durable.reigns.map(({ proof }) => proof);
 }
 
-describe("an operator's `failover` after the proof `revoked`, when a replica that may have the last acknowledged commits is down", () => {
-  test("with force promotes a replica with the proof `asserted`, and names the replica that could not be read", () => {
+describe("an operator's `failover`, when an election is stuck because a replica that may have the last acknowledged commits is down,", () => {
+  test("with --force promotes another replica, and logs the name of the missing one", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }, { force: true }))).toBe("accepted");
     expect(reasonsOf(told, "reign-ended")).toMatchObject([{ epoch: 1, member: "db1", proof: "asserted" }]);
@@ -76,7 +76,7 @@ describe("an operator's `failover` after the proof `revoked`, when a replica tha
     expect(reasonsOf(told, "read-quorum-overridden")).toMatchObject([{ member: winner, missing: ["db4"] }]);
   });
 
-  test("with force promotes the named target", () => {
+  test("with --force promotes the replica that the operator names", () => {
     const { cluster } = unread();
     ask(cluster, { kind: "failover", to: "db3" }, { force: true });
     liveWithout4(cluster, 2_000);
@@ -84,7 +84,7 @@ describe("an operator's `failover` after the proof `revoked`, when a replica tha
   });
 
   // Spec: POLICY-3
-  test("with force ignores promises that were given to the old primary", () => {
+  test("with --force promotes a replica despite a running promise to the old primary", () => {
     const { cluster } = unread();
     say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 5_000 }] });
     poll(cluster, "db2");
@@ -93,7 +93,7 @@ describe("an operator's `failover` after the proof `revoked`, when a replica tha
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "asserted" });
   });
 
-  test("without force waits for the missing replicas again, and keeps the proof `revoked`", () => {
+  test("without --force waits for the missing replica again, and promotes nobody", () => {
     const { cluster, told } = unread();
     expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("accepted");
     liveWithout4(cluster, 2_000);
@@ -103,7 +103,7 @@ describe("an operator's `failover` after the proof `revoked`, when a replica tha
     expect(reasonsOf(told, "read-quorum-overridden")).toEqual([]);
   });
 
-  test("with force reports no possible loss if the missing replicas are back", () => {
+  test("with --force reports no possible loss if the missing replica is back", () => {
     const { cluster, told } = unread();
     say(cluster, "db4", frozenPatch(cluster));
     ask(cluster, { kind: "failover", to: null }, { force: true });
@@ -113,7 +113,7 @@ describe("an operator's `failover` after the proof `revoked`, when a replica tha
   });
 });
 
-test("if a failover with the proof `revoked` is stuck, `welcome --force` makes a member the primary with the proof `asserted`", () => {
+test("`welcome --force` makes a member the primary when an election is stuck because a synchronous replica is down", () => {
   const { cluster, told } = unread();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   expect(refusalOf(ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true }))).toBe("accepted");
@@ -139,7 +139,7 @@ describe("a forced failover from a synchronous primary that has just gone silent
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", isSuspected: true });
   });
 
-  test("ends the epoch with the proof `asserted`, but still waits for every replica that may have acknowledged a commit", () => {
+  test("ends the primary's epoch, but the election still waits for every replica that may have acknowledged a commit", () => {
     const cluster = suspected();
     pass(cluster, ttlMs - suspicionMs);
     for (const host of ["db2", "db3"]) talk(cluster, host);
@@ -152,7 +152,7 @@ describe("a forced failover from a synchronous primary that has just gone silent
 });
 
 // Spec: POLICY-3
-test("a forced failover after a failed promotion starts its epoch with the proof `asserted`, not the earlier `expired`", () => {
+test("a forced failover after a failed promotion is recorded as resting on the operator's word, not on the earlier lease expiry", () => {
   // db1 lives on promises; db2 is elected by time, and refuses: that it opens in no epoch says nothing of db1.
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
@@ -180,7 +180,7 @@ test("a forced failover is refused until the primary has been silent for a whole
 });
 
 // Spec: POLICY-3
-describe("a forced failover before the first primary's agent has taken control of its running server", () => {
+describe("before the first primary's agent has taken control of its running server, the coordinator", () => {
   const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;
 
   /** Its agent has not been heard since it was told to take its server over. */
@@ -196,13 +196,13 @@ describe("a forced failover before the first primary's agent has taken control o
     return { cluster, told };
   }
 
-  test("fences the first primary's server if it still accepts writes", () => {
+  test("fences that server in a forced failover if it still accepts writes", () => {
     const { cluster } = assertedBeforeAdoption();
     const { answer } = poll(cluster, "db1", SERVING);
     expect(answer).toMatchObject({ kind: "reply", reply: { commands: [{ kind: "fence" }] } });
   });
 
-  test("does not fence a writable server that was never given an epoch", () => {
+  test("does not fence another member's writable server, which was never given an epoch", () => {
     const cluster = createdCluster();
     for (const host of REPLICAS) poll(cluster, host);
     poll(cluster, "db1", SERVING);

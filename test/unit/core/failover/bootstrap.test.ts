@@ -91,7 +91,7 @@ test("the bootstrap starts the first epoch on the named primary if all members a
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "adopt", epoch: 1 });
 });
 
-describe("a dataservice is not bootstrapped", () => {
+describe("a new dataservice does not start its first epoch", () => {
   test.each([
     [
       "if the servers have different system identifiers",
@@ -175,7 +175,7 @@ describe("a dataservice is not bootstrapped", () => {
     expect(phaseOf(cluster).kind).toBe("founding");
   });
 
-  test("if the primary writes under a replica's server id, until it is made read-only and then promoted", () => {
+  test("while the primary writes under a replica's server id, but does once that primary is made read-only", () => {
     const troubles = [{ code: "server-id-reset" as const, detail: "it writes under server_id 1" }];
     const cluster = createdCluster();
     const heard = listen(cluster);
@@ -200,7 +200,7 @@ describe("a dataservice is not bootstrapped", () => {
 });
 
 // Spec: FOUND-8
-describe("before the bootstrap", () => {
+describe("before a new dataservice has started its first epoch,", () => {
   const AHEAD = { server: { position: position("0/3000100") } };
   const UNFIT: Record<string, PollPatch> = { db1: { server: { phase: "observing" } }, db3: AHEAD };
 
@@ -223,7 +223,7 @@ describe("before the bootstrap", () => {
     expect(buildStatus(cluster.state, "test").founding).toBeNull();
   });
 
-  test("a first primary that lacks log is accepted only if `failover --force` named that very member", () => {
+  test("a member that lacks log becomes the first primary only if `failover --force` names that member, not another", () => {
     const cluster = createdCluster();
     for (const host of ["db1", "db2", "db3"]) poll(cluster, host, UNFIT[host]);
     ask(cluster, { kind: "failover", to: "db2" }, { force: true });
@@ -246,7 +246,7 @@ describe("before the bootstrap", () => {
     expect(poll(cluster, "db3", forgetful).answer.kind).toBe("reply");
   });
 
-  test("choosing another first primary needs force if the current one may come back writable", () => {
+  test("choosing another first primary needs force if the server of the one chosen so far is stopped, unresponsive or writable", () => {
     for (const report of [STOPPED, { state: "unresponsive" } as const, WRITABLE]) {
       const cluster = createdCluster();
       poll(cluster, "db1", { server: { phase: "observing", report } });

@@ -44,6 +44,9 @@ test.each([
     3,
     true,
   ],
-])("decides whether a member has diverged after a failed promotion if it %s", (_, log, toldIn, isDiverged) => {
-  expect(hasDiverged(afterFailedPromotion(log, toldIn), "db3")).toBe(isDiverged);
-});
+])(
+  "a member whose promotion failed counts as diverged unless its log is known to fit the new primary's (case: it %s)",
+  (_, log, toldIn, isDiverged) => {
+    expect(hasDiverged(afterFailedPromotion(log, toldIn), "db3")).toBe(isDiverged);
+  },
+);

@@ -46,7 +46,7 @@ describe("a former primary", () => {
 });
 
 // Spec: CHOOSE-2
-test("a crashed MariaDB primary with writes of its own can become the primary again, and its replicas do not count as diverged", () => {
+test("replicas do not count as diverged when a crashed MariaDB primary with writes of its own becomes the primary again", () => {
   const cluster = runningCluster();
   const hosts = ["db1", "db2", "db3", "db4"];
   for (const host of hosts) {

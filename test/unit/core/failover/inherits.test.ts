@@ -65,7 +65,7 @@ const withReplicas = (server: PollPatch["server"]) => (cluster: Cluster) =>
   REPLICAS.forEach((host) => say(cluster, host, { server: { ...server } }));
 
 describe("after a failover, connectors may move open sessions to the new primary", () => {
-  test("with synchronous durability, although the end of the old log is unknown", () => {
+  test("with synchronous durability, even if it is unknown where the old primary's log ends", () => {
     expect(inherited(failOver(settled(), { isWhole: false }))).toBe(1);
   });
 
@@ -160,7 +160,7 @@ test.each([
   ["confirmed", 1],
   ["forced", undefined],
 ] as const)(
-  "after a %s takeover by another coordinator and a synchronous failover, the epoch whose sessions may be moved is %s",
+  "sessions may be moved in a failover unless the coordinator took over by force (takeover: %s, movable epoch: %s)",
   (standing, expected) => {
     const cluster = settled();
     restartCoordinator(cluster);
@@ -170,7 +170,7 @@ test.each([
   },
 );
 
-describe("the client sessions that connectors move to the new primary in a failover", () => {
+describe("the event that counts the client sessions which connectors moved to the new primary in a failover", () => {
   function report(cluster: Cluster, moves: Partial<SessionMoves>, protocol = PROTOCOL_VERSION): void {
     const sessions = { epoch: 1, leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
     const forecast = { keepsSessions: true, wouldCut: [] };
@@ -187,7 +187,7 @@ describe("the client sessions that connectors move to the new primary in a failo
     return { cluster, op, counted: () => reasonsOf(told, "sessions-moved") };
   }
 
-  test("are counted once, after the failover has ended and no session is still waiting", () => {
+  test("is logged once, after the failover has ended and no session is still waiting", () => {
     const { cluster, op, counted } = failedOver({ parked: 3 });
     expect(cluster.state.durable.operation).toBeNull();
     live(cluster, 200, STAYS_DOWN);
@@ -200,20 +200,20 @@ describe("the client sessions that connectors move to the new primary in a failo
     expect(counted()).toHaveLength(1);
   });
 
-  test("are not counted from a connector's report that was sent before it knew the new primary", () => {
+  test("ignores figures that a connector sent before it knew the new primary", () => {
     const { cluster, counted } = failedOver({ moved: 9 });
     report(cluster, { moved: 2 });
     live(cluster, 200, STAYS_DOWN);
     expect(counted()).toMatchObject([{ moved: 2 }]);
   });
 
-  test("are counted after a timeout if some are still waiting to be moved", () => {
+  test("is logged after a timeout if some sessions are still waiting to be moved", () => {
     const { cluster, counted } = failedOver({ parked: 3 });
     passWithout(cluster, 11_000, []);
     expect(counted()).toMatchObject([{ moved: 0, parked: 3 }]);
   });
 
-  test("are counted when a switch begins, before its moves overwrite the connectors' figures", () => {
+  test("is logged early if a switch begins, because the switch would overwrite the connectors' figures", () => {
     const { cluster, op, counted } = failedOver({ parked: 3 });
     live(cluster, 500, STAYS_DOWN);
     ask(cluster, { kind: "switch", to: "db3" });
@@ -225,7 +225,7 @@ describe("the client sessions that connectors move to the new primary in a failo
     ["there were none", {}, PROTOCOL_VERSION],
     ["the report is about another epoch", { epoch: 0, moved: 2 }, PROTOCOL_VERSION],
     ["the connector is too old to move any", { moved: 2 }, 5],
-  ])("get no entry in the event log if %s", (_, moves, protocol) => {
+  ])("is not logged if %s", (_, moves, protocol) => {
     const { cluster, counted } = failedOver(moves, protocol);
     passWithout(cluster, 11_000, []);
     expect([counted(), cluster.state.live.awaitedMoves]).toEqual([[], null]);

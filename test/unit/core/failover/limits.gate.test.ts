@@ -38,7 +38,7 @@ function lacking(
   return { cluster, told };
 }
 
-describe("possible data loss in a failover", () => {
+describe("in a failover, a possible loss of data", () => {
   test("up to the limit does not block the failover, and is reported", () => {
     const { cluster, told } = lacking(maxLossBytes);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
@@ -91,7 +91,7 @@ describe("possible data loss in a failover", () => {
     expect(starts.length).toBeLessThan(10);
   });
 
-  test("beyond the limit is avoided when the old primary's server restarts and becomes the primary again", () => {
+  test("beyond the limit blocks the failover until the old primary's server has restarted and becomes the primary again", () => {
     const { cluster } = lacking(maxLossBytes + 1);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
     live(cluster, 3_000);

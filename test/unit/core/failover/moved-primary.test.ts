@@ -79,7 +79,7 @@ test.each([
   ["db1.example", 5_432, ["db1.new.example:6000"]],
   [MOVED.host, MOVED.port, []],
 ])(
-  "after the primary's address changes, a replica that reports a stream but cannot reach %s:%d is told to follow %j",
+  "a replica that claims to stream but cannot reach %s:%d is sent the primary's new address unless it has it (sent: %j)",
   (host, port, expected) => {
     const cluster = moved();
     forgetCommands(cluster);

@@ -92,7 +92,7 @@ describe("after a primary's crash, when connectors may still have a route to it,
     ["a route to that connector", [ROUTER], true],
     ["unknown routes", "unknown" as const, true],
   ])(
-    "a long-silent connector delays the old primary's restart only if its agent may have given it a route (it reports %s)",
+    "a long-silent connector delays the old primary's restart only if that primary's agent may have given it a route (reported: %s)",
     (_, hosts, waits) => {
       const cluster = settled();
       live(cluster, WAIT_MS, ROUTER_SILENT);
@@ -134,7 +134,7 @@ test.each([
   expect(reasonsOf(told, "epoch-minted")).toHaveLength(1);
 });
 
-test("while the old primary's server runs, the promotion waits for a silent connector without a route, which may still have sessions", () => {
+test("while the old primary's server runs, the promotion waits for a silent connector that may still have sessions on it", () => {
   const cluster = settled();
   ask(cluster, { kind: "datasource-fail", member: "db1" });
   for (const _ of [1, 2]) {
@@ -174,7 +174,7 @@ test.each([
   ["after", true],
   ["before", false],
 ])(
-  "a restarted coordinator believes that the old primary is stopped only from a report after its last command (report from %s it)",
+  "a restarted coordinator trusts a report that the old primary is stopped only if it follows the last command (here: %s)",
   (_, opens) => {
     const cluster = settled();
     killServer(cluster, "db1");
@@ -191,7 +191,7 @@ test.each([
 );
 
 // Spec: DOOR-1
-test("a restarted coordinator grants no write route on the primary's first poll, which may be of any age", () => {
+test("a restarted coordinator gives connectors no write route until the primary has polled twice, as a first poll may be stale", () => {
   const cluster = settled();
   restartCoordinator(cluster);
   pass(cluster, 100);
@@ -214,7 +214,7 @@ test("a write route's validity counts from when the primary's poll was sent, how
 describe("the old primary's agent", () => {
   const durable = { ...closedDurable({ epoch: 1, op: 1 }), promiseBindsMs: WAIT_MS };
 
-  test("after its own restart, starts the stopped server only when its earlier routes have expired", () => {
+  test("after its own restart, starts its stopped server only when the routes that it gave to connectors earlier have expired", () => {
     const { state } = begin(durable, liveOf(STOPPED), clocksAt(0));
     expect(nextDeadlineMs(state, clocksAt(0))).toBe(WAIT_MS);
     const phaseAt = (ms: number) => step(state, { kind: "tick", clocks: clocksAt(ms) }).state.phase;
@@ -222,7 +222,7 @@ describe("the old primary's agent", () => {
     expect(phaseAt(WAIT_MS)).toMatchObject({ running: { kind: "start" } });
   });
 
-  test("after its own restart, starts the stopped server at once if that has already followed another primary", () => {
+  test("after its own restart, starts its stopped server at once if the server has already followed another primary", () => {
     const upstream = { member: "db2", host: "db2.example", port: 5432 };
     const { state } = begin({ ...durable, upstream }, liveOf(STOPPED), clocksAt(0));
     expect(state.phase).toMatchObject({ running: { kind: "start" } });

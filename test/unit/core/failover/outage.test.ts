@@ -54,7 +54,7 @@ describe("after all members were down at once", () => {
   });
 
   test.each([10_000, 60_000, 600_000])(
-    "the first member back is not promoted at once, even if a router saw the lease expire, in an outage of %i ms",
+    "the first member back is not promoted at once, even if a host with only a connector kept polling during the %i ms outage",
     (ms) => {
       const cluster = servingCluster();
       live(cluster, ms, { silent: ["db2", ...OTHERS] });

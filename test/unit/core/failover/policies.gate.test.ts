@@ -220,7 +220,7 @@ function under(policy: Policy): Cluster {
 
 describe.each(Object.keys(table) as Happening[])("when %s,", (happening) => {
   test.each(Object.keys(table[happening]) as Policy[])(
-    "the primary, the epoch and the affected member's state are as expected for the policy %s",
+    "the policy %s leads to the primary, epoch and member state that this file's table lists",
     (policy) => {
       const cluster = under(policy);
       happenings[happening](cluster);
@@ -280,7 +280,7 @@ describe("the unlimited lease of MAINTENANCE", () => {
     expect(standing(cluster, "db1")).toBe("db2 in 2; db1 primary shunned(failed-over-to)");
   });
 
-  test("expires counting from when the primary learnt of the new policy, not from its last renewal", () => {
+  test("expires one lease timeout after the primary has learnt that MAINTENANCE is over, not after its last renewal", () => {
     const cluster = unheard();
     ask(cluster, { kind: "set-policy", policy: "automatic" });
     live(cluster, 1_000, { silent: ["db1"] });

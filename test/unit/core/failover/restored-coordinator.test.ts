@@ -98,7 +98,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(durable.members["db3"]).toMatchObject({ role: "replica", state: "online" });
   });
 
-  test("reconstructs an epoch that began after the backup from the primary's report, with its timeline and where that began", () => {
+  test("reconstructs from the primary's report an epoch that began after the backup, including the start of its timeline", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     const reign = cluster.state.durable.reigns.at(-1);
@@ -106,7 +106,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(reign?.fork).toMatchObject({ timeline: 1, lsn: "0/3000000" });
   });
 
-  test("takes the start of the primary's timeline from its history if the backup was made between its election and its promotion", () => {
+  test("corrects the start of the primary's timeline from the primary's report if the backup was made just before the promotion", () => {
     const now = expiredCluster();
     for (const host of REPLICAS) poll(now, host);
     for (const host of ["db3", "db4", "db2"]) poll(now, host, frozenPatch(now));
@@ -256,7 +256,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     });
   });
 
-  test("marks a member as not sharing its history if the member's signed proof is for a different epoch with the same number", () => {
+  test("marks a member as having a foreign history if it presents signed proof of a different epoch with the same number", () => {
     const cluster = secondReign();
     const other = { ...buildVoucher(cluster.state.durable), mintedWallMs: 1 };
     const { events } = poll(cluster, "db4", { mac: serializeVoucher(other) });
@@ -370,7 +370,7 @@ test.each([
   [{ state: "unresponsive" }, { kind: "vacant", code: "upstream-writable" }],
   [{ state: "stopped" }, { kind: "reigning", primary: "db2" }],
 ] as const)(
-  "after the coordinator is restored to before the bootstrap, a failover from a first primary in the state %j ends in %j",
+  "a coordinator restored to before its first epoch replaces the first primary only if its server is stopped (%j gives %j)",
   (report, phase) => {
     const cluster = createdCluster();
     const past = cluster.state;

@@ -113,7 +113,7 @@ describe("in a failover, the last part of a dead primary's log, which only its d
     expect(elected.events.map(({ kind }) => kind)).not.toContain("possible-loss");
   });
 
-  test("once fetched, comes before the start of the new timeline, so that the old primary has not diverged", () => {
+  test("becomes part of the new primary's history once it is fetched, so that the old primary has not diverged", () => {
     const cluster = dead();
     const { until } = tailOf(cluster);
     poll(cluster, "db3", { server: ENDED });
@@ -191,7 +191,7 @@ describe("in a failover, the last part of a dead primary's log, which only its d
     expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "fetch-tail" });
   });
 
-  test("is fetched by a replica to which connectors send no read-only clients meanwhile", () => {
+  test("is fetched by a replica, and connectors send no read-only clients to that replica during the fetch", () => {
     const cluster = dead();
     const { answer } = poll(cluster, ROUTER);
     const routes = answer.kind === "reply" ? answer.reply.routes : [];

@@ -90,7 +90,7 @@ function causesAfter(cluster: Cluster, reports: Record<string, Partial<ServerHea
 }
 
 // Spec: FENCE-9
-test("a primary that no replica can reach is replaced only if its commits block and its successor's would not", () => {
+test("a primary that no replica can reach is replaced only if its commits are blocked and a successor could commit", () => {
   const cutOff = { upstreamWaitMs: stallMs };
   const all = { db2: cutOff, db3: cutOff, db4: cutOff };
   const streamless = (cluster: Cluster): Cluster => {
@@ -118,7 +118,7 @@ function irreplaceable(streaming: readonly string[] = []): Cluster {
   return cluster;
 }
 
-test("a stalled synchronous primary that no replica streams from or can replace is restarted, and becomes the primary again", () => {
+test("a synchronous primary with stalled commits is restarted and stays the primary if no replica streams from it or can replace it", () => {
   const db1 = { commitWaitMs: stallMs };
   expect(causesAfter(irreplaceable(["db2"]), { db1 })).toEqual([]);
   const cluster = irreplaceable();
@@ -154,15 +154,18 @@ const FREED = { wasDiskFull: true };
 test.each([
   ["commits hang", { commitWaitMs: stallMs }],
   ["logins hang", { acceptWaitMs: stallMs }],
-])("a primary whose %s on a full disk is replaced only by a member that can commit", (_, symptom) => {
-  const db1 = { ...FULL, ...symptom };
-  expect(causesAfter(runningCluster(), { db1 })).toEqual(["disk-full"]);
-  expect(causesAfter(runningCluster(), { db4: FULL, db1 })).toEqual(["disk-full"]);
-  expect(causesAfter(runningCluster(), { db2: FULL, db3: FULL, db4: FULL, db1 })).toEqual([]);
-  expect(causesAfter(synchronous(), { db4: FULL, db1 })).toEqual(["disk-full"]);
-  expect(causesAfter(synchronous(), { db3: FULL, db4: FULL, db1 })).toEqual([]);
-  expect(causesAfter(irreplaceable(), { db1 })).toEqual([]);
-});
+])(
+  "if the primary's disk is full and its %s, it is replaced only if a successor would be able to commit",
+  (_, symptom) => {
+    const db1 = { ...FULL, ...symptom };
+    expect(causesAfter(runningCluster(), { db1 })).toEqual(["disk-full"]);
+    expect(causesAfter(runningCluster(), { db4: FULL, db1 })).toEqual(["disk-full"]);
+    expect(causesAfter(runningCluster(), { db2: FULL, db3: FULL, db4: FULL, db1 })).toEqual([]);
+    expect(causesAfter(synchronous(), { db4: FULL, db1 })).toEqual(["disk-full"]);
+    expect(causesAfter(synchronous(), { db3: FULL, db4: FULL, db1 })).toEqual([]);
+    expect(causesAfter(irreplaceable(), { db1 })).toEqual([]);
+  },
+);
 
 // Spec: FENCE-10
 test("a primary with a full disk is not replaced if the most advanced replica's disk is full too", () => {

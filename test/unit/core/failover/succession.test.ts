@@ -42,7 +42,7 @@ import { endStreams, round, synchronous } from "../synchronous.ts";
 
 // Spec: LEASE-4
 describe("an expired lease", () => {
-  test("ends only its own epoch, so that the successor stays the primary in the next one", () => {
+  test("ends only the old primary's epoch, and the successor stays the primary in the next epoch", () => {
     const cluster = secondReign();
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", opened: true });
   });
@@ -69,9 +69,9 @@ describe("an expired lease", () => {
   });
 });
 
-describe("a first primary that disappears before its promotion is sent", () => {
+describe("a first primary that goes silent before it is told to promote its server", () => {
   // Spec: PROOF-4
-  test("does not leave the coordinator waiting to fence it", () => {
+  test("does not leave the coordinator stuck waiting for that server to be fenced", () => {
     const cluster = createdCluster();
     for (const host of ["db1", "db2", "db3", "db4"]) poll(cluster, host);
     expect(kindOf(cluster.state.durable.phase)).toBe("reigning-opening");
@@ -222,7 +222,7 @@ describe("the member name `constructor`, which every JavaScript object has as a 
 });
 
 describe("a first primary that restarts read-only before its agent has taken control of it", () => {
-  test("is promoted in the same epoch, instead of being taken over as a writable server", () => {
+  test("is sent `promote` in the same epoch, in place of `adopt`, which is for a server that is already writable", () => {
     const cluster = createdCluster();
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
     const adopting = poll(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
@@ -251,9 +251,9 @@ describe("an operator's `datasource fail` of the primary", () => {
   });
 });
 
-describe("a silence of all hosts for longer than the lease", () => {
+describe("when all hosts are silent for longer than the lease, the coordinator", () => {
   // Spec: ALONE-3
-  test("counts as an outage of the coordinator, not as a failure of the primary or towards the limit on automatic failovers", () => {
+  test("assumes an outage of its own, and does not count the ensuing failover towards the limit on automatic failovers", () => {
     const cluster = runningCluster();
     passWithout(cluster, 3_000, []);
     pass(cluster, WAIT_MS + 2_000);
@@ -265,7 +265,7 @@ describe("a silence of all hosts for longer than the lease", () => {
     expect(cluster.state.durable.failoversWallMs).toEqual([]);
   });
 
-  test("is not assumed if only the primary was silent, whose agent is then reported as stopped", () => {
+  test("would blame the primary's agent, not an outage of its own, if the other hosts had kept polling", () => {
     const cluster = silencedCluster();
     expect(cluster.state.durable.members["db1"]?.reason).toEqual({ kind: "manager-stopped" });
   });
@@ -277,7 +277,7 @@ function commandsOf(step: ReturnType<typeof poll>): string[] {
 
 // Spec: FREEZE-2
 describe("after the primary's lease has expired", () => {
-  test("a replica whose stream has ended is still frozen, because it could reconnect", () => {
+  test("even a replica whose stream has ended is told to freeze before the election, because it could reconnect", () => {
     const cluster = expiredCluster();
     for (const host of REPLICAS) poll(cluster, host, endedPatch("db1"));
     const told = REPLICAS.map((host) => cluster.state.durable.commands[host]?.kind);
@@ -289,7 +289,7 @@ describe("after the primary's lease has expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
   });
 
-  test("a freeze from an earlier operation does not count, because it may have been undone", () => {
+  test("a replica's position is not final if it was frozen only for an earlier operation, because it may have resumed since", () => {
     const cluster = expiredCluster();
     const phase = phaseOf(cluster);
     if (phase.kind !== "collecting") throw new Error("nobody is looked for");
@@ -331,7 +331,7 @@ describe("a member cannot be elected", () => {
 });
 
 // Spec: CHOOSE-2
-test("a member that wrote after an unreported promotion and is elected again continues from those writes", () => {
+test("if a member wrote and crashed before reporting its promotion, and is elected again, its new epoch builds on those writes", () => {
   const cluster = expiredCluster();
   for (const host of REPLICAS) poll(cluster, host);
   for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
@@ -393,18 +393,21 @@ test.each([
   ["automatic", true],
   ["manual", false],
   ["maintenance", false],
-] as const)("under the policy %s, whether a stopped replica's server is restarted is %s", (policy, isStarted) => {
-  const cluster = runningCluster();
-  live(cluster, 1_000);
-  ask(cluster, { kind: "set-policy", policy });
-  const told = listen(cluster);
-  poll(cluster, "db3", { server: { report: STOPPED, receiver: { state: "none" } } });
-  live(cluster, 5_000);
-  expect(givenTo(told, "db3").includes("start")).toBe(isStarted);
-});
+] as const)(
+  "a replica's stopped server is restarted only in AUTOMATIC (policy %s, restarted: %s)",
+  (policy, isStarted) => {
+    const cluster = runningCluster();
+    live(cluster, 1_000);
+    ask(cluster, { kind: "set-policy", policy });
+    const told = listen(cluster);
+    poll(cluster, "db3", { server: { report: STOPPED, receiver: { state: "none" } } });
+    live(cluster, 5_000);
+    expect(givenTo(told, "db3").includes("start")).toBe(isStarted);
+  },
+);
 
 // Spec: POLICY-2
-test("after MAINTENANCE, the wait for a failed primary's lease starts when it reports that the lease is limited again", () => {
+test("after MAINTENANCE, the lease of a primary that an operator failed starts to run out only when it confirms the new policy", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   const { policyVersion } = cluster.state.durable;
@@ -425,7 +428,7 @@ test("after MAINTENANCE, the wait for a failed primary's lease starts when it re
 });
 
 // Spec: SYNC-2
-test("if a member is elected by force before it has applied its list of synchronous replicas, both no list and that list are recorded", () => {
+test("a member elected by force before it has applied its list of synchronous replicas is recorded as possibly asynchronous", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -448,7 +451,7 @@ test("if a member is elected by force before it has applied its list of synchron
 
 // Spec: POLICY-6
 test.each(["while it is waited for", "when it was given up"])(
-  "in MANUAL only a primary that lost its lease may be elected again, but any member may once AUTOMATIC is set %s",
+  "in MANUAL an election waits for the silent old primary alone, but elects another member once AUTOMATIC is set (%s)",
   (when) => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -467,7 +470,7 @@ test.each(["while it is waited for", "when it was given up"])(
 );
 
 // Spec: POLICY-6
-test("an election that may choose any member stops in MAINTENANCE, even if it began there to restart the old primary", () => {
+test("MAINTENANCE stops an election that is open to all members, even one that began as an operator's restart of the old primary", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   const phase = phaseOf(cluster);
@@ -478,7 +481,7 @@ test("an election that may choose any member stops in MAINTENANCE, even if it be
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "vacant", code: "not-automatic" } });
 });
 
-test("a member that is welcomed by force and then failed does not block the election of another", () => {
+test("a member that an operator chose with `welcome --force` and then marked as failed does not block the election of another", () => {
   const cluster = phases.vacant();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true });

@@ -170,7 +170,7 @@ test.each([
   ["clone", true],
   ["refuse", false],
 ] as const)(
-  "with auto_rebuild and rebuild = %s, whether a replica with failed replay is recovered automatically is %s",
+  "auto_rebuild recovers a replica whose replay has failed only if its agent allows a rebuild (rebuild = %s, recovered: %s)",
   (method, isRecovered) => {
     const cluster = pair(stopped());
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });

@@ -86,7 +86,7 @@ describe("the replicas' check whether the old primary is still writable", () => 
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test("is aimed at the member whose lease has expired", () => {
+  test("names the member whose lease has expired as the server to ask", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     live(cluster, 1_000, { silent: ["db1"] });
@@ -98,19 +98,22 @@ describe("the replicas' check whether the old primary is still writable", () => 
     ]);
   });
 
-  test.each(["released", "asserted"] as const)("is skipped if the epoch ended with the proof %s", (proof) => {
-    const cluster = runningCluster();
-    live(cluster, 2_000);
-    const told = listen(cluster);
-    const silent = proof === "asserted" ? ["db1"] : [];
-    if (proof === "released") killServer(cluster, "db1");
-    live(cluster, 5_500, { silent });
-    if (proof === "asserted") ask(cluster, { kind: "failover", to: null }, { force: true });
-    live(cluster, 5_000, { silent });
-    expect(reasonsOf(told, "reign-ended")).toMatchObject([{ member: "db1", proof }]);
-    expect(told.commands.some(({ command }) => command.kind === "ask-upstream")).toBe(false);
-    expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
-  });
+  test.each(["released", "asserted"] as const)(
+    "is skipped if the old primary released its epoch or an operator forced the failover (%s)",
+    (proof) => {
+      const cluster = runningCluster();
+      live(cluster, 2_000);
+      const told = listen(cluster);
+      const silent = proof === "asserted" ? ["db1"] : [];
+      if (proof === "released") killServer(cluster, "db1");
+      live(cluster, 5_500, { silent });
+      if (proof === "asserted") ask(cluster, { kind: "failover", to: null }, { force: true });
+      live(cluster, 5_000, { silent });
+      expect(reasonsOf(told, "reign-ended")).toMatchObject([{ member: "db1", proof }]);
+      expect(told.commands.some(({ command }) => command.kind === "ask-upstream")).toBe(false);
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
+    },
+  );
 
   test("does not wait forever for an agent that never answers", () => {
     const cluster = silencedCluster();
@@ -171,7 +174,7 @@ describe("an old primary that replicas find writable", () => {
     expect(cluster.state.durable.epoch).toBe(1);
   });
 
-  test("is not checked again, and the failover stays blocked", () => {
+  test("keeps the failover blocked, and the replicas are not asked to check it a second time", () => {
     const { cluster, told } = alarmed();
     live(cluster, 60_000, { silent: ["db1"] });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "upstream-writable" });

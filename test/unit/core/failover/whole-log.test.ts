@@ -41,7 +41,7 @@ function commandIn({ answer }: ClusterStep): Command | undefined {
 const phaseOf = ({ state }: Cluster) => state.durable.phase;
 
 // Spec: FREEZE-4
-describe("after a synchronous primary's crash, a replica that has its whole log", () => {
+describe("after a synchronous primary's crash, a replica that has all of that primary's log", () => {
   test("is elected from reports that were sent before the primary died", () => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
@@ -49,7 +49,7 @@ describe("after a synchronous primary's crash, a replica that has its whole log"
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2" });
   });
 
-  test("is not frozen if it still reports a stream, but must poll once after the primary died", () => {
+  test("is promoted at its first poll after the crash, without being frozen, even if it still reports a stream", () => {
     const cluster = running();
     poll(cluster, "db1", death(cluster));
     pass(cluster, 10);
@@ -71,14 +71,14 @@ describe("after a synchronous primary's crash, a replica that has its whole log"
     ["no replica has reported the end of that log", { beyond: 0x100 }],
     ["the primary's agent did not see its server exit", { releaseCause: "lease-lost" }],
     ["the primary's log is shorter than it was", { beyond: -0x100 }],
-  ])("is not assumed to exist, so that the election waits for new reports, if %s", (_, how) => {
+  ])("is not picked from earlier reports, and the election waits for new ones, if %s", (_, how) => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
     poll(cluster, "db1", death(cluster, how));
     expect(phaseOf(cluster).kind).toBe("collecting");
   });
 
-  test("is still frozen if the crashed member was elected but never promoted, because its binary log lacks its relay log", () => {
+  test("must still be frozen if the crashed member had been elected but not yet promoted", () => {
     const cluster = elected();
     const { server } = death(cluster);
     poll(cluster, "db2", { ...releasedPatch(2), server: { ...server } });
@@ -97,7 +97,7 @@ function elected(): Cluster {
 }
 
 // Spec: CHOOSE-12
-describe("the other replicas, when a successor to a synchronous primary has been elected,", () => {
+describe("after a successor to a synchronous primary has been elected, the other replicas", () => {
   test("are told to poll at once, and follow the successor before it accepts writes", () => {
     const cluster = elected();
     const told = poll(cluster, "db2");
@@ -120,7 +120,7 @@ describe("the other replicas, when a successor to a synchronous primary has been
     expect(commandIn(poll(cluster, "db3"))).toBeUndefined();
   });
 
-  test("keep a commit that one of them acknowledged to the successor, even if that dies before reporting its promotion", () => {
+  test("can win the next election with a commit that they acknowledged, even if the successor died before reporting its promotion", () => {
     const cluster = elected();
     const { lsn } = serverOf(cluster, "db2").position!;
     const acknowledged = position(further(lsn, 0x100), 2, [[1, lsn]]);

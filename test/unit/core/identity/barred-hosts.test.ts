@@ -35,7 +35,7 @@ function barredAt(cluster: Cluster, host: string, protocol = 4) {
   return answer.reply.barred;
 }
 
-test("a primary with a revoked token is reported to its peers, loses its routes at once, and is replaced when its lease expires", () => {
+test("a primary whose token is revoked loses its routes at once, and is replaced when its lease expires", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db2")).toEqual(["db1"]);
   expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
@@ -78,7 +78,7 @@ test("a switch to a replica with a revoked token is refused", () => {
   expect(refusalOf(ask(cluster, { kind: "switch", to: "db2" }))).toBe("target-not-eligible");
 });
 
-test("a removed router is reported to the primary's agent as a host to refuse, and is not listed as a problem", () => {
+test("after a host with only a connector is removed, the primary's agent is told to refuse it, and no problem is listed", () => {
   const cluster = changed({ kind: "remove-router", name: ROUTER });
   expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
   expect(listProblems(cluster.state)).toEqual([]);

@@ -45,7 +45,7 @@ test("a failover never reuses the timeline of a replica that was promoted by han
 
 describe("an agent that claims to have released future epochs", () => {
   // Spec: PROOF-3, CHOOSE-1
-  test("is believed only up to the current epoch, and is not elected", () => {
+  test("is recorded as having released only the current epoch, and its member is not elected", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", { released: 99 });
     expect(cluster.state.durable.identities["db2"]?.released).toBe(1);
@@ -75,12 +75,12 @@ describe("an agent that claims to have released future epochs", () => {
   });
 });
 
-describe("counters near the largest integer in an agent's poll", () => {
+describe("a counter near the largest integer in an agent's poll", () => {
   const LAST = Number.MAX_SAFE_INTEGER;
 
   // Spec: ALONE-6
   test.each([ROUTER, "db3"])(
-    "are not adopted as the version of the list of electable members when %s reports one",
+    "does not become the coordinator's version number for the list of electable members (sent by %s)",
     (host) => {
       const cluster = runningCluster();
       const { version } = cluster.state.durable.electorate;
@@ -99,7 +99,7 @@ describe("counters near the largest integer in an agent's poll", () => {
     ["lists", { electorateVersion: LAST }],
     ["policies", { policyVersion: LAST }],
   ])(
-    "for %s are not adopted even when an operator forces a restored coordinator to accept the members' claims",
+    "is not adopted even by a restored coordinator that an operator forces to accept the members' claims (counter of %s)",
     (_, claim) => {
       const cluster = runningCluster();
       restartCoordinator(cluster);
@@ -119,7 +119,7 @@ describe("counters near the largest integer in an agent's poll", () => {
   );
 });
 
-test("a poll from an older start of a router that reports a server is refused, and changes nothing", () => {
+test("a poll from an earlier start of a connector-only host's agent is refused and changes nothing, even if it reports a server", () => {
   const cluster = runningCluster();
   pass(cluster, 1_000);
   poll(cluster, ROUTER, begunPatch(3));

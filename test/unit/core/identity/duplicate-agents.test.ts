@@ -109,7 +109,7 @@ describe("the coordinator does not conclude that two agents run under one name f
     expect(cluster.state).toBe(before);
   });
 
-  test("a poll that echoes the nonce of a reply from another instance of the coordinator", () => {
+  test("a poll that acknowledges a reply from another instance of the coordinator", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2", { nonce: `${cluster.state.live.generation - 1}.3` });
@@ -139,8 +139,8 @@ describe("the coordinator does not conclude that two agents run under one name f
   });
 });
 
-describe("the coordinator detects that two agents run under one name by", () => {
-  test("a poll that echoes the nonce of an older reply than an earlier poll did", () => {
+describe("the coordinator detects that two agents run under one name when it sees", () => {
+  test("a poll that acknowledges an older reply than an earlier poll did", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     expect(refusalOf(fork(cluster, "db2").step)).toBe("forked-identity");
@@ -150,7 +150,7 @@ describe("the coordinator detects that two agents run under one name by", () => 
     expect(stateOf(cluster, "db2")).toBe("replica failed(identity-forked)");
   });
 
-  test("two senders that poll in turns, each echoing the nonce of its own last reply", () => {
+  test("two senders that poll in turns, each acknowledging only the last reply to itself", () => {
     const cluster = runningCluster();
     const copy = new Copy(cluster, "db1");
     const codes: string[] = [];
@@ -185,7 +185,7 @@ describe("the coordinator detects that two agents run under one name by", () => 
     expect(refusalOf(poll(cluster, "db2", { seq: seq + behind }))).toBe("forked-identity");
   });
 
-  test("a poll that echoes no reply's nonce, although an earlier poll did", () => {
+  test("a poll that acknowledges no reply, although an earlier poll acknowledged one", () => {
     const cluster = runningCluster();
     poll(cluster, "db2");
     poll(cluster, "db2");
@@ -322,7 +322,7 @@ describe("a primary under whose name two agents run", () => {
   test.each([
     ["replicas that promised", {}],
     ["ineligible replicas that promised", { wroteOutsideReign: true }],
-  ])("is not replaced while a promise runs, and %s are frozen", (_, server) => {
+  ])("is replaced only after %s have been frozen and their promises have expired", (_, server) => {
     const cluster = runningCluster();
     const promises = [{ holder: "db1", epoch: 1, remainingMs: 7_000 }];
     const told = listen(cluster);
@@ -406,7 +406,7 @@ describe("a conflict between two agents under one member's name", () => {
     expect(refusalOf(copy.poll({}, 1_000))).toBe("forked-identity");
   });
 
-  test("on a former primary is resolved with a rebuild, because either of the two hosts may have written", () => {
+  test("leads to a rebuild if the member is a former primary, because either of the two hosts may have written", () => {
     const cluster = runningCluster();
     fork(cluster, "db1");
     passWithout(cluster, WAIT_MS + 1_000, []);
@@ -425,7 +425,7 @@ describe("a conflict between two agents under one member's name", () => {
   });
 
   // Spec: RECOVER-3
-  test("on a former primary ends with that member as an ONLINE replica, once it is rebuilt from the current primary", () => {
+  test("ends with a former primary as an ONLINE replica, once it is rebuilt from the current primary", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     fork(cluster, "db1");
@@ -440,7 +440,7 @@ describe("a conflict between two agents under one member's name", () => {
     expect(cluster.state.durable.identities["db1"]).toMatchObject({ isStray: false, assumedEpoch: 0 });
   });
 
-  test("on a primary without a successor is resolved by `recover --force`, which makes that member the primary again", () => {
+  test("is resolved by `recover --force` on a primary without a successor, which then becomes the primary again", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "manual" });

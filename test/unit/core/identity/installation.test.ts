@@ -63,7 +63,7 @@ describe("starting the coordinator", () => {
     expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
   });
 
-  test("from two copies of its storage at once gives them different installation numbers, and a later start a higher one", () => {
+  test("from two copies of its storage at once gives each copy its own installation number, and a copy started later a higher one", () => {
     const first = original();
     const [a, b] = [0.9, 0.8].map((random) => startedIn("there", first, random).state.durable.installation.number);
     pass(first, 5_000);
@@ -207,7 +207,7 @@ describe("an operator's takeover command to a coordinator", () => {
 });
 
 // Spec: ONE-1, ONE-4
-test("a coordinator with a re-created dataservice grants no lease while a member is missing, until `restored --force`", () => {
+test("a coordinator on which a running dataservice was created anew grants no lease while a member is missing, until `restored --force`", () => {
   const first = original();
   const { durable } = createdCluster({ isRestored: true }).state;
   const created = startedIn("there", { ...first, state: { ...first.state, durable, lease: null } });
@@ -241,7 +241,7 @@ describe("the decisions that the old coordinator made after its storage was copi
     },
   );
 
-  test("are not adopted from a router that kept polling the old coordinator after the members had left", () => {
+  test("are not adopted from a connector-only host that kept polling the old coordinator after the members had left", () => {
     const first = original();
     const moved = startedIn("there", first);
     confirm(moved, MEMBERS);
@@ -255,7 +255,7 @@ describe("the decisions that the old coordinator made after its storage was copi
   });
 
   test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)(
-    "reach the new coordinator in a record that agents carry, which survives serialization with its installation number (%j)",
+    "travel in a record that agents carry, and that record is unchanged by serializing and parsing (sync setting: %j)",
     (sync) => {
       const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
       expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);

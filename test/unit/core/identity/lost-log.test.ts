@@ -164,7 +164,7 @@ describe("the coordinator does not report that a member has lost log in the case
     expect(reasonsOf(told, "log-lost")).toEqual([]);
   });
 
-  test("unflushed log of a dead server that is gone after a reboot", () => {
+  test("a dead server whose unflushed log is gone after a reboot", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
     const tail = position("0/3004A28");

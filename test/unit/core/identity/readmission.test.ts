@@ -69,7 +69,7 @@ test.each<[string, PollPatch]>([
   expect(mustFence(forgetful(), "db1", patch)).toBe(false);
 });
 
-test("an unknown agent is not told to fence its server if no other is known to be writable, or if the known agent of that name still polls", () => {
+test("an agent that lost its state is not told to fence its server if no other is known to be writable, or its predecessor still polls", () => {
   const unheard = forgetful();
   passWithout(unheard, MEDIUM_SETTINGS.silentMs, ["db1", "db2", "db3", "db4"]);
   expect(unheard.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db2" });
@@ -151,14 +151,14 @@ function strangeLog(timeline: number, patch: PollPatch["server"] = {}): Cluster 
 }
 
 // Spec: ID-15
-test("a member whose agent lost its state and was readmitted is rebuilt if it is on a timeline that it never reported before", () => {
+test("after its agent lost its state and was readmitted, a member is rebuilt if its server is on a timeline that it never reported", () => {
   const cluster = strangeLog(1);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: true, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "rebuild" });
 });
 
 // Spec: ID-15
-test("a member whose agent lost its state and was readmitted needs no rebuild if it had reported its timeline before", () => {
+test("after its agent lost its state and was readmitted, a member needs no rebuild if it had reported its server's timeline before", () => {
   const cluster = strangeLog(2);
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: false, timeline: 2 });
   expect(cluster.state.durable.commands["db4"]).toMatchObject({ kind: "follow" });
@@ -195,7 +195,7 @@ function promisedAndForgotten(): Cluster {
   return cluster;
 }
 
-test("a member whose agent lost its state may have forgotten a promise, and cannot be elected until the primary confirms it as electable", () => {
+test("a member whose agent lost its state, and so may have forgotten a promise, cannot be elected without the primary's confirmation", () => {
   const cluster = promisedAndForgotten();
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   live(cluster, WAIT_MS + 10_000, { silent: ["db1", "db2", "db4"] });
@@ -214,7 +214,7 @@ test("a member whose agent lost its state can be elected again once the primary 
   expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
 });
 
-test("a last primary whose agent lost its state becomes the primary again after `recover --force`, with the proof `asserted`", () => {
+test("a last primary whose agent lost its state becomes the primary again after `recover --force`", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   pass(cluster, 1_000);

@@ -89,7 +89,7 @@ test("replacing a host that still reports needs force, even just after a coordin
   expect(replace(cluster, "db3", true)).toEqual({ kind: "none" });
 });
 
-test("a member whose host is replaced keeps its agent settings, but is no longer shunned, electable or credited with acknowledgements", () => {
+test("a member whose host is replaced keeps its agent's settings, but starts afresh as OFFLINE and not electable", () => {
   const cluster = healthy();
   const agentKeys = { "monitoring.port": 9187 };
   say(cluster, "db3", { agentKeys });
@@ -125,7 +125,7 @@ test("after a host is replaced, the lists of synchronous replicas name the new h
 });
 
 test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
-  "the stream name of %s is valid for every protocol version that accepts the member's name",
+  "the replication stream name for a new host of member %s is valid in every protocol version that accepts the member's name",
   (member) => {
     const name = buildStreamName(member, "4f07c2");
     expect([isValidName(name), isProtocol1Name(name)]).toEqual([true, isProtocol1Name(member)]);

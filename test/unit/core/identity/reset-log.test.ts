@@ -51,8 +51,8 @@ function recover(cluster: Cluster, name: string): string[] {
   return commands;
 }
 
-describe("a binary log that was reset", () => {
-  test("on the primary marks no replica as diverged, is reported as a possible loss, and forces a clone", () => {
+describe("when a member's binary log is reset", () => {
+  test("on the primary, a possible loss is reported, no replica counts as diverged, and the old primary is recovered by a clone", () => {
     const cluster = afterSwitches();
     reset(cluster, "db3");
     say(cluster, "db3", { server: { phase: "fencing" } });
@@ -64,7 +64,7 @@ describe("a binary log that was reset", () => {
     expect(cluster.state.durable.members["db3"]?.state).toBe("online");
   });
 
-  test("on a replica is reported without lost writes, and is recovered by a clone", () => {
+  test("on a replica, the reset is listed as a problem, no write counts as lost, and `recover` clones the replica", () => {
     const cluster = afterSwitches();
     reset(cluster, "db2");
     live(cluster, 2_000);

@@ -99,7 +99,7 @@ describe("the standby coordinator", () => {
       "maintenance:restored",
       (first: Cluster) => ask(first, { kind: "set-policy", policy: "maintenance" }),
     ],
-  ])("whose copy of the state was made before %s takes over in the state %s", (_, expected, change) => {
+  ])("whose copy of the state was made before %s takes over with the policy and status %s", (_, expected, change) => {
     const first = paired();
     ask(first, { kind: "datasource-shun", member: "db4" });
     const standby = standbyOf(first);
@@ -136,7 +136,7 @@ describe("the standby coordinator", () => {
     });
   });
 
-  test("advises checking the network only if members still give promises well after its takeover", () => {
+  test("advises checking the network if members still give promises 30 s after its takeover, but not right after it", () => {
     const standby = standbyOf(paired());
     turnTo(standby, MEMBERS);
     const risk = () => {
@@ -168,7 +168,7 @@ describe("the standby coordinator", () => {
 
 // Spec: STANDBY-3
 describe("the originally active coordinator of a pair", () => {
-  test("becomes the standby after a takeover, and takes over again only when agents have had no answer for the takeover time", () => {
+  test("becomes the standby after a takeover, and is active again only after agents have long had no answer from the other one", () => {
     const first = paired();
     const second = standbyOf(first);
     turnTo(second, MEMBERS);
@@ -191,7 +191,7 @@ describe("the originally active coordinator of a pair", () => {
     expect(shown(first)).toBe("automatic:online");
   });
 
-  test("refuses a router while no member polls, so that the router brings no newer state that would put the standby in MANUAL", () => {
+  test("refuses polls from a connector-only host while no member polls, so that the standby can still take over in AUTOMATIC", () => {
     const first = paired();
     const second = standbyOf(first);
     expect(poll(first, ROUTER, { startCount: 2 }).answer.kind).toBe("reply");
@@ -201,7 +201,7 @@ describe("the originally active coordinator of a pair", () => {
     expect(shown(second)).toBe("automatic:online");
   });
 
-  test("briefly refuses all polls if it returns just when a takeover is due", () => {
+  test("briefly refuses all polls if it comes back from an outage just when the standby is due to take over", () => {
     const first = paired();
     pass(first, takeoverMs);
     const answer = () => poll(first, "db2", { unansweredMs: takeoverMs }).answer.kind;
@@ -211,7 +211,7 @@ describe("the originally active coordinator of a pair", () => {
   });
 
   // Spec: STANDBY-1
-  test("no longer has its state copied to the standby after a takeover, and receives the standby's only once it has stepped down", () => {
+  test("cannot overwrite the standby's state after a takeover, and accepts a copy of that state only once it has stepped down", () => {
     const first = paired();
     const [second, old] = [standbyOf(first), first.state.durable];
     expect(mayCopy(second.state.durable, old)).toBe(true);
@@ -229,7 +229,7 @@ describe("the originally active coordinator of a pair", () => {
     ["nothing", "automatic:online"],
     ["a shun", "manual:restored"],
   ])(
-    "has sent %s to a member that missed the takeover, so the new coordinator is %s once that member polls it",
+    "can put its successor in MANUAL only by a decision sent to a member that missed the takeover (sent: %s, successor: %s)",
     (what, expected) => {
       const first = paired();
       passWithout(first, silentMs + 3_000, ["db4"]);
@@ -243,7 +243,7 @@ describe("the originally active coordinator of a pair", () => {
     },
   );
 
-  test("lists the standby as missing while that lacks the current state, and logs the change once", () => {
+  test("lists the problem `standby-missing` while the standby lacks the current state, and logs once that it went missing", () => {
     const first = paired();
     const standby = standbyOf(first);
     expect(codes(first)).toEqual(["standby-missing"]);
@@ -255,7 +255,7 @@ describe("the originally active coordinator of a pair", () => {
     expect([news, codes(first)]).toMatchObject([[{ to: "missing" }], ["standby-missing"]]);
   });
 
-  test("is not replaced by a standby that was removed, even if an outdated pairing arrives", () => {
+  test("is not replaced by a standby that was removed, even if that standby later gets an outdated message that pairs the two", () => {
     const first = paired();
     const standby = standbyOf(first);
     tell(standby, first, mirrorPair({ ...PAIR, id: 8, isEnded: true }));

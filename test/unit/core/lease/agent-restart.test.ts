@@ -40,7 +40,7 @@ test.each([
   },
 );
 
-test("after an announced restart the primary's agent gets a normal lease, but the coordinator still counts with the extended one", () => {
+test("after an announced restart the primary's agent gets a normal lease, but the coordinator still assumes the longer one granted before", () => {
   const cluster = runningCluster();
   announce(cluster, "db1");
   leaseMs(cluster);

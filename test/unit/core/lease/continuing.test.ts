@@ -100,7 +100,7 @@ describe("`rex agent continue` on a writable primary", () => {
     ["that member has promised", promised],
     ["that member knows of a successor", (member) => refusal(member, 4)],
     ["the coordinator has granted a lease", (member) => replyWith(member, { lease: leaseOf(4) })],
-  ])("makes it do without the named member's promise only until %s", (_, eventOf) => {
+  ])("lets it write without the named member's promise only until %s", (_, eventOf) => {
     const member = memberPhases.open();
     order(member, ["db2"]);
     give(member, eventOf(member));
@@ -146,7 +146,7 @@ test.each([
   ["follow", 4, "epoch-superseded"],
   ["freeze", 3, "frozen-for-a-successor"],
 ] as const)(
-  "after the command %s in epoch %i, a member asked to promise for an epoch 4 begun without the coordinator has the refusal %s",
+  "after `rex agent continue`, only a member that took part in no failover promises (last command: %s, epoch %i, refusal: %s)",
   (kind, epoch, code) => {
     const member = memberPhases["closed-idle"]();
     give(member, ordered(member, commandOf(member, kind, { epoch })));
@@ -170,13 +170,13 @@ function report(cluster: Cluster, count = 1) {
   return poll(cluster, "db1", { ...open, protocol: 5, released: count, localReigns, waived: ["db2"], server }).answer;
 }
 
-describe("the coordinator, told of epochs that the primary began without it after `rex agent continue`,", () => {
+describe("when a primary reports epochs that it began on its own after `rex agent continue`, the coordinator", () => {
   test.each([
     ["has noticed nothing", runningCluster, 1],
     ["has missed three epochs", runningCluster, 3],
     ["has begun a failover", silencedCluster, 1],
   ])(
-    "renews the lease if it %s, and no longer counts the member that was left out as electable",
+    "renews the lease, and no longer counts the member named in --without as electable (case: the coordinator %s)",
     (_, clusterOf, count) => {
       const cluster = clusterOf();
       expect(report(cluster, count)).toMatchObject({ reply: { lease: { epoch: 1 + count }, leaseEndedEpoch: null } });
@@ -186,18 +186,21 @@ describe("the coordinator, told of epochs that the primary began without it afte
     },
   );
 
-  test.each([1, 2])("ends %i such epochs as diverged if it has promoted another member", (count) => {
-    const cluster = secondReign();
-    cluster.state.durable.reigns = cluster.state.durable.reigns.map((reign) => ({
-      ...reign,
-      opened: reign.epoch === 1,
-    }));
-    expect(report(cluster, count)).toMatchObject({ reply: { lease: null, leaseEndedEpoch: 1 + count } });
-    expect(phaseOf(cluster)).toMatchObject({ primary: "db2" });
-    expect(cluster.state.durable.identities["db1"]?.isStray).toBe(true);
-  });
+  test.each([1, 2])(
+    "grants no lease, and marks that primary as diverged, if another member was elected meanwhile (epochs: %i)",
+    (count) => {
+      const cluster = secondReign();
+      cluster.state.durable.reigns = cluster.state.durable.reigns.map((reign) => ({
+        ...reign,
+        opened: reign.epoch === 1,
+      }));
+      expect(report(cluster, count)).toMatchObject({ reply: { lease: null, leaseEndedEpoch: 1 + count } });
+      expect(phaseOf(cluster)).toMatchObject({ primary: "db2" });
+      expect(cluster.state.durable.identities["db1"]?.isStray).toBe(true);
+    },
+  );
 
-  test("does not undo an operator's `fail`", () => {
+  test("grants no lease if an operator has marked that primary as failed", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "datasource-fail", member: "db1" }, { force: true });
     expect(report(cluster)).toMatchObject({ reply: { lease: null, leaseEndedEpoch: 2 } });

@@ -16,16 +16,19 @@ const SLACK_MS = 1_000;
 test.each([
   ["longer than the setting says", settingMs + 4_000, settingMs + 4_000],
   ["shorter than the setting says", 100, settingMs],
-])("if a host declares a fence time %s, the coordinator waits for the longer of the two", (_, fenceMs, waitedForMs) => {
-  const cluster = runningCluster();
-  poll(cluster, "db1", { ...openPatch(1), fenceMs });
-  expect(cluster.state.lease).toMatchObject({ member: "db1", fenceMs: waitedForMs });
-  const waitMs = expiryWaitMs({ ttlMs, fenceMs: waitedForMs, hasLeaseDoor: false }, MEDIUM_SETTINGS);
-  passWithout(cluster, waitMs - SLACK_MS, ["db1"]);
-  expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1 });
-  passWithout(cluster, 3 * SLACK_MS, ["db1"]);
-  expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", epoch: 1, proof: "expired" });
-});
+])(
+  "if the time that a host declares for fencing its server is %s, the wait for its lease uses the longer of the two times",
+  (_, fenceMs, waitedForMs) => {
+    const cluster = runningCluster();
+    poll(cluster, "db1", { ...openPatch(1), fenceMs });
+    expect(cluster.state.lease).toMatchObject({ member: "db1", fenceMs: waitedForMs });
+    const waitMs = expiryWaitMs({ ttlMs, fenceMs: waitedForMs, hasLeaseDoor: false }, MEDIUM_SETTINGS);
+    passWithout(cluster, waitMs - SLACK_MS, ["db1"]);
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1 });
+    passWithout(cluster, 3 * SLACK_MS, ["db1"]);
+    expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", epoch: 1, proof: "expired" });
+  },
+);
 
 test("an agent fences its server within the fence time that it declares to the coordinator", () => {
   const declaredMs = 2_345;

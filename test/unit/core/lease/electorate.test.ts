@@ -80,7 +80,7 @@ describe("a replica", () => {
     expect(whyNot(cluster, "db4")).toBe(null);
   });
 
-  test("that becomes electable again makes the coordinator count the lease timeout from the primary's confirmation of the new list", () => {
+  test("that becomes electable again restarts the wait for the primary's lease to expire, from when the primary confirms the new list", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(sentTo(cluster).version).toBe(3);

@@ -25,7 +25,7 @@ function granted(): Cluster {
 
 // Spec: LEASE-4
 describe("for the coordinator, the primary's lease", () => {
-  test("expires when both its own clock and that of another host's agent say so", () => {
+  test("expires when both the coordinator's clock and the clock of another host's agent say that its time is over", () => {
     const cluster = granted();
     pass(cluster, WAIT_MS - 1);
     poll(cluster, WITNESS);
@@ -36,7 +36,7 @@ describe("for the coordinator, the primary's lease", () => {
   });
 
   test.each(["monoMs", "bootMs", "wallMs"] as const)(
-    "does not expire while one clock of the agent that confirms the elapsed time is behind: %s",
+    "does not expire until all clocks of the other host's agent show that its time is over (clock that lags: %s)",
     (clock) => {
       const cluster = granted();
       pass(cluster, WAIT_MS + 500);

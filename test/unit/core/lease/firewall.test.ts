@@ -188,7 +188,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(true);
   });
 
-  test("causes a fence if a restarted agent cannot take it over", () => {
+  test("makes a restarted agent fence its server if the agent cannot take the firewall over", () => {
     const { durable } = openMember().state;
     expect(durable.lease).toMatchObject({ hasLeaseDoor: true });
     const live_ = { ...liveOf(WRITABLE), leaseFirewall: ABLE };
@@ -223,7 +223,7 @@ describe("a member's lease firewall", () => {
     expect(says(next)).toBe(true);
   });
 
-  test("that a restarted agent cannot refresh causes a fence when it closes, although the lease is still valid", () => {
+  test("makes a restarted agent that cannot refresh it fence the server when the ports close, although the lease is still valid", () => {
     const member = restartedBeside(openMember(), 500);
     answered(member, false, "nft-missing");
     member.atMs = 2_000;
@@ -238,7 +238,7 @@ describe("a member's lease firewall", () => {
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
   });
 
-  test("that a restarted agent cannot confirm causes a fence if the promotion was never seen to succeed", () => {
+  test("makes a restarted agent fence its server if nft answers too late and the promotion was never seen to succeed", () => {
     const member = openMember();
     const { durable } = member.state;
     member.state = { ...member.state, durable: { ...durable, opened: SEEN.epoch } };
@@ -274,7 +274,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(true);
   });
 
-  test("that the kernel fails to refresh causes a fence when it closes, although the lease is still valid", () => {
+  test("makes the agent fence its server when the ports close after a failed refresh, although the lease is still valid", () => {
     const member = openMember();
     member.atMs += 2_000;
     extended(member);
@@ -331,7 +331,7 @@ describe("a member's lease firewall", () => {
     ["nft-missing", false],
     ["nft-late", true],
   ] as const)(
-    "that failed to install blocks a promotion only if it may be in place after all (%s: %s)",
+    "blocks the next promotion after a failed installation only if its rules may exist after all (error %s, blocks: %s)",
     (code, mayStand) => {
       const member = closedMember();
       answered(member);
@@ -396,7 +396,7 @@ function clusterWithFirewall(): Cluster {
 
 // Spec: KERNEL-4
 describe("the lease of a primary with a lease firewall", () => {
-  test("is granted anew as soon as a poll reports that the firewall is present or gone", () => {
+  test("is renewed at once when a poll reports that the firewall has appeared or disappeared", () => {
     const cluster = runningCluster();
     pass(cluster, 100);
     const grants = [true, true, false].map((hasLeaseDoor) => {
@@ -424,7 +424,7 @@ describe("the lease of a primary with a lease firewall", () => {
     ["no-answer", "clear"],
     ["writable", "asking"],
   ] as const)(
-    "has replicas check during its safety margin whether the primary is writable, and again only if it was (%s)",
+    "is followed by a safety margin in which replicas check whether the primary is writable; only a yes is checked again (%s)",
     (value, inquiry) => {
       const cluster = clusterWithFirewall();
       const told = listen(cluster);
@@ -440,7 +440,7 @@ describe("the lease of a primary with a lease firewall", () => {
     },
   );
 
-  test("includes the fence time after MAINTENANCE, until a firewall with a timeout is in place", () => {
+  test("is given extra time for fencing after MAINTENANCE, as long as the firewall has no timeout yet", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "maintenance" });
     poll(cluster, "db1", { ...openPatch(1), policyVersion: 2, hasLeaseDoor: true });

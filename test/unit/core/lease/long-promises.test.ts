@@ -18,24 +18,27 @@ function boundForMs({ state: { durable, live }, atMs }: Member): number {
   return durable.promise ? promiseLeftMs(durable.promise, live.bootId, clocksAt(atMs)) : 0;
 }
 
-describe("a member that gives a promise", () => {
+describe("a member that gives the primary a promise not to take over", () => {
   test.each([
     [1_000, undefined],
     [10_000, 70_000],
     [3_600_000, MAX_EXTRA_MS],
-  ])("after %i ms without a coordinator reply makes the promise last %s ms longer", (ms, extraMs) => {
-    const member = memberPhases["closed-idle"]();
-    expect(askAfter(member, ms)).toEqual({ kind: "answer-promise", refusal: null, extraMs });
-    expect(boundForMs(member)).toBe(7_000 + (extraMs ?? 0));
-  });
+  ])(
+    "lengthens the promise the longer the coordinator has been silent (silent for %i ms, extra ms: %s)",
+    (ms, extraMs) => {
+      const member = memberPhases["closed-idle"]();
+      expect(askAfter(member, ms)).toEqual({ kind: "answer-promise", refusal: null, extraMs });
+      expect(boundForMs(member)).toBe(7_000 + (extraMs ?? 0));
+    },
+  );
 
-  test("does not lengthen the promise for a primary with an older agent, which could not give it back early", () => {
+  test("does not lengthen the promise if the primary's agent is too old to waive it early", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 60_000, { ...REQUEST, asker: undefined });
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound for the length of an ordinary promise after the primary gives a lengthened one back", () => {
+  test("stays bound for the length of an ordinary promise after the primary waives a lengthened one", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     member.atMs += 20_000;
@@ -43,7 +46,7 @@ describe("a member that gives a promise", () => {
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound by its newer promise when the primary gives back an earlier one", () => {
+  test("stays bound by its newer promise when the primary waives an earlier one", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     const promiseReturned = getPromiseId(member.state);
@@ -52,7 +55,7 @@ describe("a member that gives a promise", () => {
     expect(boundForMs(member)).toBe(77_000);
   });
 
-  test("stays bound to the original primary when a copy of that host gives back the promise that the copy received", () => {
+  test("stays bound to the original primary when a clone of the primary's host waives the promise given to the clone", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
@@ -93,7 +96,7 @@ function promiseLong(member: Member, sentMs = member.atMs): Member {
   return member;
 }
 
-describe("a primary that holds a lengthened promise from an outage of the coordinator", () => {
+describe("a primary that received an extra-long promise during an outage of the coordinator", () => {
   const RETURN = { returnPromises: [{ by: "db2", id: "1.1" }] };
 
   test("keeps writing while the promising member is silent, and stops well before the promise expires", () => {
@@ -134,7 +137,7 @@ describe("a primary that holds a lengthened promise from an outage of the coordi
     expect(openForMs(member)).toBe(TTL_MS);
   });
 
-  test("does not rely on a promise that it had requested before it gave its promises back, and that arrives afterwards", () => {
+  test("does not rely on a late promise that it had requested before it waived its promises", () => {
     const member = memberPhases.open();
     member.atMs += 100;
     give(member, replyWith(member, RETURN));
@@ -146,7 +149,7 @@ test.each([
   ["machine-1", "1.1"],
   ["a copy", undefined],
 ])(
-  "the coordinator lets a primary give a lengthened promise back only from the machine that received it: %s",
+  "the coordinator lets a primary waive an extra-long promise only from the machine that received it (polling from: %s)",
   (machine, id) => {
     const cluster = runningCluster();
     const replyTo = (host: string, patch: PollPatch) => {

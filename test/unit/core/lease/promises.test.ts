@@ -92,7 +92,7 @@ describe("a primary that gets no reply from the coordinator", () => {
     expect(askedAfter(member, 600)).toEqual([]);
   });
 
-  test("keeps writing when all have promised, for one lease from the oldest request", () => {
+  test("keeps writing once all members have promised, for one lease counted from its oldest request for those promises", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 3_000);
     expect(give(member, promised(member, { ago: 800 })).events).toEqual([]);
@@ -142,7 +142,7 @@ describe("a primary that gets no reply from the coordinator", () => {
     expect(leftMs(member)).toBe(TTL_MS);
   });
 
-  test("keeps the promise duration of its current lease when a delayed reply has a shorter one", () => {
+  test("does not let a delayed reply shorten how long the promises that it requests must last", () => {
     const member = holder(["db1", "db2"]);
     const lease: Lease = { ...(leaseOf(4) as Lease), electorateVersion: 2, electorate: ["db1", "db2"] };
     const late = replyWith(member, { lease: { ...lease, promiseBindsMs: BINDS_MS - 1_500 } });
@@ -305,7 +305,7 @@ describe("a member's promise not to take over from the primary", () => {
   });
 
   // Spec: G7
-  test("is given to the successor by a former primary, even if that was fenced in the successor's epoch", () => {
+  test("is given by a former primary to its successor, even if the command that fenced it carried the successor's epoch", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [{ ...commandOf(member, "fence"), epoch: 4 }] }));
     expect(member.state.durable.released).toBe(4);
@@ -345,7 +345,7 @@ describe("a member's promise not to take over from the primary", () => {
     founded: false,
   };
   test.each(Object.entries(bound) as [ProofKind, boolean][])(
-    "blocks the member's own promotion depending on the proof (`%s`: %s), and a refused epoch is released",
+    "makes the member refuse its promotion if the old primary may still be running unnoticed (old epoch ended as `%s`, refused: %s)",
     (proof, isRefused) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 3));
@@ -359,7 +359,7 @@ describe("a member's promise not to take over from the primary", () => {
   );
 
   test.each(["released", "asserted"] as const)(
-    "blocks the member's own promotion even with the proof %s, if it was given for the epoch of that promotion",
+    "makes the member refuse its promotion in the very epoch for which it promised, even if the previous epoch ended as `%s`",
     (proof) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 4));
@@ -447,7 +447,7 @@ describe("the coordinator", () => {
     expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "reigning", opened: true } });
   });
 
-  test("does not take a refused promotion as proof that the previous primary has released its epoch", () => {
+  test("does not conclude from an elected member's refusal to be promoted that the previous primary has stopped writing", () => {
     const cluster = silencedCluster();
     const { durable } = cluster.state;
     const reigns = [
@@ -464,7 +464,7 @@ describe("the coordinator", () => {
     expect(effectiveProof({ durable: { ...durable, reigns, identities } }, 2, "released")).toBe("released");
   });
 
-  test("accepts a primary's release as proof for the next election if that primary was seen writable in its epoch", () => {
+  test("starts the next election at once when a primary that it has seen writable reports its epoch as released", () => {
     const cluster = secondReign();
     poll(cluster, "db2", releasedPatch(2));
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "released" });
@@ -482,7 +482,7 @@ test("a wall clock that is set back prolongs a promise by at most its own durati
   expect(promiseLeftMs(given, "boot", slept)).toBe(BINDS_MS - 1);
 });
 
-test("a promise to a member that is not known as a primary blocks the election until it expires", () => {
+test("an election waits until a replica's promise has expired, even if it was given to a member that is not known as a primary", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const promises = [{ holder: "db4", epoch: 2, remainingMs: 4_000 }];

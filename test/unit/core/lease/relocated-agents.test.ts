@@ -50,7 +50,7 @@ function othersFor(cluster: Cluster, ms: number): void {
   }
 }
 
-describe("an agent that starts on another boot or machine", () => {
+describe("an agent that starts after a reboot or on another machine", () => {
   test("is refused while the previous agent still polls, and admitted once that is silent", () => {
     const cluster = runningCluster();
     const original = poll(cluster, "db2") && structuredClone(cluster.polls["db2"]);
@@ -73,7 +73,7 @@ describe("an agent that starts on another boot or machine", () => {
 
   // Of a number that was answered already too: it would be refused as late for as long as it is behind, and write on.
   test.each([900, 1])(
-    "with the same start counter as the previous agent is detected as a duplicate, at poll number %i",
+    "is detected as a duplicate if it reports the same number of starts as the previous agent (sequence number of its poll: %i)",
     (seq) => {
       const cluster = runningCluster();
       const told = listen(cluster);
@@ -142,7 +142,7 @@ test("an agent that still polls after a newer agent has started in the same boot
 });
 
 describe("a primary's release of its epoch, reported after a reboot or from a copied host,", () => {
-  test("does not cut short the wait for the lease granted before", () => {
+  test("does not shorten the coordinator's wait for the earlier lease to expire", () => {
     const cluster = runningCluster();
     const told = listen(cluster);
     othersFor(cluster, 3_500);
@@ -153,7 +153,7 @@ describe("a primary's release of its epoch, reported after a reboot or from a co
     expect(cluster.state.durable.identities["db1"]?.released).toBe(0);
   });
 
-  test("does not cut short promises given to the previous agent", () => {
+  test("starts no new epoch while replicas still report promises to that primary", () => {
     const cluster = runningCluster();
     othersFor(cluster, 3_500);
     poll(cluster, "db1", laidDown(2));

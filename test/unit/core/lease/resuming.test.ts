@@ -162,7 +162,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
   });
 
-  test("records that a member has more of its log than it has itself, to report that to the coordinator", () => {
+  test("records the further position if another member has log that its own server has lost, to report that to the coordinator", () => {
     const member = restarted();
     wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] }));
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
@@ -176,7 +176,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     }
   });
 
-  test("does not record that it has lost log if its promotion never completed and another member has more log", () => {
+  test("stays read-only but records no loss of log if another member has more log and its own promotion never completed", () => {
     const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
     const { furthest } = member.state.durable;
     expect(listTasks(wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] })))).toEqual([]);
@@ -234,7 +234,7 @@ describe("a member that the last primary asks for a promise, in order to resume 
     [undefined, "closed"],
     [4, "opening"],
   ])(
-    "obeys a later `promote` only if the coordinator knows of the resumed epoch (known epoch: %s, phase: %s)",
+    "promises, and then obeys `promote` only if the coordinator knows of the resumed epoch (known epoch: %s, member's phase: %s)",
     (knownLocalEpoch, phase) => {
       const member = unanswered();
       askFor(member, "resume");
@@ -256,7 +256,7 @@ describe("a member that the last primary asks for a promise, in order to resume 
 });
 
 // Spec: ALONE-13
-describe("after `rex agent continue --without`", () => {
+describe("after an operator lets a synchronous primary write without its replica (`rex agent continue --without`),", () => {
   function continued(onLoss: "block" | "degrade"): Member {
     const member = patch(memberPhases.open(), { mac: macOf({ sync: { k: 1, onLoss } }) });
     give(member, replyWith(member, { sync: { version: 1, k: 1, members: ["db2"] } }));
@@ -268,7 +268,7 @@ describe("after `rex agent continue --without`", () => {
   const listProblems = ({ state, atMs }: Member) =>
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(atMs), connector: null, peer: null }).server?.health.troubles;
 
-  test("with `degrade`, commits stop waiting for the replica after two minutes, wait again once it is back, and the gap is reported", () => {
+  test("with `degrade`, commits stop waiting for the replica after two minutes, and wait for it again once it streams", () => {
     const member = continued("degrade");
     expect(listSets(wait(member, 119_000))).toEqual([]);
     expect(listSets(wait(member, 2_000))).toEqual([0]);
@@ -311,7 +311,7 @@ describe("after `rex agent continue --without`", () => {
     ["degrade", 100_000, false],
     ["block", 100_000, true],
   ] as const)(
-    "with %s and a primary that is silent for %i ms beyond its lease, a failover counts as losing no commit: %s",
+    "commits count as protected unless `degrade` is set and the primary is long silent (%s, %i ms beyond the lease, protected: %s)",
     (onLoss, ms, expected) => {
       const cluster = expiredCluster();
       setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss } });
@@ -335,7 +335,7 @@ describe("the coordinator", () => {
 
   // Spec: ALONE-12
   test.each([true, undefined] as const)(
-    "records an epoch that the primary began on its own as lossless only if all members' logs were compared: %s",
+    "records an epoch that the primary began on its own as lossless only if all members' logs were compared (compared: %s)",
     (isCompared) => {
       const cluster = runningCluster();
       poll(cluster, "db1", resumed({ ...LOCAL, isCompared }));
@@ -358,7 +358,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ALONE-14
-  test("logs each action that an agent took without it once, with the original time", () => {
+  test("logs once, with the original time, each action that an agent took while the coordinator was down", () => {
     const cluster = runningCluster();
     const wallMs = clocksAt(cluster.atMs).wallMs - 30_000;
     const journal = [{ id: 7, wallMs, event: { kind: "server-started" } } as const];
@@ -372,7 +372,7 @@ describe("the coordinator", () => {
     [0, true],
     [1, false],
   ])(
-    "can elect an unlisted member only if the last primary knew of it (joined %i state versions later: %s)",
+    "may elect a member that is not listed as electable only if the last primary knew of it (joined %i changes later, electable: %s)",
     (ahead, expected) => {
       const cluster = runningCluster();
       const { electorate, identities, version } = cluster.state.durable;

@@ -67,7 +67,7 @@ test("a recovery does not unfreeze a replica that was frozen because the synchro
   expect(cluster.state.durable.commands["db2"]).toMatchObject({ kind: "freeze" });
 });
 
-test("a failover after the proof `revoked` uses no lower operation number than the members have seen", () => {
+test("a failover from a silent synchronous primary gets an operation number no lower than that of a recovery begun meanwhile", () => {
   const cluster = suspected();
   const { op } = recovering(cluster);
   for (const host of ["db3", "db4"]) talk(cluster, host, frozenPatch(cluster));

@@ -61,7 +61,7 @@ test.each([
 });
 
 // Spec: PROOF-7
-test("a coordinator back from an outage expires no lease on a router's poll, or on a poll that was queued", () => {
+test("a coordinator back from an outage declares the lease expired only on a member's fresh poll, not a queued or connector-only one", () => {
   const cluster = runningCluster();
   const waited = nextPoll(cluster, "db2");
   pass(cluster, 9_000);
@@ -73,7 +73,7 @@ test("a coordinator back from an outage expires no lease on a router's poll, or 
 });
 
 // Spec: PROOF-7
-test("`shun` of a primary that may be running on unreported promises succeeds only when it has stopped", () => {
+test("`shun` of a primary that may still be writing on the replicas' promises succeeds only once that primary has stopped", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "datasource-shun", member: "db1" }, { force: true });
   poll(cluster, ROUTER);
@@ -144,7 +144,7 @@ test.each([
     "reigning",
   ],
 ])(
-  "a primary's release after a reboot ends its epoch at once only from the same machine and with no promise running: %s",
+  "a rebooted primary's release ends its epoch at once only if it comes from the same machine and no promise is running (from %s)",
   (_, machine, promises, kind) => {
     const cluster = tolerant();
     passWithout(cluster, 4_000, ["db1"]);
