@@ -92,7 +92,7 @@ test("a lasting archive failure on any member is a warning, which survives a res
   expect(problems(cluster)).toEqual([]);
 });
 
-test("the archive counts as failing if the primary has not read it for long, or its archiver is stuck", () => {
+test("the log archive is reported as failing if the primary has not read it for 5 minutes, or the primary's archiver is stuck", () => {
   const cluster = equipped(true);
   observe(cluster, "db1", { ageMs: 301_000 });
   expect([problems(cluster), shown(cluster)?.isCurrent]).toEqual([["archive-unavailable db1"], false]);
@@ -104,7 +104,7 @@ test("the archive counts as failing if the primary has not read it for long, or 
   expect(shown(cluster)?.failingOn).toEqual(["db1"]);
 });
 
-test("the grace period for a gap in the log archive restarts with each primary, and only reading the archive clears the gap", () => {
+test("after a switch, a gap in the log archive is listed only after a new grace period, and stays listed until a read finds no gap", () => {
   const cluster = equipped(false);
   observe(cluster, "db1", { gap: GAP });
   live(cluster, 15_000);
@@ -124,7 +124,7 @@ test("the grace period for a gap in the log archive restarts with each primary, 
   expect(problems(cluster)).toEqual([]);
 });
 
-test("a gap in the log archive triggers one backup once the primary can archive, and no second after a coordinator restart", () => {
+test("a gap in the log archive triggers exactly one backup once archiving works, even if the coordinator restarts afterwards", () => {
   const cluster = equipped(true);
   observe(cluster, "db1", { gap: GAP, failing: FAILING });
   live(cluster, 81_000);
@@ -153,7 +153,7 @@ test("repeated gaps in the log archive trigger at most three backups a day, and 
   expect(backups(cluster)).toBe(4);
 });
 
-test("warns at once if all backup timers are off, unless something else requests backups", () => {
+test("a warning appears at once if every host's backup timer is off, unless something else, such as cron, requests backups", () => {
   const unscheduled = (cluster: Cluster) => problems(cluster, "backup-unscheduled").length === 1;
   expect([true, undefined, false].map((hasTimer) => unscheduled(equipped(hasTimer)))).toEqual([false, false, true]);
   const cluster = equipped(true);
@@ -171,7 +171,7 @@ test("warns at once if all backup timers are off, unless something else requests
 });
 
 // Spec: WINDOW-5
-test("a member that cannot see the newest backup is reported after a grace period", () => {
+test("a member whose storage lacks the newest backup is listed as a problem after a grace period", () => {
   const cluster = equipped(true);
   const newestBackupWallMs = Math.floor(cluster.state.live.wallMs);
   for (const host of MEMBERS) observe(cluster, host, { newestBackupWallMs: host === "db3" ? 0 : newestBackupWallMs });

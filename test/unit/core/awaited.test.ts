@@ -43,7 +43,7 @@ test("the status names a long promise that delays the failover, with its remaini
   expectForceToDecide(cluster);
 });
 
-test("if a silent primary can write without promises, the status shows a wait without a time limit, and announces no recovery", () => {
+test("if a silent primary may still write although no promise is running, the status says that the wait for it has no time limit", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   passWithout(cluster, 12_000, REPLICAS);
@@ -59,7 +59,7 @@ test("if a silent primary can write without promises, the status shows a wait wi
   expectForceToDecide(cluster);
 });
 
-test("an election without a candidate shows a countdown, and then a wait without a time limit", () => {
+test("in an election without a candidate, the status first counts down, and then says that the wait has no time limit", () => {
   const cluster = runningCluster();
   for (const member of REPLICAS) ask(cluster, { kind: "datasource-fail", member });
   killServer(cluster, "db1");

@@ -75,7 +75,7 @@ test("a backup succeeds when its agent reports it, also after a coordinator rest
   expect(warnings(cluster)).toEqual(["backup-old"]);
 });
 
-test("the timers of all hosts trigger a single backup on a replica, and on another replica after a failure", () => {
+test("backup timers that fire on all hosts start only one backup, and after a failed backup the next runs on another replica", () => {
   const cluster = equipped();
   report(cluster, ["db1"], { due: "monday" });
   tell(cluster, "db2", "failed");

@@ -113,7 +113,7 @@ class Rig {
 const changes = ({ deeds }: Rig): string[] => deeds.filter((deed) => !deed.includes(" try "));
 
 // Spec: CONFIG-2, CONFIG-3
-describe("a successful configuration change", () => {
+describe("a configuration change", () => {
   test("is validated on all members, and then applied one at a time, the primary last", () => {
     const rig = new Rig();
     const { state, lines } = rig.set({ Work_Mem: "64mb" });
@@ -123,7 +123,7 @@ describe("a successful configuration change", () => {
     expect(configView(rig.cluster.state)).toMatchObject({ number: 1, settings: { work_mem: "64MB" } });
   });
 
-  test("changes nothing if the setting needs a server restart that the operator has not allowed", () => {
+  test("is not applied, and ends with restart-needed, if it needs a server restart that the operator has not allowed", () => {
     const rig = new Rig();
     expect(rig.set({ shared_buffers: "1GB" })).toMatchObject({ state: "failed", code: "restart-needed" });
     expect(changes(rig)).toEqual([]);
@@ -140,7 +140,7 @@ describe("a successful configuration change", () => {
     expect(rig.cluster.state.durable.epoch).toBe(2);
   });
 
-  test("still switches the primary although the restarted replicas now differ from it in the changed setting", () => {
+  test("that needs a restart ends with a switch, although the restarted replicas differ from the primary in the changed setting", () => {
     const rig = new Rig();
     for (const host of MEMBERS) {
       const values = { skip_name_resolve: host === "db1" ? "OFF" : "ON" };
@@ -150,7 +150,7 @@ describe("a successful configuration change", () => {
     expect(rig.set({ shared_buffers: "1GB", skip_name_resolve: "ON" }, true)).toMatchObject({ state: "succeeded" });
   });
 
-  test("gets no new version if nothing differs, and an undo creates a new version", () => {
+  test("keeps the version number if it sets the current value again, whereas an undo creates a new version", () => {
     const rig = new Rig();
     for (const value of ["1MB", "2MB", "2MB"]) rig.set({ work_mem: value });
     expect(rig.numbers).toEqual([2, 2, 2, 2]);
@@ -202,7 +202,7 @@ describe("a failed configuration change", () => {
     expect(rig.deeds).not.toContain("db1 apply 1");
   });
 
-  test("that was cancelled is rolled back with a second restart of the replicas that already had it", () => {
+  test("that was cancelled is rolled back, and replicas that had restarted for it are restarted again", () => {
     const rig = new Rig();
     const op = rig.begin({ settings: { shared_buffers: "1GB" } }, true);
     rig.until(() => rig.change?.proved.length === 1);
@@ -233,7 +233,7 @@ describe("a failed configuration change", () => {
     expect(rig.numbers).toEqual([0, 0, 0, 0]);
   });
 
-  test("does not block the switch before the primary's host reboots, and that switch avoids the replica with the new setting", () => {
+  test("does not block a switch when the primary's host shuts down, and the switch avoids the replica that has the new setting", () => {
     const rig = new Rig();
     for (const host of ["db2", "db3"]) say(rig.cluster, host, { server: { applied: 1, latencyMs: 10 } });
     rig.begin({ settings: { work_mem: "1MB" } });
@@ -264,7 +264,7 @@ describe("a member that missed a configuration change", () => {
     expect(rig.numbers).toEqual([1, 1, 1, 1]);
   });
 
-  test("is reported while it cannot apply the change, and retries", () => {
+  test("is listed as a problem while it fails to apply the change, and tries again until it succeeds", () => {
     const rig = withoutDb4();
     const codes = () => listProblems(rig.cluster.state).map(({ code }) => code);
     rig.answer = () => FAILED;
@@ -276,7 +276,7 @@ describe("a member that missed a configuration change", () => {
     expect(codes()).not.toContain("config-not-applied");
   });
 
-  test("is sent nothing if its agent is of an earlier release, and further changes are refused", () => {
+  test("is not sent the change if its agent is too old, and further changes are refused with agent-too-old", () => {
     const rig = withoutDb4();
     say(rig.cluster, "db4", { protocol: 3 });
     rig.run(500);

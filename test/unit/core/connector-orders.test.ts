@@ -35,7 +35,7 @@ function readersOf(routes: readonly Route[]): string[] {
 
 // Spec: ROUTER-1
 describe("a connector", () => {
-  test("gets its offline order in every reply, and is listed as a problem until it is set online", () => {
+  test("that an operator has set offline is told so in poll replies, and is listed as a problem until it is set online", () => {
     const cluster = healthy();
     expect(replyTo(cluster).connector).toBeUndefined();
     expect(order(cluster, "app1", "offline")).toEqual({ kind: "none" });
@@ -71,10 +71,10 @@ describe("a connector", () => {
 });
 
 // Spec: ROUTER-2
-describe("a replica that is drained", () => {
+describe("draining a member's client sessions", () => {
   const DRAIN: OperatorRequest = { kind: "datasource-shun", member: "db2", drainMs: 30_000 };
 
-  test("is SHUNNED, gets no new readers, and keeps its open sessions until the drain timeout", () => {
+  test("makes a replica SHUNNED, and connectors keep its open sessions until the drain timeout", () => {
     const cluster = healthy();
     expect(ask(cluster, DRAIN).answer.kind).toBe("accepted");
     expect(cluster.state.durable.members["db2"]).toMatchObject({ state: "shunned" });
@@ -86,7 +86,7 @@ describe("a replica that is drained", () => {
     expect([later.connector, readersOf(later.routes)]).toEqual([undefined, ["db3", "db4"]]);
   });
 
-  test("is removed from the read route at once if the connector is too old to drain, or if the replica is then shunned", () => {
+  test("takes a replica out of the read route at once if the connector is too old to drain, or an operator then runs `shun`", () => {
     const old = healthy(1);
     ask(old, DRAIN);
     const { connector, routes } = replyTo(old);
@@ -99,7 +99,7 @@ describe("a replica that is drained", () => {
     expect(readersOf(replyTo(cluster).routes)).toEqual(["db3", "db4"]);
   });
 
-  test("cannot be the primary: draining the primary is refused", () => {
+  test("is refused for the primary", () => {
     const answer = ask(healthy(), { ...DRAIN, member: "db1" }, { force: true }).answer;
     expect(answer).toMatchObject({ refusal: { code: "primary-is-live" } });
   });

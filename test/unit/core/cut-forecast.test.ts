@@ -34,7 +34,7 @@ test("the number of sessions that a switch would cut is shown, but not stored, l
   expect(statusIn(cluster).problems).toEqual(problems);
 });
 
-test("there is no forecast of cut sessions for an agent that sends none, or for a silent host", () => {
+test("the status does not forecast which sessions a switch would cut on a host that has sent no forecast or has gone silent", () => {
   const cluster = runningCluster();
   expect(routerIn(cluster)).not.toHaveProperty("wouldCut");
   report(cluster, ROUTER, keeping({ reason: "client-tls", count: 3 }));
@@ -76,7 +76,7 @@ test("for sessions opened before keep_sessions was turned on, the forecast of cu
   ]);
 });
 
-test("a switch logs how many read sessions on its target the connectors cut", () => {
+test("a switch logs how many read-only sessions to the future primary the connectors cut", () => {
   const cluster = runningCluster();
   const readers = (target: string, count: number) => ({ reason: "not-kept", count, target });
   const forecast = { keepsSessions: false, wouldCut: [readers("db2", 2), readers("db3", 5), ...NOT_KEEPING.wouldCut] };
@@ -97,7 +97,7 @@ test("the metric of sessions that a switch would cut has one sample for each rea
   ]);
 });
 
-test("the forecast says in one line how many sessions a failover would keep, if there are any", () => {
+test("one line of the forecast says how many sessions a failover would keep, and is omitted if there are no sessions", () => {
   const cluster = runningCluster();
   const said = (mode: string) =>
     describeFailoverForecast({ ...statusIn(cluster), durability: { mode } }).map(({ detail }) => detail);

@@ -57,7 +57,7 @@ test.each([16, 17, 18])(
 );
 
 // Spec: PROBLEM-2, PROBLEM-3
-test("the silence of all members is raised as a problem after a delay, and resolves no other problem", () => {
+test("a problem is raised some time after all members go silent, and problems raised earlier are not marked as resolved", () => {
   const { told, reviewFor, isRaised } = reviewed();
   reviewFor(45, ["db4"]);
   reviewFor(10, MEMBERS);

@@ -95,7 +95,7 @@ describe("a failover", () => {
     expect(elect(having(everyReplica({ collations: [MISMATCH] })))).toBe("db2");
   });
 
-  test("is predicted with a mention of the successor's serious defect, such as a full disk", () => {
+  test("is predicted in the readiness report together with the successor's serious defect, such as a full disk", () => {
     expect(evaluateReadiness(having(everyReplica({ troubles: [trouble("disk-full")] })).state).detail).toBe(
       "If db1 fails now, db2 takes over, although it has a full disk.",
     );
@@ -166,7 +166,7 @@ describe("a switch", () => {
     },
   );
 
-  test("is undone at once if the target stops applying later", () => {
+  test("is rolled back at once if its target stops applying log while clients are being held", () => {
     const cluster = runningCluster();
     live(cluster, 2_000);
     const told = listen(cluster);
@@ -188,7 +188,7 @@ describe("a switch", () => {
     expect(switched({ db2 }, { later: {} }).end).toBe("db2");
   });
 
-  test("is not refused for a failed check of the target's host, which may be out of date", () => {
+  test("is not refused because of a failed host check on its target, since that result may be out of date", () => {
     const failingFor = (...subjects: string[]): How => ({
       prepare: (cluster) => {
         send(cluster, { kind: "job", request: { kind: "check", gapMs: 0 }, by: "anna" });
@@ -210,19 +210,19 @@ describe("a switch", () => {
     expect(switched({}, failingFor("db3")).end).toBe("db2");
   });
 
-  test("is not refused for a defect that the primary shares, or that a promotion removes", () => {
+  test("is not refused for a defect of its target that the primary has too, or that the promotion would remove", () => {
     expect(switched({ db1: { troubles: [EXPIRED] }, db2: { troubles: [EXPIRED] } }).end).toBe("db2");
     expect(switched({ db2: { troubles: [trouble("no-connection-free"), trouble("certificate-ends")] } }).end).toBe(
       "db2",
     );
   });
 
-  test("needs no force for a collation version that the primary has too", () => {
+  test("needs no force if the target has the same collation version as the primary", () => {
     const servers = { db1: { collations: [MISMATCH] }, ...everyReplica({ collations: [MISMATCH] }) };
     expect(switched(servers).end).toBe("db2");
   });
 
-  test("needs force if the target's collation version matches neither the primary's nor the indexes', unless the primary's host stops", () => {
+  test("to a target whose collation version differs from the primary's and the indexes' needs force, except in a host shutdown", () => {
     const servers = {
       db1: { collations: [MISMATCH] },
       ...everyReplica({ collations: [{ ...MISMATCH, actual: "9" }] }),

@@ -107,12 +107,15 @@ describe("a configuration difference between members", () => {
     ["10.11.19", "11.8.9", false],
     ["11.8.9", "11.8.2", false],
     ["180006", "180001", false],
-  ])("in version, with the primary on %s and a replica on %s, is a problem: %s", (newer, version, isProblem) => {
-    const same = { ...USUAL, version: newer };
-    const cluster = compared({ db1: same, db2: { ...USUAL, version }, db3: same, db4: same });
-    const problem = isProblem ? ["db2 replica-older"] : [];
-    expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: [] });
-  });
+  ])(
+    "in server version, with the primary on %s and a replica on %s, is listed as a problem: %s",
+    (newer, version, isProblem) => {
+      const same = { ...USUAL, version: newer };
+      const cluster = compared({ db1: same, db2: { ...USUAL, version }, db3: same, db4: same });
+      const problem = isProblem ? ["db2 replica-older"] : [];
+      expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: [] });
+    },
+  );
 
   test("can be allowed for one member, or for all", () => {
     const cluster = compared({ db2: ABROAD, db3: ABROAD });
@@ -122,7 +125,7 @@ describe("a configuration difference between members", () => {
     expect(said(cluster)).toEqual(NOTHING);
   });
 
-  test("is reported if all members override a value of `rex config`, unless it is allowed", () => {
+  test("is reported if every server overrides a value set with `rex config`, until an operator allows that difference", () => {
     const cluster = compared();
     const troubles = [{ code: "config-overridden" as const, detail: "work_mem", names: ["work_mem"] }];
     for (const host of MEMBERS) say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
@@ -143,7 +146,7 @@ describe("a configuration difference between members", () => {
     expect(said(cluster).fails).toEqual(["db4 members-differ"]);
   });
 
-  test("is not reported while the setting awaits a restart, or the agents hash with different keys", () => {
+  test("is not reported while the setting awaits a restart, or if the agents hashed their settings with different keys", () => {
     const cluster = compared({ db2: ABROAD, db3: { ...ABROAD, key: "another" } });
     const troubles = [{ code: "restart-pending" as const, detail: "TimeZone", names: ["TimeZone"] }];
     say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
@@ -157,7 +160,7 @@ describe("a configuration difference between members", () => {
     expect(poll(cluster, "db2").answer).not.toHaveProperty("reply.profile");
   });
 
-  test("is looked for again when `validate` runs, which waits for the result", () => {
+  test("is checked afresh by `validate`, which waits for the members' new settings", () => {
     const cluster = compared();
     const pending = () =>
       evaluateReadiness(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);

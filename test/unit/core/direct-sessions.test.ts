@@ -68,7 +68,7 @@ test.each([
   expect(named(clusterWith(clients, connectors))).toEqual([]);
 });
 
-test("sessions are not reported as bypassing the connectors on the basis of an outdated or missing connector report", () => {
+test("an outdated or missing report from a connector does not cause sessions to be reported as bypassing the connectors", () => {
   const connectors = { [ROUTER]: connector(0, [APP]), db1: connector(0, [DB1]) };
   const cluster = clusterWith([from(SOCKET, 1), from(OTHER, 2)], connectors);
   expect(named(cluster)).toHaveLength(2);

@@ -15,7 +15,7 @@ const FULL = {
 };
 const FREED = { ...UNKNOWN_HEALTH, wasDiskFull: true };
 
-test("a server that did not start on a full disk is started as soon as there is room", () => {
+test("a server that failed to start because its disk was full is started again as soon as the disk has room", () => {
   const cluster = runningCluster();
   const fault = {
     obey: (host: string, command: Parameters<typeof failing>[0]) => (host === "db2" ? failing(command) : undefined),
@@ -53,7 +53,7 @@ test("after a failover, a commit that waited for disk space is reported as lost 
 });
 
 test.each(["db1", "db2"])(
-  "a recovery of db2 does not time out while %s may still be pausing after a full disk",
+  "a recovery of db2 does not time out while MySQL on %s may still be sleeping because its disk was full",
   (sleeper) => {
     const cluster = runningCluster();
     const told = listen(cluster);
@@ -70,7 +70,7 @@ test.each(["db1", "db2"])(
   },
 );
 
-test("a commit stall on the primary's disk is reported even if no replica is streaming", () => {
+test("a commit that hangs on the primary's disk is listed as a problem even while commits also wait for missing replicas", () => {
   const cluster = synchronous();
   round(cluster);
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });

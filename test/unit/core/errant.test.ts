@@ -36,7 +36,7 @@ const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
   return poll && buildDivergence(state, { ...poll, protocol })?.diverged;
 };
 
-test("only a diverged member's agent is told of the divergence, and only if its protocol version supports that", () => {
+test("a reply tells an agent about errant transactions only if its own server has them, and its protocol version is new enough", () => {
   const cluster = withErrant(FLUSHED);
   expect(divergence(cluster, "db2")).toMatchObject({ primary: { member: "db1" }, mayRepair: true });
   expect([divergence(cluster, "db2", 2), divergence(cluster, "db3")]).toEqual([undefined, undefined]);
@@ -62,7 +62,7 @@ test.each([
   ["changed data", { ...FLUSHED, isHarmless: false }, [{ amount: { bytes: 1 } }]],
   ["are never named", undefined, [{}]],
 ])(
-  "an automatic rebuild first waits for the member to describe its errant transactions, which here %s",
+  "an automatic rebuild waits for the member's report on its errant transactions (case: the transactions %s)",
   (_, errant, lostWrites) => {
     const cluster = withErrant(undefined);
     say(cluster, "db2", { rebuild: { method: "clone", hasData: true } });
@@ -83,7 +83,7 @@ test("the remedy for errant transactions suggests a clone only if they changed d
   expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
 });
 
-test("the remedy for missing rows of a MEMORY table is InnoDB and a provision, not a repair", () => {
+test("if replication fails on a missing row of a MEMORY table, the remedy is to convert the table to InnoDB and clone the replica", () => {
   const troubles = [{ code: "replay-failed" as const, detail: "1032 Can't find record", names: ["app.cache"] }];
   const { state } = withErrant(FLUSHED, { health: { ...UNKNOWN_HEALTH, errant: FLUSHED, troubles } });
   expect(listProblems(state)).toMatchObject([

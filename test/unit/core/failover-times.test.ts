@@ -59,7 +59,7 @@ test("in the timings of a failover, time spent waiting for an operator is not co
   expect(steps.electing).toBeLessThan(1_000);
 });
 
-test("an election without a candidate counts as aborted, and its time is part of the next failover", () => {
+test("an election without a candidate is counted as aborted, and the wait that follows is added to the next failover's duration", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   killServer(cluster, "db1");

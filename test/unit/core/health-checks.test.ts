@@ -113,7 +113,7 @@ describe("the replica health check", () => {
     expect(codeOf(damaged)).toBe("needs-provision");
   });
 
-  test("passes without a replication stream only while the coordinator is reachable", () => {
+  test("passes for a replica that has lost its replication stream only while the coordinator is reachable", () => {
     expect(codeOf(replica({ receiver: CUT }))).toBe("ok");
     expect(codeOf(replica({ receiver: CUT }), heard({}, 10_000))).toBe("cut-off");
     expect(codeOf(replica({ receiver: CUT }), { datasource: null, answeredMsAgo: null })).toBe("cut-off");
@@ -133,7 +133,7 @@ describe("the replica health check", () => {
   });
 });
 
-test("the health check for a synchronous replica answers from the coordinator's last reply", () => {
+test("the health check that asks whether a replica is synchronous uses the coordinator's last reply, even an old one", () => {
   const codeOf = (known: CoordinatorView, isWanted: boolean) =>
     checkAcknowledging(replica().state, known, isWanted).code;
   expect(codeOf(heard({ isSync: true }, 60_000), true)).toBe("ok");

@@ -128,7 +128,7 @@ describe("a host check", () => {
     expect(it.poll(CHECK_SETTLE_MS)).toEqual(["db2"]);
   });
 
-  test("that began before a check was requested does not count as the requested one", () => {
+  test("that was already running when an operator requested a check does not satisfy the request, so another one runs", () => {
     const it = new Checked();
     it.poll(CHECK_SETTLE_MS);
     it.request();
@@ -138,7 +138,7 @@ describe("a host check", () => {
     expect(it.poll(1)).toEqual(["db1"]);
   });
 
-  test("requested by a viewer waits for a minimum interval after the last one", () => {
+  test("that is requested with a minimum interval, as for read-only users, starts only that long after the previous check", () => {
     const it = new Checked();
     it.validate();
     it.request(10_000);
@@ -180,7 +180,7 @@ describe("the readiness report", () => {
     expect(it.validate({ db1: [UNLOGGED] })).toMatchObject({ ready: true, warnings: [{ member: "db1" }] });
   });
 
-  test("omits a host check's finding that repeats a listed problem, or that the other end of the connection reports too", () => {
+  test("omits a host check's finding that repeats a listed problem, or another host's finding about the same connection", () => {
     const it = new Checked();
     const troubles = [{ code: "login-refused" as const, detail: "no entry" }];
     it.change("db2", (poll) => ({
@@ -236,7 +236,7 @@ describe("the readiness report", () => {
   });
 
   // Spec: PROBLEM-5
-  test("lists a problem after two check timeouts in a row, until a check completes", () => {
+  test("has a problem listed for a host whose check times out twice in a row, until a check completes", () => {
     const it = new Checked();
     const listed = () => buildProblemList(it.state, [], NO_PROBLEM_CONTEXT).listed;
     for (const expected of [[], [{ code: "check-timed-out" }]]) {

@@ -29,7 +29,7 @@ function join(cluster: Cluster, name: string): void {
   cluster.polls[name] = healthyPoll(name);
 }
 
-describe("a member that is added", () => {
+describe("a newly added member", () => {
   test("is OFFLINE, not FAILED, until its agent reports, and the remedy names `agent setup`", () => {
     const cluster = healthy();
     expect(change(cluster, ADD_DB5)).toEqual(DONE);
@@ -40,7 +40,7 @@ describe("a member that is added", () => {
     ]);
   });
 
-  test("follows the primary, is ONLINE, and can be elected once the primary has confirmed the new list of electable members", () => {
+  test("becomes ONLINE, and can be elected once the primary has confirmed the new list of electable members", () => {
     const cluster = healthy();
     change(cluster, ADD_DB5);
     join(cluster, "db5");
@@ -65,7 +65,7 @@ describe("a member that is added", () => {
     expect(step(cluster.state, event).answer).toMatchObject({ refusal: { code: "wrong-system" } });
   });
 
-  test("before the bootstrap delays the bootstrap until its agent reports, and then becomes ONLINE", () => {
+  test("makes a bootstrap that is still pending wait until its agent reports, and then becomes ONLINE", () => {
     const cluster = createdCluster();
     change(cluster, ADD_DB5);
     live(cluster, 2_000);
@@ -76,8 +76,8 @@ describe("a member that is added", () => {
   });
 });
 
-describe("a member that is removed", () => {
-  test("is forgotten by the coordinator, and the others can still fail over after a coordinator restart", () => {
+describe("removing a member", () => {
+  test("makes the coordinator forget it, and the other members can still fail over after a coordinator restart", () => {
     const cluster = healthy();
     expect(change(cluster, { kind: "remove-member", name: "db4" })).toEqual(DONE);
     const { durable, live: now } = cluster.state;
@@ -92,7 +92,7 @@ describe("a member that is removed", () => {
     liveUntil(cluster, () => cluster.state.durable.epoch === 2);
   });
 
-  test("can be added again under its name, even if it was once the primary", () => {
+  test("frees its name for a new member, even if it was once the primary", () => {
     const cluster = healthy();
     killServer(cluster, "db1");
     liveUntil(cluster, () => cluster.state.durable.members["db1"]?.reason.kind === "failed-over-to");
@@ -107,14 +107,14 @@ describe("a member that is removed", () => {
     ["the primary", "async", "db1", "primary-is-live"],
     ["an unknown member", "async", "constructor", "unknown-member"],
     ["a replica that synchronous commits need", "sync", "db2", "wrong-state"],
-  ])("cannot be %s", (_, durability, name, code) => {
+  ])("is refused for %s", (_, durability, name, code) => {
     const cluster = durability === "sync" ? synchronous({ k: 3 }) : healthy();
     const before = cluster.state.durable;
     expect(change(cluster, { kind: "remove-member", name })).toMatchObject({ refusal: { code } });
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("needs force if it may still write, because a forced failover ended its epoch", () => {
+  test("needs force if it is a former primary that was replaced by a forced failover, and so may still write", () => {
     const cluster = healthy();
     const { reigns } = cluster.state.durable;
     const next = {
@@ -138,7 +138,7 @@ describe("a member that is removed", () => {
     expect(change(cluster, { ...remove, force: true })).toEqual(DONE);
   });
 
-  test("stays a member if an operation is under way: the removal is refused", () => {
+  test("is refused while an operation is under way", () => {
     const cluster = healthy();
     ask(cluster, { kind: "switch", to: "db2" });
     expect(change(cluster, { kind: "remove-member", name: "db3" })).toMatchObject({
@@ -147,8 +147,8 @@ describe("a member that is removed", () => {
   });
 });
 
-describe("a member that is never to be the primary", () => {
-  test("is never among the replicas that must acknowledge another member's commits", () => {
+describe("the member option never-primary", () => {
+  test("keeps a member out of the replicas that must acknowledge commits", () => {
     const cluster = synchronous({ k: 1 });
     round(cluster);
     expect(change(cluster, { kind: "set-member", name: "db3", neverPrimary: true })).toEqual(DONE);
@@ -157,7 +157,7 @@ describe("a member that is never to be the primary", () => {
     expect(Object.values(syncTold).flatMap(({ members }) => members)).not.toContain("db3");
   });
 
-  test("replicates, but is neither elected nor accepted as a switch target", () => {
+  test("lets a member replicate, but not be elected or be the target of a switch", () => {
     const cluster = healthy();
     for (const name of ["db2", "db3"]) change(cluster, { kind: "set-member", name, neverPrimary: true });
     live(cluster, 5_000);
@@ -171,7 +171,7 @@ describe("a member that is never to be the primary", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db4" });
   });
 
-  test("cannot be the current primary", () => {
+  test("cannot be set on the current primary", () => {
     expect(change(healthy(), { kind: "set-member", name: "db1", neverPrimary: true })).toMatchObject({
       refusal: { code: "primary-is-live" },
     });
@@ -187,7 +187,7 @@ describe("a host name", () => {
     expect(change(cluster, { ...ADD_DB5, name: "db16" })).toMatchObject({ refusal: { code: "wrong-state" } });
   });
 
-  test("is forgotten when its router is removed", () => {
+  test("of a connector-only host is forgotten when that host is removed", () => {
     const cluster = healthy();
     expect(change(cluster, { kind: "add-router", name: "app2" })).toEqual(DONE);
     expect(change(cluster, { kind: "remove-router", name: "db2" })).toMatchObject({
@@ -206,7 +206,7 @@ test("a restored coordinator refuses to add a member until all hosts have report
 });
 
 // Spec: HOSTS-2
-describe("a name like db5.example.com", () => {
+describe("a member with a name like db5.example.com", () => {
   const ADD_LONG = { ...ADD_DB5, name: "db5.example.com" } as const;
 
   function upgrade(cluster: Cluster, hosts: readonly string[]): void {
@@ -214,7 +214,7 @@ describe("a name like db5.example.com", () => {
     live(cluster, 100);
   }
 
-  test("is refused while an agent that is too old for such names belongs to the dataservice", () => {
+  test("cannot be added while any agent of the dataservice is too old for such names", () => {
     const cluster = healthy();
     upgrade(cluster, ["db1", "db2", "db3", "app1"]);
     const answer = change(cluster, ADD_LONG);
@@ -223,7 +223,7 @@ describe("a name like db5.example.com", () => {
     expect(change(cluster, ADD_LONG)).toEqual(DONE);
   });
 
-  test("once added, causes polls of agents that are too old for it to be refused", () => {
+  test("makes the coordinator refuse polls from agents that are too old for such names", () => {
     const cluster = healthy();
     upgrade(cluster, ["db1", "db2", "db3", "db4", "app1"]);
     change(cluster, ADD_LONG);

@@ -37,7 +37,7 @@ function recover(cluster: Cluster): void {
   liveUntil(cluster, () => cluster.state.durable.members["db1"]?.state === "online");
 }
 
-test("an asynchronous failover from a lost host warns of possibly lost writes, until that host shows that none were lost", () => {
+test("after an asynchronous failover from a lost host, a warning of possibly lost writes stays until the host returns with none lost", () => {
   const cluster = hostLost();
   expect(lossOf(cluster)).toMatchObject({ member: "db1", severity: "warning" });
   expect(lossOf(cluster)?.detail).toMatch(/^db1 may have had writes .* an unknown amount/);
@@ -64,7 +64,7 @@ test("a confirmed loss stays listed after `recover` and a coordinator restart, a
 });
 
 test.each([true, false])(
-  "a loss is cleared only if the lost transactions changed no data (harmless: %s)",
+  "a report of lost writes is withdrawn only if the lost transactions turn out to have changed no data (harmless: %s)",
   (isHarmless) => {
     const cluster = runningCluster();
     for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mysql" } });
@@ -117,7 +117,7 @@ test("no loss is reported after a clean shutdown whose log the successor has", (
   expect(lossOf(cluster)).toBeUndefined();
 });
 
-test("the lost writes of a removed member are listed under the primary", () => {
+test("the warning about a former primary's lost writes moves to the current primary when the former one is removed", () => {
   const cluster = hostLost();
   const change = { kind: "remove-member", name: "db1" } as const;
   const at = cluster.atMs;
@@ -129,7 +129,7 @@ test("the lost writes of a removed member are listed under the primary", () => {
 });
 
 // Spec: LOSS-3
-describe("a failed primary whose log may lack commits", () => {
+describe("a failed primary whose log may not contain all of its commits", () => {
   const OFF: ProblemReport = { code: "commits-do-not-wait", detail: "", names: ["off"], breaks: ["G2"] };
 
   function reporting(...troubles: ProblemReport[]): Cluster {
@@ -145,7 +145,7 @@ describe("a failed primary whose log may lack commits", () => {
     ["an older agent's synchronous_commit", { ...OFF, names: undefined }, /synchronous_commit/],
     ["sync_binlog = 0", { code: "sync-binlog", detail: "", breaks: ["G2", "G5"] }, /sync_binlog/],
     ["a stopped binary log", { code: "log-stopped", detail: "" }, /stopped writing/],
-  ])("because of %s is reported as having lost writes, even after it has rejoined", (_, problem, cause) => {
+  ])("is reported as having lost writes, even after it has rejoined (cause: %s)", (_, problem, cause) => {
     const cluster = reporting(problem);
     killServer(cluster, "db1");
     restartCoordinator(cluster);

@@ -66,7 +66,7 @@ test("after a delayed poll of the primary, a restarted coordinator grants no rou
 });
 
 // Spec: READ-5
-test("a promotion waits if the stopped old primary's agent is about to restart its server, which clients might still reach", () => {
+test("a promotion waits while the old primary's agent is about to restart its stopped server, which clients might still reach", () => {
   const cluster = runningCluster();
   live(cluster, WAIT_MS);
   ask(cluster, { kind: "datasource-fail", member: "db1" });
@@ -102,7 +102,7 @@ function splitCoordinators(): { first: Cluster; second: Cluster } {
 }
 
 // Spec: ONE-3
-test("a coordinator that takes over again decides nothing until a member that it removed, but the primary still lists, has polled", () => {
+test("a coordinator that takes control back from another waits for a poll from a member that only the primary still lists as electable", () => {
   const { first, second } = splitCoordinators();
   // db4 is the last to confirm the second coordinator, so only db4 gets a voucher from it. It could be elected there.
   pollTwice(second, MEMBERS);
@@ -120,7 +120,7 @@ test("a coordinator that takes over again decides nothing until a member that it
 });
 
 // Spec: ALONE-6
-test("a coordinator that takes over again distrusts its old list of electable members, even if the primary's has the same version", () => {
+test("a coordinator that takes control back from another elects nobody from its old list of electable members until the primary confirms it", () => {
   const { first, second } = splitCoordinators();
   // The second takes over and removes db3. From then on the primary writes without a promise of db3.
   pollTwice(second, MEMBERS);

@@ -87,7 +87,7 @@ describe("a clean shutdown of the primary's server during a fence", () => {
   test.each([
     ["its own timeout, if the lease is longer", 4_000, 3_000],
     ["the rest of the lease, if that is shorter", 700, 700],
-  ])("is waited for at most %s", (_, leftMs, patienceMs) => {
+  ])("may take no longer than %s", (_, leftMs, patienceMs) => {
     const member = memberPhases.open();
     give(member, replyWith(member, { lease: leaseOf(member.state.durable.attempted) }));
     member.atMs += TTL_MS - leftMs;
@@ -117,7 +117,7 @@ describe("a freeze, which stops a replica from receiving log,", () => {
 });
 
 // Spec: RECOVER-3
-test("a rebuild gives the member's data directory a new id, and clears the record of the epoch in which it was the primary", () => {
+test("a rebuild gives the member's data directory a new id, and erases the record that the member was once the primary", () => {
   const member = memberPhases["closed-rebuilding"]();
   expect(member.state.durable).toMatchObject({ ownEpoch: 1, incarnation: "incarnation-db1" });
   give(member, finished(member, true, { value: "another" }));
@@ -130,7 +130,7 @@ describe("a rebuild under way", () => {
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server?.isDamaged;
   const startedAgain = ({ state }: Member) => begin(state.durable, liveOf(IN_RECOVERY), clocksAt(900));
 
-  test("leaves the old data usable while the copy is made beside it, even after an agent restart", () => {
+  test("does not leave the old data marked as damaged if the agent restarts while the copy is still being made beside it", () => {
     const member = memberPhases["closed-rebuilding"]();
     expect(isReportedDamaged(member)).toBe(true);
     expect(isReportedDamaged(startedAgain(member))).toBe(false);
@@ -161,7 +161,7 @@ test.each([
   ["before", false],
   ["after", true],
 ])(
-  "a clone in place that fails %s the old data was deleted leaves the member marked as damaged: %s",
+  "if a clone over a member's old data fails %s that data was deleted, the member is marked as damaged: %s",
   (_, hasDeleted) => {
     const member = memberPhases["closed-idle"]();
     const command = commandOf(member, "provision");
@@ -173,7 +173,7 @@ test.each([
 );
 
 // Spec: SYNC-3
-describe("a sync set (the replicas that acknowledge commits) sent to an agent", () => {
+describe("the list of replicas that must acknowledge commits, when it is sent to an agent,", () => {
   const setOf = (version: number): SyncSet => ({ version, k: 1, members: ["db2", "db3"] });
 
   /** The set was told, and the engine was given the task to use it. */
@@ -206,7 +206,7 @@ describe("a sync set (the replicas that acknowledge commits) sent to an agent", 
     expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
-  test("is applied as soon as the replica's server runs, if that server was down when the set arrived", () => {
+  test("is applied as soon as the replica's server runs, if that server was down when the list arrived", () => {
     const member = memberPhases.observing();
     give(member, observed(member, STOPPED));
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);
@@ -215,7 +215,7 @@ describe("a sync set (the replicas that acknowledge commits) sent to an agent", 
     expect(member.state.phase.kind).toBe("closed");
   });
 
-  test("does not make a new agent take control of a writable server", () => {
+  test("does not make an agent that has just started, and only observes, take control of a writable server", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     give(member, replyWith(member, { sync: setOf(1) }));
@@ -224,7 +224,7 @@ describe("a sync set (the replicas that acknowledge commits) sent to an agent", 
 });
 
 // Spec: POLICY-5
-describe("in MAINTENANCE, an agent that restarts beside a read-only server that it had promoted", () => {
+describe("an agent that restarts in MAINTENANCE after it began to promote its server", () => {
   /** The agent in this phase is told of MAINTENANCE, dies, and its successor finds the server so. */
   function startedAgain(phase: "opening" | "open", report: ServerReport): MemberStep {
     const member = memberPhases[phase]();
@@ -233,7 +233,7 @@ describe("in MAINTENANCE, an agent that restarts beside a read-only server that 
   }
 
   test.each([IN_RECOVERY, STOPPED])(
-    "fences it if the promotion was not seen to finish, because it may still become writable (%j)",
+    "fences the read-only or stopped server if it never saw the promotion finish, because it may still become writable (%j)",
     (report) => {
       const begun = startedAgain("opening", report);
       expect(tasksIn(begun)).toMatchObject([{ kind: "fence" }]);
@@ -241,11 +241,11 @@ describe("in MAINTENANCE, an agent that restarts beside a read-only server that 
     },
   );
 
-  test("leaves it running if the promotion had finished, because an operator has restarted it", () => {
+  test("leaves a read-only server running if the promotion had finished, because an operator must have restarted the server", () => {
     expect(tasksIn(startedAgain("open", IN_RECOVERY))).toMatchObject([{ kind: "settle" }]);
   });
 
-  test("records a promotion that finished while the agent was down", () => {
+  test("records the promotion as finished if it finished while the agent was down", () => {
     const { durable } = startedAgain("opening", WRITABLE).state;
     expect(durable).toMatchObject({ attempted: 4, opened: 4 });
     expect(tasksIn(begin(durable, liveOf(IN_RECOVERY), clocksAt(900)))).toMatchObject([{ kind: "settle" }]);

@@ -121,7 +121,7 @@ describe("the warning that no member could take over", () => {
     expect(evaluateReadiness(it.state).code).toBe("no-candidate");
   });
 
-  test("is listed when an operator shuns the last candidate, and is not resolved when that candidate fails", () => {
+  test("is listed when an operator shuns the last candidate, and stays if that member goes silent during its recovery", () => {
     const it = new Watched();
     it.allowPrimary(false, REPLICAS.slice(1));
     ask(it.cluster, { kind: "datasource-shun", member: "db2" });
@@ -136,7 +136,7 @@ describe("the warning that no member could take over", () => {
     expect(it.story).toContain("resolved no-candidate");
   });
 
-  test("is separate from the notice that the policy is not AUTOMATIC", () => {
+  test("is listed in addition to the notice that the policy is not AUTOMATIC", () => {
     const it = new Watched();
     ask(it.cluster, { kind: "set-policy", policy: "manual" });
     expect(it.listed).toEqual(["not-automatic info"]);
@@ -176,7 +176,7 @@ describe("the check of a host", () => {
     expect([[...it.seen], it.story]).toEqual([[], []]);
   });
 
-  test("that fails twice is listed once for all hosts until it passes, even across a coordinator restart", () => {
+  test("that fails twice on several hosts is listed as one problem, which stays until the check passes", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [HBA] };
     expect(it.after(2 * CHECK_SETTLE_MS + 40_000)).toEqual(["host-check warning"]);
@@ -189,7 +189,7 @@ describe("the check of a host", () => {
   });
 });
 
-test("a primary whose server is dead is not OK in MAINTENANCE", () => {
+test('in MAINTENANCE, a dead server on the primary makes the problem critical and the member\'s status "diminished"', () => {
   const it = new Watched();
   ask(it.cluster, { kind: "set-policy", policy: "maintenance" });
   it.after(3_000);

@@ -80,7 +80,7 @@ describe("the problems of a primary", () => {
     expect(told(cluster)).toEqual(["db1 failed-over-to", "db1 writes-lost"]);
   });
 
-  test("advise raising a setting such as max_connections on the replicas first", () => {
+  test("advise raising a setting such as max_connections on the replicas first, if the primary needs a restart for it", () => {
     const remedyFor = (member: string, detail: string) => {
       const cluster = healthy();
       find(cluster, member, { troubles: [{ code: "restart-pending", detail }] });
@@ -144,8 +144,8 @@ describe("the problems of a primary", () => {
   });
 });
 
-describe("without a primary, the first problem says that nobody can write, why, and what to run", () => {
-  test("in MANUAL and in MAINTENANCE", () => {
+describe("without a primary, the first problem says that nobody can write, why, and which command to run", () => {
+  test("under the policies MANUAL and MAINTENANCE", () => {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     killServer(cluster, "db1");
@@ -162,7 +162,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     expect(first(other).remedy).toMatch(/^Run `datasource db1 fail`, then `failover`/);
   });
 
-  test("with each member's reason if there is no candidate", () => {
+  test("if there is no candidate, including why each member cannot be elected", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-shun", member });
     killServer(cluster, "db1");
@@ -171,7 +171,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     expect(first(cluster).remedy).toContain("`datasource MEMBER welcome --force`");
   });
 
-  test("and a refused `welcome` of a FAILED member suggests `shun`, after which `welcome` is accepted", () => {
+  test("and `welcome` of a FAILED member is refused with the advice to run `shun` first, which works", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-fail", member });
     killServer(cluster, "db1");
@@ -273,7 +273,7 @@ describe("the problems of a member", () => {
     expect(said?.remedy).toContain("PURGE BINARY LOGS");
   });
 
-  test("use a known text for a known code, and otherwise the agent's own text", () => {
+  test("have Interrex's own remedy if the agent's problem code is known, and only the agent's text if it is unknown", () => {
     const cluster = healthy();
     const troubles = [
       { code: "login-refused" as const, detail: "no pg_hba.conf entry" },
@@ -317,7 +317,7 @@ describe("an agent whose polls are refused", () => {
     expect(told(cluster)).toEqual([]);
   });
 
-  test("is not listed as a second agent for one late poll from an earlier start", () => {
+  test("is not listed as a duplicate agent if only one delayed poll from before its restart was refused", () => {
     const cluster = healthy();
     const late = nextPoll(cluster, "db2", { startCount: 0 });
     expect(refusalOf(send(cluster, { kind: "poll", poll: late }))).toBe("second-agent");
@@ -332,7 +332,7 @@ describe("an agent whose polls are refused", () => {
     expect(cluster.state.live.refused).toEqual({});
   });
 
-  test("as a duplicate is listed once, with the command that resolves it", () => {
+  test("is listed once, with the command that resolves the problem, if it was refused as a copy of another agent", () => {
     const cluster = secondReign();
     live(cluster, 1_000, { silent: ["db1"] });
     pass(cluster, 300);
@@ -345,17 +345,20 @@ describe("an agent whose polls are refused", () => {
   });
 });
 
-test.each([false, true])("a silent router is named until it reports (never heard by this coordinator: %s)", (isNew) => {
-  const cluster = healthy();
-  const { [ROUTER]: _, ...hosts } = cluster.state.live.hosts;
-  if (isNew) cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
-  live(cluster, 12_000, { silent: [ROUTER] });
-  expect(listProblems(cluster.state)).toMatchObject([
-    { code: "router-missing", commands: [`router remove ${ROUTER}`] },
-  ]);
-  send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
-  expect(told(cluster)).toEqual([]);
-});
+test.each([false, true])(
+  "a silent connector-only host is listed as a problem until it reports (never heard by this coordinator: %s)",
+  (isNew) => {
+    const cluster = healthy();
+    const { [ROUTER]: _, ...hosts } = cluster.state.live.hosts;
+    if (isNew) cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
+    live(cluster, 12_000, { silent: [ROUTER] });
+    expect(listProblems(cluster.state)).toMatchObject([
+      { code: "router-missing", commands: [`router remove ${ROUTER}`] },
+    ]);
+    send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
+    expect(told(cluster)).toEqual([]);
+  },
+);
 
 test.each([
   ["restart-pending", "max_connections, pg_stat_statements.max", ["max_connections", "pg_stat_statements.max"]],
@@ -391,7 +394,7 @@ test("replicas that cannot stream for the same reason are listed as one problem 
   expect(told(cluster)).toEqual(["db3 log-removed", "db2 not-streaming"]);
 });
 
-test("a primary that is read-only in MAINTENANCE is critical", () => {
+test("a primary whose server is read-only in MAINTENANCE is listed as a critical problem", () => {
   const cluster = healthy();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   live(cluster, 2_000);
@@ -409,7 +412,7 @@ test("while no member polls, none is shown as ONLINE", () => {
   expect(told(cluster)).toEqual(["no-member-heard"]);
 });
 
-test("a replica that receives and does not apply is listed after a minute, and `validate` only warns", () => {
+test("a replica that receives log but does not apply it is listed as a problem after a minute, and `validate` only warns of it", () => {
   const cluster = healthy();
   const { position, applied } = serverOf(cluster, "db1");
   const ahead = position && { ...position, lsn: further(position.lsn, 0x1008) };

@@ -300,7 +300,7 @@ describe("the coordinator's state machine", () => {
   });
 
   // Spec: POLL-4
-  test("has storage confirm every reply that carries a lease or a command, and grants a lease only to the primary", () => {
+  test("sends a lease or a command only after a confirmed write to storage, and grants a lease only to the primary", () => {
     expect(
       always((_, event, { state, answer, confirm }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};
@@ -569,7 +569,7 @@ describe("a member's state machine", () => {
     ).not.toThrow();
   });
 
-  test("leaves no accepted command without a running task", () => {
+  test("has a running task for every command that it has accepted and not finished", () => {
     expect(
       memberAlways((_, __, { state: { phase, live } }) => {
         const running = phase.kind === "observing" ? null : phase.running;

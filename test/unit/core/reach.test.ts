@@ -115,14 +115,14 @@ describe("in a failover, a replica that no other member can reach", () => {
     expect(elect(probed(allBut("db2")))).toEqual({ winner: "db3", lost: [] });
   });
 
-  test("wins if the other replicas are unreachable too, as predicted", () => {
+  test("wins, as the readiness report predicted, if all other replicas are unreachable too", () => {
     const cluster = probed(allBut(...REPLICAS));
     const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server.";
     expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
     expect(elect(cluster).winner).toBe("db2");
   });
 
-  test("loses even with more log, which the winner fetches from the dead primary's disk", () => {
+  test("loses even if it has the most log, and the winner fetches the missing log from the dead primary's disk", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD, hasTail: true })).toEqual({ winner: "db3", lost: [] });
   });
 
@@ -130,18 +130,18 @@ describe("in a failover, a replica that no other member can reach", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD })).toEqual({ winner: "db3", lost: [0x700] });
   });
 
-  test("wins if electing another would exceed the loss limit", () => {
+  test("wins if electing another replica would lose more log than maxLossBytes allows", () => {
     const ahead = position(further(AHEAD.lsn, maxLossBytes));
     expect(elect(probed(allBut("db2")), { ahead })).toEqual({ winner: "db2", lost: [] });
   });
 
-  test("wins if it alone may have acknowledged a commit", () => {
+  test("wins if it may be the only replica that has a synchronous commit", () => {
     const cluster = synchronous();
     round(cluster);
     expect(elect(probed(allBut("db2"), cluster), { ahead: AHEAD })).toEqual({ winner: "db2", lost: [] });
   });
 
-  test("still helps to prove that no synchronous commit is lost, if the winner has all its log", () => {
+  test("does not block the election of a reachable replica that has all its log, even under synchronous replication", () => {
     const cluster = synchronous({ k: 2 });
     round(cluster);
     expect(elect(probed(allBut("db2", "db3"), cluster), { ahead: AHEAD })).toMatchObject({ winner: "db4" });
@@ -160,18 +160,21 @@ describe("a switch", () => {
   test.each([
     ["succeeded", allBut()],
     ["target-unreachable", allBut("db2")],
-  ])("holds no client until the members have checked again that they reach its target (result: %s)", (end, reaches) => {
-    const cluster = probed(allBut());
-    const told = listen(cluster);
-    ask(cluster, { kind: "switch", to: "db2" });
-    live(cluster, 2_000);
-    expect(cluster.state.durable.plan?.step.kind).toBe("preparing");
-    probe(cluster, reaches);
-    liveUntil(cluster, () => endOf(told, "switch") !== "running");
-    expect(endOf(told, "switch")).toBe(end);
-  });
+  ])(
+    "holds no clients until the members have tested again whether they can reach its target (result: %s)",
+    (end, reaches) => {
+      const cluster = probed(allBut());
+      const told = listen(cluster);
+      ask(cluster, { kind: "switch", to: "db2" });
+      live(cluster, 2_000);
+      expect(cluster.state.durable.plan?.step.kind).toBe("preparing");
+      probe(cluster, reaches);
+      liveUntil(cluster, () => endOf(told, "switch") !== "running");
+      expect(endOf(told, "switch")).toBe(end);
+    },
+  );
 
-  test("has not succeeded if no replica can stream from the new primary", () => {
+  test("fails with target-not-serving if no replica can stream from the new primary", () => {
     const cluster = runningCluster();
     live(cluster, 2_000);
     const told = listen(cluster);
@@ -189,7 +192,7 @@ describe("a switch", () => {
 });
 
 // Spec: REACH-4
-describe("a login that is refused on a new connection", () => {
+describe("a database login that is refused on new connections", () => {
   const OWN = { code: "login-refused", detail: "Access denied" } as const;
   const STREAM = { code: "replication-refused", detail: "Access denied", names: ["account"] } satisfies ProblemReport;
   type Refuses = (from: string, to: string) => ProblemReport | false;
@@ -211,11 +214,11 @@ describe("a login that is refused on a new connection", () => {
     return cluster;
   }
 
-  test("is not listed after a single attempt", () => {
+  test("is not listed as a problem after a single attempt", () => {
     expect(codesOf(logIn(probed(allBut()), (from, to) => (from === to ? OWN : STREAM), { forMs: 0 }))).toEqual([]);
   });
 
-  test("for the agent's own account stops that member from being the predicted successor, and triggers no failover", () => {
+  test("triggers no failover if it is the agent's own login, but that member is no longer predicted as the successor", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from === to && to === "db2" && OWN);
     expect(codesOf(cluster)).toEqual(["db2 login-refused"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -242,14 +245,17 @@ describe("a login that is refused on a new connection", () => {
     ["target-unfit", (from, to) => from !== to && STREAM],
     ["target-not-applying", (from, to) => from === to && OWN],
     ["succeeded", () => false],
-  ] as [string, Refuses][])("is tried again before a switch, which then ends as %s", (end, refuses) => {
-    const cluster = logIn(probed(allBut()), (from, to) => end === "succeeded" && from !== to && STREAM);
-    const told = listen(cluster);
-    ask(cluster, { kind: "switch", to: "db2" });
-    logIn(cluster, refuses, { forMs: 0 });
-    liveUntil(cluster, () => endOf(told, "switch") !== "running");
-    expect(endOf(told, "switch")).toBe(end);
-  });
+  ] as [string, Refuses][])(
+    "is tested again before a switch, and the result decides the switch (outcome: %s)",
+    (end, refuses) => {
+      const cluster = logIn(probed(allBut()), (from, to) => end === "succeeded" && from !== to && STREAM);
+      const told = listen(cluster);
+      ask(cluster, { kind: "switch", to: "db2" });
+      logIn(cluster, refuses, { forMs: 0 });
+      liveUntil(cluster, () => endOf(told, "switch") !== "running");
+      expect(endOf(told, "switch")).toBe(end);
+    },
+  );
 });
 
 // Spec: FENCE-9
@@ -290,7 +296,7 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
     expect(causesWhere((from, to) => WEST.includes(from) === WEST.includes(to))).toEqual([]);
   });
 
-  test("stays the primary if the link between the sites has only just come back", () => {
+  test("stays the primary if the link between the sites came back too recently for those replicas to have reconnected", () => {
     expect(causesWhere(allBut(), { forMs: stallMs - 1 })).toEqual([]);
   });
 
@@ -303,7 +309,7 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
     expect(causesWhere(allBut(), { cutOff: ["db3"], cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("is replaced even if commits no longer wait for the only remote replica that can reach the successor", () => {
+  test("is replaced even if the only remote replica that can reach the successor is no longer one that acknowledges commits", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db3", { server: { receiver: { state: "none" } } });
     while (cluster.state.durable.syncTold["db1"]?.members.includes("db3") === true) round(cluster);
@@ -317,11 +323,11 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
     expect(causesWhere((from) => from !== "db4", { cluster })).toEqual([]);
   });
 
-  test("is replaced if the other site has never reached it", () => {
+  test("is replaced even if those replicas have never been connected to it", () => {
     expect(causesWhere(allBut("db1"), { wasReached: false })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays the primary if those replicas can connect after all, and fail to replicate for another reason", () => {
+  test("stays the primary if tests show that those replicas can reach it, and their replication fails for another reason", () => {
     expect(causesWhere(allBut(), { wasReached: false })).toEqual([]);
   });
 
@@ -332,7 +338,7 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
   });
 
   test.each(["db2", "db3"])(
-    "is replaced by %s, the only one of two possible successors in its site that the other site reaches",
+    "is replaced by %s, if the other site can reach only that one of the two local replicas",
     (heir) => {
       const cluster = remotelySynchronous({ west: ["db4"] });
       const reaches: Reaches = (from, to) => from !== "db4" || to === heir;

@@ -130,7 +130,7 @@ describe("the readiness report says that no member would take over", () => {
     expect(obstacle(cluster)).toEqual({ ready: false, successor: null, code: "loss-exceeds-limit" });
   });
 
-  test("until the members return that may hold acknowledged commits", () => {
+  test("while a member that may hold acknowledged commits is silent", () => {
     const cluster = synchronous({ k: 1 });
     live(cluster, 2_000);
     const members = ["db2", "db3"].map((name) => ({ name, incarnation: `incarnation-${name}` }));
@@ -139,7 +139,7 @@ describe("the readiness report says that no member would take over", () => {
     expect(readiness(cluster).findings.map(({ code }) => code)).toContain("read-quorum-missing");
   });
 
-  test("immediately, because there have been too many recent failovers", () => {
+  test("without a delay, if there have been too many recent failovers", () => {
     const cluster = healthy();
     const { wallMs } = clocksAt(cluster.atMs);
     setDurable(cluster, { failoversWallMs: [wallMs, wallMs, wallMs] });
@@ -165,7 +165,7 @@ describe("the risks in the readiness report", () => {
     expect(readiness(cluster).findings).toEqual([]);
   });
 
-  test("include a replica's promise that would delay a failover beyond the lease, while a short one is only a warning", () => {
+  test("include a replica's promise that would delay a failover beyond the lease, but a shorter promise only causes a warning", () => {
     const cluster = healthy();
     const after = (remainingMs: number) => {
       say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs }] });
@@ -199,7 +199,7 @@ test("before the bootstrap, readiness fails with not-founded", () => {
   });
 });
 
-test("without a primary, readiness gives the reason why no member takes over, once", () => {
+test("without a primary, the readiness report lists only once the reason why no member takes over", () => {
   const cluster = healthy();
   ask(cluster, { kind: "set-policy", policy: "manual" });
   killServer(cluster, "db1");

@@ -22,17 +22,20 @@ test.each([
   ["storage-read-only", [], true],
   ["read-only-default", [], false],
   ["offline-mode", [], false],
-] as const)("a primary that reports %s %s is listed as critical, but not replaced", (code, names, isTotal) => {
-  const { state } = reporting(code, names);
-  expect(state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1" });
-  expect(writeRefusal(state, "db1")).toMatchObject({ code, isTotal });
-  expect(evaluateReadiness(state).findings[0]).toMatchObject({ code, severity: "critical" });
-});
+] as const)(
+  "a primary that refuses writes because of %s %s is listed as a critical problem, but is not replaced",
+  (code, names, isTotal) => {
+    const { state } = reporting(code, names);
+    expect(state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1" });
+    expect(writeRefusal(state, "db1")).toMatchObject({ code, isTotal });
+    expect(evaluateReadiness(state).findings[0]).toMatchObject({ code, severity: "critical" });
+  },
+);
 
 test.each([
   ["wraparound-near", ["transaction"]],
   ["read-only-default", ["overridden"]],
-] as const)("a primary that reports %s %s is only a warning", (code, names) => {
+] as const)("a primary that reports %s %s is listed only as a warning", (code, names) => {
   const { state } = reporting(code, names);
   expect(writeRefusal(state, "db1")).toBeNull();
   const { findings, warnings } = evaluateReadiness(state);

@@ -35,7 +35,7 @@ const REFUSED: PollPatch = {
 
 // Spec: STATE-3
 describe("a replica is FAILED(not-replicating)", () => {
-  test("when it streams and gets nothing while the primary writes", () => {
+  test("if its stream is connected but delivers nothing while the primary writes", () => {
     const writing = new Writing();
     writing.seconds(3);
     const stuck = stuckAt(writing.ago(0));
@@ -73,7 +73,7 @@ describe("a replica is FAILED(not-replicating)", () => {
   test.each([
     ["writes", 0x1000],
     ["writes nothing", 0],
-  ])("even if the agent of a primary that %s repeatedly goes silent", (_, writes) => {
+  ])("if its stream has ended, even if the primary's agent repeatedly goes silent (the primary %s)", (_, writes) => {
     const writing = new Writing();
     const lsn = writing.ago(0);
     const stuck = stuckAt(lsn, endedPatch("db1"));
@@ -87,21 +87,24 @@ describe("a replica is FAILED(not-replicating)", () => {
   test.each([
     ["writes", 0x1000],
     ["writes nothing", 0],
-  ])("when its stream has ended and the primary, which %s, refuses its own agent", (_, writes) => {
-    const writing = new Writing();
-    writing.seconds(3, () => ({ db1: REFUSED }), writes);
-    const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
-    const says = () => ({ db1: REFUSED, db3: stuck });
-    restartCoordinator(writing.cluster);
-    writing.seconds(SECONDS_SILENT, says, writes);
-    expect(writing.stateOf("db3")).toBe("online(none)");
-    writing.seconds(2, says, writes);
-    expect(writing.stateOf("db3")).toBe("failed(not-replicating)");
-    writing.seconds(1, () => ({ db1: REFUSED, db3: streamingPatch("db1") }));
-    expect(["db2", "db3"].map((name) => writing.stateOf(name))).toEqual(["online(none)", "online(none)"]);
-  });
+  ])(
+    "if its stream has ended, even while the primary's server refuses its own agent's login (the primary %s)",
+    (_, writes) => {
+      const writing = new Writing();
+      writing.seconds(3, () => ({ db1: REFUSED }), writes);
+      const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
+      const says = () => ({ db1: REFUSED, db3: stuck });
+      restartCoordinator(writing.cluster);
+      writing.seconds(SECONDS_SILENT, says, writes);
+      expect(writing.stateOf("db3")).toBe("online(none)");
+      writing.seconds(2, says, writes);
+      expect(writing.stateOf("db3")).toBe("failed(not-replicating)");
+      writing.seconds(1, () => ({ db1: REFUSED, db3: streamingPatch("db1") }));
+      expect(["db2", "db3"].map((name) => writing.stateOf(name))).toEqual(["online(none)", "online(none)"]);
+    },
+  );
 
-  test("until it replays again, even if its receiver streams for a moment between errors", () => {
+  test("until it applies log again, even if its stream reconnects for a moment between errors", () => {
     const writing = new Writing();
     writing.seconds(3);
     const lsn = writing.ago(0);
@@ -116,7 +119,7 @@ describe("a replica is FAILED(not-replicating)", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test("in MANUAL, and stays FAILED although its receiver streams again", () => {
+  test("under the policy MANUAL if its stream has ended, and stays FAILED even after the stream is back", () => {
     const writing = new Writing();
     ask(writing.cluster, { kind: "set-policy", policy: "manual" });
     writing.seconds(SECONDS_SILENT + 2, () => ({ db3: endedPatch("db1") }));
@@ -155,7 +158,7 @@ describe("a slow replica stays ONLINE", () => {
 
 describe("a replica is not marked as not replicating", () => {
   // Spec: STATE-3
-  test("while the primary is silent, or does not answer its agent", () => {
+  test("while the primary is silent, or the primary's server does not answer its own agent", () => {
     for (const says of [null, { server: { report: { state: "unresponsive" } } } as const]) {
       const writing = new Writing();
       ask(writing.cluster, { kind: "set-policy", policy: "manual" });
@@ -167,7 +170,7 @@ describe("a replica is not marked as not replicating", () => {
     }
   });
 
-  test("for time during which the primary did not answer its agent", () => {
+  test("until a full timeout has passed, not counting the time in which the primary's server was unresponsive", () => {
     const writing = new Writing();
     const stuck = stuckAt(writing.ago(0), streamingPatch("db1"));
     writing.seconds(3, () => ({ db3: stuck }));
@@ -216,7 +219,7 @@ describe("a replica that needs log which the primary has removed", () => {
   };
 
   // Spec: STATE-3
-  test("is FAILED(log-removed) within seconds, and stays so while its receiver tries", () => {
+  test("is FAILED(log-removed) within seconds, and stays FAILED while its stream keeps reconnecting", () => {
     const writing = new Writing();
     const told = listen(writing.cluster);
     const lsn = writing.ago(0);
@@ -279,7 +282,7 @@ describe("the age of a replica's data", () => {
     expect(writing.readers()).toContain("db3");
   });
 
-  test("keeps growing while the primary refuses its agent, because clients may still write", () => {
+  test("keeps growing while the primary's server does not answer its own agent, because clients may still be writing", () => {
     const writing = new Writing();
     writing.seconds(3);
     const stuck = stuckAt(writing.ago(0), { server: { latencyMs: 0 } });
@@ -297,7 +300,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db2")).toBe(0);
   });
 
-  test("is taken from its agent's report if the primary's position was unknown for a while", () => {
+  test("is the lag that the replica's agent reports, if the primary's position was unknown for a while", () => {
     const writing = new Writing();
     writing.seconds(3);
     const lsn = writing.ago(0);
@@ -308,7 +311,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is taken from its agent's last report when a primary that refused its own agent's login answers again", () => {
+  test("is the lag that the replica's agent last reported, when the primary's server accepts its own agent's login again", () => {
     const writing = new Writing();
     writing.seconds(3);
     const paused = writing.ago(0);
@@ -318,7 +321,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is taken from its agent's report by a restarted coordinator that has not seen it caught up", () => {
+  test("is the lag that the replica's agent reports, if the coordinator has not seen the replica caught up since restarting", () => {
     const writing = new Writing();
     writing.seconds(20);
     restartCoordinator(writing.cluster);

@@ -45,7 +45,7 @@ describe("after an operator shortens the lease", () => {
     return cluster;
   }
 
-  test("a failover waits for the old length until the primary has the shorter lease and no reply with the longer one can arrive", () => {
+  test("a failover waits out the old lease length for as long as the primary may hold, or may still receive, a long lease", () => {
     const cluster = healthy();
     const { nonce, nonceClocks } = nextPoll(cluster, "db1");
     withLongLease(cluster);
@@ -60,7 +60,7 @@ describe("after an operator shortens the lease", () => {
     expect(waitMs(cluster)).toBeGreaterThanOrEqual(12_000 + 1_500 + 1_500);
   });
 
-  test("the lease gets the new length once the old one has run out, and never expires in between", () => {
+  test("the primary changes over to the shorter lease without losing its lease in between", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     live(cluster, 60_000);
@@ -78,7 +78,7 @@ describe("after an operator shortens the lease", () => {
 
 // Spec: SETTING-3
 describe("the poll interval", () => {
-  test("grows only once the primary holds the longer lease that it requires", () => {
+  test("is raised to a longer setting only once the primary holds the longer lease that goes with it", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     // The change's own event would shorten the interval too.
@@ -93,7 +93,7 @@ describe("the poll interval", () => {
   });
 
   // Spec: POLL-7
-  test("is one second after an event, and while the lease renewal is late", () => {
+  test("drops to one second after an event, and while the primary is late in renewing its lease", () => {
     const cluster = healthy();
     set(cluster, TIMINGS.economy);
     live(cluster, 2_000);
@@ -104,7 +104,7 @@ describe("the poll interval", () => {
     expect(replyTo(cluster, "app1").nextPollMs).toBe(1_000);
   });
 
-  test("that is shortened does not fail a member that was told the longer interval", () => {
+  test("can be shortened without marking a member FAILED that still polls at the old, longer interval", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     live(cluster, 3_000);
@@ -136,7 +136,7 @@ function fast(protocol: number): Cluster {
 }
 
 // Spec: SETTING-5
-describe("timings", () => {
+describe("timings (named sets of timeouts)", () => {
   test.each(TIMING_NAMES)("%s has no conflicting settings, and is recognised by name", (name) => {
     const settings = { ...MEDIUM_SETTINGS, ...TIMINGS[name] };
     expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
@@ -154,7 +154,7 @@ describe("timings", () => {
     }
   });
 
-  test("an older agent gets the longer lease that its firewall needs, and the coordinator waits that long", () => {
+  test("with a short lease, an older agent still gets the longer lease that its firewall needs, and a failover waits that long", () => {
     const cluster = fast(2);
     pass(cluster, 1_000);
     expect(replyTo(cluster, "db1").lease).toMatchObject({ ttlMs: 3_000 });

@@ -105,7 +105,7 @@ describe("a state change of the agent", () => {
     { kind: "run", task: FREEZE },
   ];
 
-  test("is stored before the guardian is told and before its effects run, in order", () => {
+  test("is stored first, then the guardian is told, and then the change's effects run in order", () => {
     const host = new Host(onTick({ effects, isKept: true }));
     host.tick();
     expect(host.told).toEqual(["tick", "kept", "guardian", "firewall", "freeze"]);
@@ -153,7 +153,7 @@ test("the primary's agent gives no route to a host whose tokens an operator has 
 describe("the end of an agent's task", () => {
   const run = () => onTick({ effects: [{ kind: "run", task: FREEZE }] });
 
-  test("reaches the state machine after the first probe of the server that began later, even if more probes are requested", () => {
+  test("reaches the state machine as soon as a server probe that began after the task has finished, even if more probes are requested", () => {
     const host = new Host(run());
     host.tick();
     host.shell.observe();
@@ -201,7 +201,7 @@ describe("a promotion that depends on a lease firewall", () => {
     expect(answers).toMatchObject([{ ok: false, code: "no-door" }]);
   });
 
-  test("waits for the renewed lease's firewall rule if that replaced the first rule before it was installed", () => {
+  test("waits for the firewall rule of a renewed lease, if the renewal superseded the first rule before it was installed", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.({ ok: false, code: "overtaken", detail: "" });
     expect(answers).toEqual([]);
@@ -258,7 +258,7 @@ describe("a poll", () => {
     expect(host.timers.map(({ ms }) => ms)).toEqual([1_000]);
   });
 
-  test("requested during another is sent at once if that one was answered, and after a pause if not", () => {
+  test("that is requested while another is in flight is sent at once after a reply, but only after a pause if no reply came", () => {
     for (const isAnswered of [true, false]) {
       const host = new Host(poll());
       host.tick();

@@ -44,8 +44,8 @@ const endAt = (cluster: Cluster, host: string, lsn: string) =>
   say(cluster, host, { server: { position: position(lsn), receiver: { state: "none" } } });
 
 // Spec: SITE-1
-describe("the primary role does not move to another site by itself", () => {
-  test("in a failover and in a switch, although a remote member's name comes first", () => {
+describe("with members in two sites", () => {
+  test("a failover and a switch choose a replica in the primary's site, although a remote replica's name sorts first", () => {
     for (const move of [
       (cluster: Cluster) => killServer(cluster, "db1"),
       (cluster: Cluster) => ask(cluster, { kind: "switch", to: null }),
@@ -65,7 +65,7 @@ describe("the primary role does not move to another site by itself", () => {
     }
   });
 
-  test("when its site is lost just as the other returns: `ls` suggests a forced failover, which works", () => {
+  test("if the primary's site is lost just as the other site returns, `ls` suggests a forced failover, which works", () => {
     const cluster = inSites();
     run(cluster, 20_000, { silent: WEST });
     run(cluster, 12_000, NO_EAST);
@@ -78,7 +78,7 @@ describe("the primary role does not move to another site by itself", () => {
     expect(primaryOf(cluster)).toBe("db3");
   });
 
-  test("when its site is lost, and writes resume when one of that site's members returns", () => {
+  test("the loss of the primary's site causes no automatic failover, and writes resume when one of that site's members returns", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);
     expect(buildStatus(cluster.state, "").problems[0]).toMatchObject({
@@ -93,7 +93,7 @@ describe("the primary role does not move to another site by itself", () => {
     expect(primaryOf(cluster)).toBe("db2");
   });
 
-  test("if the crashed primary is the only member in its site: its server is restarted instead", () => {
+  test("a crashed primary that is the only member in its site is restarted, not replaced by a remote replica", () => {
     const cluster = inSites();
     setSite(cluster, "west", ["db2"]);
     expect(saidBy(ask(cluster, { kind: "switch", to: null }))).toContain("`switch to site west`");
@@ -102,7 +102,7 @@ describe("the primary role does not move to another site by itself", () => {
     expect(phaseOf(cluster)).toMatchObject({ primary: "db1", epoch: 2, opened: true });
   });
 
-  test("unless site failover is automatic, or an operator names a site", () => {
+  test("the primary role moves to the other site if site failover is set to automatic, or a switch names that site", () => {
     const zones = inSites({ siteFailover: "automatic" });
     run(zones, 12_000, NO_EAST);
     expect(primaryOf(zones)).toBe("db3");
@@ -119,7 +119,7 @@ describe("the primary role does not move to another site by itself", () => {
     });
   });
 
-  test("but a member without a site counts as local to every site, and can take over", () => {
+  test("a member without a site counts as local to every site, and can take over", () => {
     const cluster = runningCluster();
     expect(saidBy(setSite(cluster, "east", ["db1", "db9"]))).toMatch(/^unknown-member/);
     expect(buildStatus(cluster.state, "")).not.toHaveProperty("sites");
@@ -184,15 +184,18 @@ describe("a failover to another site", () => {
     expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
   });
 
-  test.each(["manual", "maintenance"] as const)("is the suggested remedy under the policy %s too", (policy) => {
-    const cluster = inSites();
-    ask(cluster, { kind: "set-policy", policy });
-    run(cluster, 1_000);
-    run(cluster, 12_000, NO_EAST);
-    expect(buildStatus(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
-  });
+  test.each(["manual", "maintenance"] as const)(
+    "is the remedy that `ls` suggests when the primary's site is lost under the policy %s",
+    (policy) => {
+      const cluster = inSites();
+      ask(cluster, { kind: "set-policy", policy });
+      run(cluster, 1_000);
+      run(cluster, 12_000, NO_EAST);
+      expect(buildStatus(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
+    },
+  );
 
-  test("cannot be bypassed by relabelling a member's site, and warns if commits will wait", () => {
+  test("cannot be avoided by changing a member's site while there is no primary, and warns if the new site lacks synchronous replicas", () => {
     const cluster = inSites(REMOTE, {});
     setSite(cluster, "east", ["db4"]);
     run(cluster, 1_000);
@@ -221,7 +224,7 @@ describe("a failover to another site", () => {
 
   // Spec: COMMAND-3
   test.each(["before", "after"])(
-    "needs the loss accepted again for another successor, if the one shown fails %s the first acceptance",
+    "needs a new acceptance of the possible loss if the announced successor fails %s the operator's first acceptance",
     (when) => {
       const cluster = inSites();
       run(cluster, 12_000, NO_EAST);
@@ -239,7 +242,7 @@ describe("a failover to another site", () => {
     },
   );
 
-  test("after a forced coordinator takeover needs both force and an accepted loss", () => {
+  test("needs both force and the operator's acceptance of lost writes, if a standby coordinator has taken over by force", () => {
     const cluster = inSites(REMOTE, {});
     ask(cluster, { kind: "coordinator-takeover", random: 0.5 }, { force: true });
     expect(saidBy(ask(cluster, TO_WEST, { force: true }))).toMatch(/^proof-awaited/);
@@ -264,8 +267,8 @@ describe("a failover to another site", () => {
 });
 
 // Spec: SITE-4
-describe("sync_site", () => {
-  test("determines the primary's sync set, and the sets that replicas would use as primary", () => {
+describe("the setting sync_site (in which site replicas must acknowledge commits)", () => {
+  test("determines which replicas acknowledge the primary's commits, and which would do so for each possible successor", () => {
     const cluster = inSites(REMOTE, {});
     expect(cluster.state.durable.syncTold).toMatchObject({
       db1: { members: WEST },
@@ -278,14 +281,17 @@ describe("sync_site", () => {
   test.each([
     ["block", "commits-wait", false],
     ["degrade", "sync-site-unmet", true],
-  ] as const)("with the remote site down and the policy %s reports %s", (onLoss, code, isLocal) => {
-    const cluster = inSites(REMOTE, { onLoss });
-    run(cluster, 15_000, { silent: WEST });
-    expect(acknowledgers(cluster).flat().includes("db2")).toBe(isLocal);
-    expect(problemsOf(cluster)).toContain(code);
-  });
+  ] as const)(
+    "set to remote, with the remote site down and the durability policy %s, lists the problem %s",
+    (onLoss, code, isLocal) => {
+      const cluster = inSites(REMOTE, { onLoss });
+      run(cluster, 15_000, { silent: WEST });
+      expect(acknowledgers(cluster).flat().includes("db2")).toBe(isLocal);
+      expect(problemsOf(cluster)).toContain(code);
+    },
+  );
 
-  test("does not make commits wait for the site that a failover has left, until that site is back", () => {
+  test("set to remote lets a local replica acknowledge commits after a site failover, until the lost site is back", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
@@ -299,7 +305,7 @@ describe("sync_site", () => {
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
   });
 
-  test("lets a new primary in another site use its local replicas for synchronous commits at once, without waiting for silent members", () => {
+  test("set to remote lets the new primary use its local replicas at once after a site failover, without waiting for silent members", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
@@ -312,7 +318,7 @@ describe("sync_site", () => {
     expect(commands["db4"]).toMatchObject({ kind: "follow", upstream: { member: "db3" } });
   });
 
-  test("is reported as unconfirmed by a primary that has no remote replica to wait for", () => {
+  test("is reported as not confirmed by the primary if it is set to remote while all remote replicas are down", () => {
     const cluster = inSites({}, {});
     run(cluster, 15_000, { silent: WEST });
     const told = listen(cluster);
@@ -321,7 +327,7 @@ describe("sync_site", () => {
     expect(told.events).toContainEqual({ kind: "hosts-unconfirmed", awaited: "sites", hosts: ["db1", ...WEST] });
   });
 
-  test("never lowers the number of acknowledgements", () => {
+  test("does not lower the number of required acknowledgements if the chosen site has too few replicas, and lists a problem", () => {
     const cluster = inSites({ syncSite: "local" }, { k: 2 });
     expect(Object.values(cluster.state.durable.syncTold).map(({ k }) => k)).toEqual([2, 2, 2, 2]);
     expect(problemsOf(cluster)).toEqual(["sync-site-unmet"]);

@@ -55,7 +55,7 @@ test("a restarted coordinator sends no routes before the members have polled", (
 });
 
 // Spec: OPEN-8
-test("a promotion does not time out while no host polls, or while other members give promises to the member being promoted", () => {
+test("a promotion does not time out while no host polls, or while a replica's promise to the new primary is still running", () => {
   const cluster = switchRows["switch-stopping, promoting"]();
   const holder = subjectOf(cluster);
   poll(cluster, holder);
@@ -83,7 +83,7 @@ test.each([
   [10_000, false],
   [16_000, true],
 ])(
-  "if a switch's stopped primary and its target are both silent for %i ms, a third member is elected: %s",
+  "if a switch has stopped the primary, and then both it and the target are silent for %i ms, a third member is elected: %s",
   (ms, isElected) => {
     const cluster = switchRows["switch-stopping"]();
     setDurable(cluster, { settings: DEFAULT_SETTINGS });
@@ -95,7 +95,7 @@ test.each([
 );
 
 // Spec: ALONE-4
-test("a replica gives promises before its first command, once a coordinator has replied to it", () => {
+test("a replica that has had a coordinator's reply, but no command yet, already gives promises to the primary", () => {
   const member = memberPhases.observing();
   member.state = { ...member.state, durable: { ...member.state.durable, place: "here" } };
   expect(give(member, askedToPromise(member, 1)).effects).toContainEqual({ kind: "answer-promise", refusal: null });

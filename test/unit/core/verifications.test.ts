@@ -84,7 +84,7 @@ test("a replica verifies a backup by restoring it, and the result survives a coo
 });
 
 // Spec: VALIDATE-3
-test("the production checklist does not accept a verified backup while the log archive allows no point-in-time recovery", () => {
+test("the production checklist faults the backups, even verified ones, while the log archive allows no point-in-time recovery", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   carryOut(cluster, "verify", "first");
@@ -139,7 +139,7 @@ test("a backup that fails verification does not count as good, and no replica is
 });
 
 test.each(["no-space", "no-memory", "interrupted", "tool-failed"])(
-  "a verification that fails with %s leaves the backup good, and the next one uses another host",
+  "if a verification fails with %s, the backup still counts as good, and the next verification runs on another host",
   (code) => {
     const cluster = equipped();
     carryOut(cluster, "backup", "first");
@@ -167,7 +167,7 @@ test.each([
   expect(listed(cluster)).toEqual([expect.stringContaining("running"), "db2 gave-way"]);
 });
 
-test("scheduled verification waits for a backup, keeps its interval, and after finding damage waits for a new backup", () => {
+test("scheduled verification starts after the first backup, repeats at its interval, and after finding damage waits for a new backup", () => {
   const cluster = equipped();
   schedule(cluster, 24 * HOUR_MS);
   begin(cluster, "backup");

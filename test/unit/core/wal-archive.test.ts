@@ -22,7 +22,7 @@ test.each([
   },
 );
 
-test("a gap found by sampling the archive is listed until a good backup starts after it", () => {
+test("a missing WAL file in the archive is listed as a problem until a backup that started after its discovery succeeds", () => {
   const cluster = runningCluster();
   const troubles = [{ code: "archive-lacks-wal" as const, detail: "000000010000000000000007", names: ["5000"] }];
   say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });

@@ -192,8 +192,8 @@ describe("in watch mode, where Interrex only observes", () => {
   });
 });
 
-describe("in watch mode, where another manager is in control, a loss of the primary", () => {
-  test("by a crash is logged with the member that Interrex would have chosen, beside the other manager's choice", () => {
+describe("in watch mode, where another failover manager is in control, the loss of the primary", () => {
+  test("in a crash is logged with both the successor that Interrex would have chosen and the one that the other manager chose", () => {
     const cluster = watchedCluster();
     const steps = [poll(cluster, "db1", { server: { report: STOPPED } })];
     pass(cluster, 200);
@@ -208,7 +208,7 @@ describe("in watch mode, where another manager is in control, a loss of the prim
     expect(ordersOf(steps)).toEqual([]);
   });
 
-  test("never names a never-primary member as the one that Interrex would have chosen", () => {
+  test("is never logged with a never-primary member as the successor that Interrex would have chosen", () => {
     const cluster = watchedCluster();
     for (const name of REPLICAS) {
       send(cluster, { kind: "hosts", change: { kind: "set-member", name, neverPrimary: true }, by: "x" });
@@ -228,7 +228,7 @@ describe("in watch mode, where another manager is in control, a loss of the prim
     ]);
   });
 
-  test("counts as a failure if the stop left no shutdown checkpoint, even if it began like a planned one", () => {
+  test("is logged as a failure, not a planned switchover, if the server began a shutdown but left no shutdown checkpoint", () => {
     const cluster = watchedCluster();
     const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping" as const, detail: "" }] };
     poll(cluster, "db1", { server: { report: { state: "starting" }, health } });
@@ -237,7 +237,7 @@ describe("in watch mode, where another manager is in control, a loss of the prim
     expect(lossesOf(steps)).toMatchObject([{ kind: "watched-loss", how: "stopped", wouldChoose: "db2" }]);
   });
 
-  test("by a silent host is logged when its lease would have expired", () => {
+  test("through a silent host is logged at the moment when the primary's lease would have expired", () => {
     const cluster = watchedCluster();
     expect(lossesOf(passWithout(cluster, WAIT_MS - 100, ["db1"]))).toEqual([]);
     expect(lossesOf(passWithout(cluster, 100, ["db1"]))).toMatchObject([
@@ -333,7 +333,7 @@ describe("`adopt`, which takes control after watch mode,", () => {
     expect(endsOf(passWithout(cluster, 40_000, []))).toEqual(["failed adoption-incomplete"]);
   });
 
-  test("fails without giving any order if a report after the command shows that the other manager has failed over", () => {
+  test("fails, and sends no command to any agent, if the next polls show that the other manager has failed over", () => {
     const cluster = watchedCluster();
     ask(cluster, { kind: "adopt" });
     const steps = [
@@ -345,7 +345,7 @@ describe("`adopt`, which takes control after watch mode,", () => {
     expect([ordersOf(steps), endsOf(steps), cluster.state.durable.epoch]).toEqual([[], ["failed not-adoptable"], 0]);
   });
 
-  test("does not promote a primary that was demoted while the command was in flight, and can be run again", () => {
+  test("does not promote a primary that the other manager has demoted meanwhile, and succeeds when it is run again", () => {
     const cluster = offeredCluster();
     const steps = [poll(cluster, "db1", watching("db2")), ...lead(cluster, "db2"), ...passWithout(cluster, 20_000, [])];
     expect([ordersOf(steps), endsOf(steps)]).toEqual([[], ["failed not-adoptable"]]);

@@ -65,7 +65,7 @@ const isOnline = (cluster: Cluster, name: string) => () => cluster.state.durable
 const problemOf = (cluster: Cluster, name: string) => listProblems(cluster.state).find(({ member }) => member === name);
 
 // Spec: STATE-4
-test("a primary that was replaced for its silence is not recovered until its agent reports", () => {
+test("a primary that was replaced because its host went silent is recovered automatically only once its agent reports again", () => {
   const cluster = allow(synchronous());
   round(cluster);
   const told = listen(cluster);
@@ -84,7 +84,7 @@ describe("with auto_rebuild, a member", () => {
     ["an earlier version", { rebuild: undefined }],
     ["is empty", { ...DAMAGED, rebuild: { method: "clone", hasData: false } }],
     ["it needs a clone", { ...DAMAGED, rebuild: { method: "rewind", hasData: true } }],
-  ])("is not rebuilt, and `ls` says: %s", (why, patch) => {
+  ])('is not rebuilt if its agent cannot or may not do that, and the remedy in `ls` contains "%s"', (why, patch) => {
     const cluster = allow(diverged());
     const told = listen(cluster);
     say(cluster, "db1", patch);
@@ -119,7 +119,7 @@ describe("with auto_rebuild, a member", () => {
   });
 
   // Spec: STANDBY-5
-  test("that an operator has failed stays SHUNNED after a standby coordinator takes over with state from before the failover", () => {
+  test("on which an operator ran `fail` stays SHUNNED after a standby coordinator takes over with state from before the failover", () => {
     const address = { url: "https://mon1", ca: null };
     let copy = runningCluster().state;
     const cluster = diverged((each) => {
@@ -152,14 +152,17 @@ describe("with auto_rebuild, a member", () => {
   test.each([
     ["replay-failed", true],
     ["login-refused", false],
-  ] as const)("whose replication is stuck with %s is cloned: %s", (code, isCopied) => {
-    const cluster = allow(runningCluster());
-    const told = listen(cluster);
-    const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };
-    say(cluster, "db3", { server: { health, receiver: { state: "none" } } });
-    live(cluster, 50_000, { obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined) });
-    expect(givenTo(told, "db3").includes("provision")).toBe(isCopied);
-  });
+  ] as const)(
+    "whose replication is stuck is cloned only if a clone can help (error %s, cloned: %s)",
+    (code, isCopied) => {
+      const cluster = allow(runningCluster());
+      const told = listen(cluster);
+      const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };
+      say(cluster, "db3", { server: { health, receiver: { state: "none" } } });
+      live(cluster, 50_000, { obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined) });
+      expect(givenTo(told, "db3").includes("provision")).toBe(isCopied);
+    },
+  );
 });
 
 // Spec: REBUILD-2
@@ -191,14 +194,17 @@ describe("an automatic clone under way", () => {
     [{ kind: "datasource-fail", member: "db2" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db1" }, ["cancel"]],
     [{ kind: "datasource-shun", member: "db4" }, []],
-  ])("reacts to the operator's request %o with the commands %o for the member being cloned", (request, commands) => {
-    const cluster = allow(diverged());
-    live(cluster, 1_000, ENDLESS);
-    const told = listen(cluster);
-    ask(cluster, request);
-    live(cluster, 1_000, ENDLESS);
-    expect(givenTo(told, "db1").slice(0, 1)).toEqual(commands);
-  });
+  ])(
+    "is cancelled only by some operator requests: after %o, the member being cloned gets the commands %o",
+    (request, commands) => {
+      const cluster = allow(diverged());
+      live(cluster, 1_000, ENDLESS);
+      const told = listen(cluster);
+      ask(cluster, request);
+      live(cluster, 1_000, ENDLESS);
+      expect(givenTo(told, "db1").slice(0, 1)).toEqual(commands);
+    },
+  );
 
   test("does not delay the coordinator in suspecting that a silent primary has failed", () => {
     const cluster = allow(synchronous());
@@ -254,7 +260,7 @@ describe("with auto_rebuild, a former primary's lost writes", () => {
 
   // Spec: WATCH-4
   test.each([0, 1])(
-    "are reported after a synchronous failover only if commits did not wait for a replica at some time (%i such periods)",
+    "are listed after a synchronous failover only if commits went unprotected by a replica for a time (%i such periods)",
     (gaps) => {
       const cluster = synchronous();
       round(cluster);
@@ -273,7 +279,7 @@ describe("with auto_rebuild, a former primary's lost writes", () => {
     },
   );
 
-  test("stop further rebuilds when too many are unacknowledged", () => {
+  test("block its next rebuild while too many reports of them await an operator's acknowledgement", () => {
     const cluster = allow(diverged());
     const { members } = cluster.state.durable;
     const lostWrites = Array.from({ length: MAX_HELD_LOSSES }, (_, n) => ({

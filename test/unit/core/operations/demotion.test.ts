@@ -18,7 +18,7 @@ function isPermitted(change: (cluster: Cluster) => void = () => {}, command: Com
   return "mayDemote" in withDemotion(cluster.state, cluster.polls["db2"]!, command);
 }
 
-test("the old primary is demoted without a restart only in a plain switch, with a capable agent and all connectors reporting", () => {
+test("a switch may demote the old primary without restarting its server only if its agent supports that and all connectors report", () => {
   expect(isPermitted()).toBe(true);
   expect(isPermitted(undefined, { ...FENCE, patienceMs: 0 })).toBe(false);
   expect(isPermitted((cluster) => say(cluster, "db2", { protocol: 4 }))).toBe(false);
@@ -78,7 +78,7 @@ test("a switch does not promote its target while the demoted primary is unrespon
   expect(givenTo(demoted(() => ({ report: { state: "unresponsive" } })).told, "db3")).toEqual([]);
 });
 
-test("a switch fails with stop-not-clean if the old primary is read-only but its agent has not reported a demotion", () => {
+test("a switch fails with stop-not-clean if the old primary's server is read-only but its agent has not confirmed demoting it", () => {
   const { cluster, told } = demoted(() => ({}), "");
   live(cluster, 5_000);
   expect(endOf(told, "switch")).toBe("stop-not-clean");

@@ -48,11 +48,11 @@ function report(cluster: Cluster, round: ConnectorReport["round"]): void {
   });
 }
 
-test("a switch retries draining stalled transactions with growing time limits, and the last attempt waits the whole drain time", () => {
+test("a switch that meets idle transactions retries draining sessions with growing time limits, and finally waits the full drain time", () => {
   expect(stallLimits(400)).toEqual([...[400, 800, 1_600, 3_200].flatMap((ms) => [ms, ms, ms]), undefined]);
 });
 
-test("if a transaction has been idle for the whole drain time, a switch makes only one more attempt to drain it", () => {
+test("if a transaction has been idle for the whole drain timeout, a switch makes only one more attempt to drain sessions", () => {
   expect(stallLimits(5_000)).toEqual([400, undefined]);
 });
 
@@ -60,7 +60,7 @@ test("a switch does not ask an older agent to report stalled transactions", () =
   expect(stallLimits(400, 5)).toEqual([undefined]);
 });
 
-test("a stalled transaction reported by a connector makes a switch drain again, and wait for that connector's confirmation", () => {
+test("if a connector reports an idle transaction, a switch starts a new attempt to drain sessions, and waits for that connector", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { number: 0, stalledMs: 399 });
   live(cluster, 1_000);
@@ -74,7 +74,7 @@ test("a stalled transaction reported by a connector makes a switch drain again, 
   expect(stepOf(cluster)).toBe("settling");
 });
 
-test("connectors are told of no further drain attempt while the primary blocks sessions, or if they are too old", () => {
+test("a route announces no new attempt to drain sessions while the primary is blocking them, or to a connector that is too old", () => {
   const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
   say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
   say(holding, ROUTER, { protocol: 5 });

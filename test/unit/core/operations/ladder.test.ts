@@ -86,7 +86,7 @@ test("after an agent refuses a needed clone, `ls` suggests `provision` and names
   expect(problems.at(-1)?.remedy).toContain('rebuild = "clone" in /etc/interrex/agent.toml on db2');
 });
 
-test("a recovery does not succeed while replay has stopped at a transaction that the primary has not reported yet", () => {
+test("a recovery is not reported as successful while the replica's replay has stopped at an error, even if the replica seems caught up", () => {
   const cluster = clusterWith("refuse", DUPLICATE);
   ask(cluster, { kind: "datasource-recover", member: "db2" });
   live(cluster, 1_000);

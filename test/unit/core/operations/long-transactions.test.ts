@@ -55,7 +55,7 @@ test("a switch waits for long transactions beyond its other timeouts, then termi
   expect(end()).toEqual({ end: "succeeded", fates: ["awaited", "terminated"] });
 });
 
-test("a switch holds no clients until its target has applied what the long transactions committed", () => {
+test("a switch starts holding clients only after its target has applied the commits of the long transactions that it waited for", () => {
   const { cluster, answer, report, wait, isHeld } = switching();
   answer([JOB]);
   report([]);
@@ -67,7 +67,7 @@ test("a switch holds no clients until its target has applied what the long trans
   expect(isHeld()).toBe(true);
 });
 
-test("a switch with noKill is refused if long transactions outlast its wait, also by a restarted coordinator", () => {
+test("a switch with noKill fails and spares long transactions that outlast its wait, even if the coordinator restarts meanwhile", () => {
   const { cluster, given, wait, answer, end } = switching({ noKill: true });
   answer([JOB]);
   restartCoordinator(cluster);
@@ -77,13 +77,13 @@ test("a switch with noKill is refused if long transactions outlast its wait, als
   expect(given).toMatchObject([{ kind: "prepare" }, { transactions: { kind: "wait" } }]);
 });
 
-test("a switch with noKill gives the agent a drain timeout beyond the command's deadline, so that no session is killed", () => {
+test("a switch with noKill sets the drain timeout later than the command's deadline, so that the agent gives up before killing sessions", () => {
   const { answer, end } = switching({ noKill: true });
   expect(answer([])).toMatchObject({ kind: "shut", drainMs: 30_000, deadlineMs: 15_000 });
   expect(end().end).toBe("open-transactions");
 });
 
-test("a switch with noKill fails before any session is blocked if a session that the connector must move stays busy", () => {
+test("a switch with noKill fails without blocking any session if a connector cannot move a busy session to the new primary", () => {
   const { cluster, given, wait, answer, end } = switching({ noKill: true });
   const sessions = { epoch: epochOf(cluster), leaving: 1, parked: 0, moved: 0, cut: [] };
   say(cluster, ROUTER, { connector: { pid: 7, state: "online", created: 0, active: 0, targets: [], sessions } });
@@ -92,14 +92,14 @@ test("a switch with noKill fails before any session is blocked if a session that
   expect([end().end, given.length]).toEqual(["open-transactions", 1]);
 });
 
-test("a switch that waits 0 s for long transactions terminates them when it drains sessions, and names them", () => {
+test("a switch whose wait for long transactions is 0 s terminates them while draining sessions, and lists them as terminated", () => {
   const { answer, end } = switching({ transactionWaitMs: 0 });
   expect(answer([JOB])).toMatchObject({ kind: "shut" });
   answer([JOB]);
   expect(end()).toEqual({ end: "succeeded", fates: ["terminated"] });
 });
 
-test("transactions that were terminated before the switch failed are named", () => {
+test("a switch that fails still lists the long transactions that it has terminated", () => {
   const { answer, end } = switching();
   answer([JOB]);
   answer([JOB]);

@@ -32,7 +32,7 @@ function drainOf(cluster: Cluster): number {
 }
 
 // Spec: KEEP-2
-test("connectors are told the target of a switch only while the old primary can still be queried", () => {
+test("routes name the target of a switch only while clients are being held or drained, when the old primary can still be queried", () => {
   const steps = [
     "switch-preparing",
     "switch-holding",
@@ -44,7 +44,7 @@ test("connectors are told the target of a switch only while the old primary can 
   expect(named).toEqual([undefined, "db3", "db3", undefined, undefined]);
 });
 
-test("a switch blocks sessions only after the connectors have saved those that they move, and that counts against the drain time", () => {
+test("a switch blocks sessions only after connectors have saved the sessions to be moved, and deducts that wait from the drain time", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { epoch: epochOf(cluster), leaving: 2 });
   live(cluster, 2_000);
@@ -79,7 +79,7 @@ test("a connector whose sessions never finish moving does not fail the switch", 
   expect(reasonsOf(told, "sessions-moved")).toMatchObject([{ moved: 0, parked: 1 }]);
 });
 
-test("a switch neither waits for nor counts the sessions in a connector's report about an earlier switch", () => {
+test("a switch ignores the sessions in a connector's report that belongs to an earlier switch", () => {
   const cluster = switchRows["switch-holding"]();
   const told = listen(cluster);
   report(cluster, { epoch: epochOf(cluster) - 1, leaving: 1, moved: 5 });
@@ -109,7 +109,7 @@ test("a coordinator that restarted in a switch does not tell connectors that the
 });
 
 test.each(["switch-holding", "switch-returning"] as const)(
-  "an older agent is sent neither switchTo nor inherits in %s",
+  "routes for an older agent omit the fields for moving sessions, switchTo and inherits (step %s)",
   (row) => {
     const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
     expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
@@ -143,7 +143,7 @@ test.each([
   { protocol: 5, takesMs: null, preparations: 2 },
   { protocol: 4, takesMs: null, preparations: 1 },
 ])(
-  "a switch holds no clients while a connector prepares, if it can prepare (protocol $protocol, takes $takesMs ms)",
+  "a switch holds no clients while a connector that supports it prepares to move sessions (protocol $protocol, takes $takesMs ms)",
   ({ protocol, takesMs, preparations }) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
@@ -170,7 +170,7 @@ test.each([
 );
 
 // Spec: KEEP-7
-test("if the primary's host is shutting down, a switch gives readers on its target no time to finish before clients are held", () => {
+test("if the primary's host is shutting down, a switch does not wait for read-only sessions on its target to finish", () => {
   const cluster = switchRows["switch-preparing"]();
   const forecast = { keepsSessions: true, wouldCut: [] };
   poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 9, forecast } });
@@ -180,7 +180,7 @@ test("if the primary's host is shutting down, a switch gives readers on its targ
 });
 
 // Spec: KEEP-7
-test("a switch waits for the sessions of a connector whose agent restarts, until that agent counts as silent", () => {
+test("a switch waits for a session-keeping connector whose agent has stopped polling, and continues once the silence timeout has passed", () => {
   const cluster = switchRows["switch-preparing"]();
   const told = listen(cluster);
   const forecast = { keepsSessions: true, wouldCut: [] };

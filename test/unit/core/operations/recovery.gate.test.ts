@@ -107,7 +107,7 @@ describe("datasource M recover", () => {
 
   // Spec: RECOVER-4, CANCEL-1
   test.each(["succeeded", "cancelled"])(
-    "waits for the crash recovery of the last primary's server, until the operation has %s",
+    "keeps waiting while the failed primary's server does its crash recovery, until the command ends as %s",
     (end) => {
       const cluster = phases["reigning-opened"]();
       ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -167,7 +167,7 @@ describe("datasource M recover", () => {
     expect(cluster.state).toBe(before);
   });
 
-  test("needs a primary", () => {
+  test("fails with no-active-primary if the dataservice has no primary", () => {
     const cluster = phases.vacant();
     const told = listen(cluster);
     expect(refusalOf(ask(cluster, { kind: "datasource-recover", member: "db4" }))).toBe("accepted");
@@ -176,7 +176,7 @@ describe("datasource M recover", () => {
   });
 });
 
-describe("a recovery that fails", () => {
+describe("a failed recovery", () => {
   const failures: {
     code: RecoverFailure;
     title: string;
@@ -241,7 +241,7 @@ describe("a recovery that fails", () => {
     expect(stateOf(cluster, "db1")).toBe(state);
   });
 
-  test("refuses a rebuild if the server has another system identifier", () => {
+  test("ends with rebuild-refused, and orders no rebuild, if the member's server has another system identifier", () => {
     const cluster = withDivergence();
     const foreign = { ...position("0/3000800"), systemId: "7300000000000000002" };
     say(cluster, "db1", { server: { position: foreign } });
@@ -250,7 +250,7 @@ describe("a recovery that fails", () => {
     expect(givenTo(told, "db1")).not.toContain("rebuild");
   });
 
-  test("to finish within recoverMs ends with not-in-time", () => {
+  test("ends with not-in-time if the rebuild takes longer than recoverMs", () => {
     const cluster = withDivergence();
     const told = listen(cluster);
     const recoverMs = 40_000;
@@ -389,7 +389,7 @@ function operationAt({ state }: Cluster): OperationRecord["kind"] {
 }
 
 describe("a primary that is lost during a recovery", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("ends the recovery and starts a failover, in %s", (from) => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("ends the recovery and starts a failover (step %s)", (from) => {
     const cluster = recoverRows[from]();
     const operation = operationAt(cluster);
     const told = listen(cluster);
@@ -415,7 +415,7 @@ describe("a coordinator that restarts during a recovery", () => {
 });
 
 describe("while a member is being recovered", () => {
-  test.each(Object.keys(recoverRows) as RecoverRow[])("clients still reach the primary, in %s", (from) => {
+  test.each(Object.keys(recoverRows) as RecoverRow[])("clients still reach the primary (step %s)", (from) => {
     const cluster = recoverRows[from]();
     poll(cluster, "db2", openPatch(2));
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
@@ -423,7 +423,7 @@ describe("while a member is being recovered", () => {
   });
 });
 
-test("if a member's server stops again during `recover`, it is started again or the recovery ends, instead of hanging", () => {
+test("`recover` does not hang if the member's server stops again: the server is restarted, or the recovery ends", () => {
   const cluster = recoverRows["recover-verifying"]();
   poll(cluster, "db1");
   poll(cluster, "db1", { ...answeredPatch(cluster, "db1"), server: { report: STOPPED } });
@@ -456,7 +456,7 @@ function obeying({ cluster }: Writing, { server }: PollPatch): PollPatch {
 
 describe("the recovery of a replica", () => {
   // Spec: RECOVER-1
-  test("completes when it has applied what the primary had, however long that takes while it makes progress", () => {
+  test("completes once the replica has applied the primary's log, however long that takes, as long as it makes progress", () => {
     const { writing, told, place } = recovering();
     writing.second({ db3: obeying(writing, stuckAt(place, endedPatch("db1"))) });
     expect(stepOf(writing)).toBe("recover-following");
@@ -483,7 +483,7 @@ describe("the recovery of a replica", () => {
   });
 
   // Spec: RECOVER-4
-  test("times out with the reason if replay is paused, but leaves the replica ONLINE", () => {
+  test("times out if replay is paused, names the pause as the reason, and leaves the replica ONLINE", () => {
     const { writing, told, place } = recovering();
     const troubles = [{ code: "replay-paused" as const, detail: "pg_wal_replay_pause() was called" }];
     const health = { troubles, commitWaitMs: null, logStart: null, paddingBytes: 0 };
@@ -518,7 +518,7 @@ describe("a member that needs log which the primary has removed", () => {
   });
 
   test.each(["rebuild-not-allowed", "rewind-not-possible"])(
-    "gets a remedy if its agent refuses the rebuild with %s",
+    "stays FAILED, with the advice to allow clones, if its agent refuses the rebuild with %s",
     (code) => {
       const { writing, told, place } = withoutLog();
       writing.second({ db3: stuckAt(place, answeredPatch(writing.cluster, "db3", { outcome: "failed", code })) });
@@ -543,7 +543,7 @@ describe("a member that needs log which the primary has removed", () => {
   });
 });
 
-test("if a member's WAL ends on a segment boundary, its rebuild names a position one byte earlier, so that the segment is kept", () => {
+test("if a member's WAL ends on a segment boundary, the rebuild command gives a position one byte earlier, to keep that segment", () => {
   const writing = new Writing();
   ask(writing.cluster, { kind: "set-policy", policy: "manual" });
   const stuck = stuckAt(0x4000000, endedPatch("db1"));
@@ -557,7 +557,7 @@ test("if a member's WAL ends on a segment boundary, its rebuild names a position
   });
 });
 
-test("a member promoted by hand to the primary's timeline number is rebuilt from the point where it left the previous timeline", () => {
+test("a member promoted by hand, whose timeline number equals the primary's, is rebuilt from where it left the previous timeline", () => {
   const cluster = secondReign();
   const past: [number, string][] = [[1, "0/3000000"]];
   const health = { troubles: [], commitWaitMs: null, logStart: "0/2000000", paddingBytes: 0 };

@@ -6,7 +6,7 @@ import { further, type Fault, live, liveUntil, say, serverOf } from "../living.t
 test.each([
   ["ONLINE if it catches up", true, "online"],
   ["FAILED later if it receives nothing", false, "failed"],
-])("a former primary that was slow to start is %s", (_, catchesUp, end) => {
+])("a former primary whose server was slow to start after a switch becomes %s", (_, catchesUp, end) => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const { silentMs } = cluster.state.durable.settings;

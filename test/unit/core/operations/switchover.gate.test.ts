@@ -204,7 +204,7 @@ describe("a switch is rolled back when", () => {
   });
 
   // Spec: SWITCH-1
-  describe.each(BEFORE_THE_STOP)("in %s", (from) => {
+  describe.each(BEFORE_THE_STOP)("in the step %s", (from) => {
     test.each([
       ["the target follows another server", (cluster) => say(cluster, "db3", streamingPatch("db4"))],
       ["the target's server dies", (cluster) => killServer(cluster, "db3")],
@@ -268,7 +268,7 @@ describe("the rollback of a failed switch", () => {
   const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
   const loseTarget = (cluster: Cluster) => poll(cluster, "db3", streamingPatch("db4"));
 
-  test("waits for a command to block sessions that is on its way to the primary, and then lifts the block", () => {
+  test("waits until the primary has received a pending command to block sessions, and then lifts the block", () => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
     poll(cluster, "db2");
@@ -304,7 +304,7 @@ describe("the rollback of a failed switch", () => {
     expect(routeOf(cluster, "read-write")).toMatchObject({ hold: false, target: { member: "db2" } });
   });
 
-  test("does not report the primary as serving if the target lost its stream because the primary's host died", () => {
+  test("does not claim that the primary still serves clients if the switch failed because the primary's host died", () => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
     loseTarget(cluster);
@@ -338,7 +338,7 @@ describe("the rollback of a failed switch", () => {
   });
 
   // Spec: SWITCH-2
-  test("does not let the next switch take a connector's old report as proof that clients are held", () => {
+  test("leaves no outdated connector report that the next switch could mistake for proof that clients are held", () => {
     const cluster = switchRows["switch-draining"]();
     ask(cluster, { kind: "cancel" });
     liveUntil(cluster, () => !standing(cluster).isBusy, { silent: [ROUTER] });
@@ -402,7 +402,7 @@ describe("a coordinator that restarts during a switch", () => {
 
 describe("a primary whose server dies during its own switch", () => {
   // Spec: SWITCH-6
-  test.each(BEFORE_THE_STOP)("is replaced by a normal failover, in %s", (from) => {
+  test.each(BEFORE_THE_STOP)("is replaced by a normal failover (step %s)", (from) => {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     killServer(cluster, "db2");
@@ -691,7 +691,7 @@ describe("a switch in MAINTENANCE", () => {
     return cluster;
   }
 
-  test("ends when the block on sessions expires, if the primary's agent is lost while they are blocked", () => {
+  test("whose primary's agent goes silent while sessions are blocked fails when the block expires, and stops holding clients", () => {
     const cluster = inMaintenance("switch-flushing");
     const told = listen(cluster);
     const lost = { silent: ["db2"] };
@@ -735,7 +735,7 @@ describe("while a switch is under way", () => {
     }
   });
 
-  test("a silent router does not delay the switch", () => {
+  test("a silent connector-only host does not delay the switch", () => {
     const cluster = switchRows["switch-holding"]();
     liveUntil(cluster, () => standing(cluster).reigns === "db3", { silent: [ROUTER] });
     expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "returning" } });
@@ -752,7 +752,7 @@ describe("a switch without a named target", () => {
   });
 });
 
-test("a coordinator that restarts in a switch after the primary has stopped waits for that member's report, and completes the switch", () => {
+test("a switch completes if the coordinator restarts after the old primary has stopped, instead of taking that primary for lost", () => {
   const cluster = switchRows["switch-stopping, handing over"]();
   const told = listen(cluster);
   restartCoordinator(cluster);

@@ -39,19 +39,19 @@ test("no agent is nudged (asked by another agent to poll now) while the dataserv
 });
 
 // Spec: PEER-1
-test("a dead primary's agent nudges the replicas whose positions are needed, and no router", () => {
+test("when the primary's server dies, its agent asks the replicas to poll at once, but not the connector-only hosts", () => {
   const cluster = runningCluster();
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2", "db3", "db4"]);
 });
 
 // Spec: PEER-1
-test("an agent is never told to nudge itself", () => {
+test("an agent is never told to nudge itself (ask itself to poll now)", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   expect(callsIn(cluster, "db2", endedPatch("db1"))).toEqual(["db3", "db4"]);
 });
 
-test("a host that has long been silent is not nudged", () => {
+test("no agent is told to ask a host that has long been silent to poll now", () => {
   const cluster = runningCluster();
   passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, [ROUTER]);
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
@@ -60,13 +60,13 @@ test("a host that has long been silent is not nudged", () => {
   expect(callsIn(cluster, "db2", openPatch(2))).not.toContain(ROUTER);
 });
 
-test("when all replicas have reported their positions in a failover, the elected member's agent is nudged to poll", () => {
+test("when all replicas have reported their positions in a failover, the elected member's agent is asked to poll at once", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   expect(callsIn(cluster, "db1", releasedPatch(1))).toEqual(["db2"]);
 });
 
-test("a new primary nudges the routers, whose clients are waiting, but not the replicas", () => {
+test("a new primary asks the connector-only hosts, whose clients are waiting, to poll at once, but not the replicas", () => {
   const cluster = runningCluster();
   for (const name of REPLICAS) poll(cluster, name, endedPatch("db1"));
   poll(cluster, "db1", releasedPatch(1));
@@ -77,7 +77,7 @@ test("a new primary nudges the routers, whose clients are waiting, but not the r
   expect(callsIn(cluster, "db2", openPatch(2))).toEqual([]);
 });
 
-test("with synchronous durability a new primary nudges the replicas too, because commits wait for them", () => {
+test("with synchronous durability a new primary asks the replicas to poll at once, because commits wait for them", () => {
   const cluster = synchronous();
   round(cluster);
   killServer(cluster, "db1");
@@ -88,7 +88,7 @@ test("with synchronous durability a new primary nudges the replicas too, because
   expect(callsIn(cluster, "db2").filter((name) => name !== ROUTER)).toEqual([]);
 });
 
-test("a switch nudges the connectors when they must hold clients, and when they may release them", () => {
+test("in a switch, connectors are asked to poll at once when they must hold clients, and when they may release them", () => {
   const cluster = switchRows["switch-preparing"]();
   poll(cluster, ROUTER);
   const called = new Set<string>();
@@ -110,7 +110,7 @@ test("a switch nudges the connectors when they must hold clients, and when they 
 });
 
 // Spec: PEER-1
-test("a switch that is rolled back nudges the holding connectors, which route to the old primary again", () => {
+test("when a switch is rolled back, connectors that hold clients are asked to poll at once, and route to the old primary again", () => {
   const cluster = switchRows["switch-flushing"]();
   poll(cluster, ROUTER);
   pass(cluster, MEDIUM_SETTINGS.flushMs);

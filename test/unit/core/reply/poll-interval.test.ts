@@ -52,7 +52,7 @@ describe("the poll interval", () => {
     expect(paceOf(cluster, "db2", answeredPatch(cluster, "db2"))).toBe(pollInOperationMs);
   });
 
-  test("never reaches past the next deadline, so that a silent member is failed on time", () => {
+  test("is cut short to end at the coordinator's next deadline, so that a silent member is marked FAILED on time", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     const silentAt = cluster.atMs + silentMs;
@@ -114,14 +114,14 @@ describe("the poll interval", () => {
 });
 
 // Spec: POLL-7
-describe("a host that has used up its allowance of quick polls in a failover", () => {
+describe("a host that has made the maximum number of quick polls in a failover", () => {
   /** Has db2 poll hundreds of times without a pause. */
   function exhaust(cluster: Cluster, patch: PollPatch = {}): Cluster {
     for (let count = 0; count < 700; count += 1) poll(cluster, "db2", patch);
     return cluster;
   }
 
-  test("polls more slowly while the coordinator waits in the same step, but other hosts do not", () => {
+  test("is told to poll more slowly while the failover stays in the same step, but other hosts still poll quickly", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     poll(cluster, "db1", releasedPatch(1));

@@ -23,7 +23,7 @@ function without(cluster: Cluster, name: string): void {
   setDurable(cluster, { electorate: { version: 2, members, unconfirmed: [] } });
 }
 
-test("a reply that repeats a command must be confirmed by the coordinator's storage again before it is sent", () => {
+test("a reply that repeats an earlier command is sent only after another confirmed write to the coordinator's storage", () => {
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   const first = poll(cluster, "db2");

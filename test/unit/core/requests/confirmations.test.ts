@@ -34,7 +34,7 @@ test("setting MAINTENANCE completes when the primary has stored it and its firew
 });
 
 test.each([false, true])(
-  "setting MAINTENANCE completes with a dead primary, which is named as unconfirmed (coordinator restarted: %s)",
+  "setting MAINTENANCE completes even if the primary is silent, and names it as not having confirmed (coordinator restarted: %s)",
   (isRestarted) => {
     const { cluster, named } = watched();
     const hasEnded = begin(cluster, MAINTENANCE);
@@ -91,7 +91,7 @@ test("a token revocation counts as unconfirmed by an agent that is too old to su
 });
 
 // Spec: COMMAND-3
-test("`failover to M --force` against a silent primary promotes M or is refused", () => {
+test("with a silent primary, `failover to M --force` promotes M if M is eligible, and is refused if not", () => {
   const { cluster } = watched();
   ask(cluster, MAINTENANCE);
   live(cluster, 500);
@@ -106,7 +106,7 @@ test("`failover to M --force` against a silent primary promotes M or is refused"
 });
 
 // Spec: CANCEL-1, COMMAND-3
-test("`cancel` ends only the named operation, once the primary has stopped preparing for it", () => {
+test("`cancel` is refused for another operation's number, and with the right number ends a switch that is still preparing", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const told = listen(cluster);

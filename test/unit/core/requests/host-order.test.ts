@@ -45,7 +45,7 @@ test.each(["automatic", "manual"] as const)(
   },
 );
 
-test("after two failed switches a host that shuts down may stop the primary, and that failover does not count against the limit", () => {
+test("a host that shuts down may stop its primary after two failed switches, and the failover does not count against the failover limit", () => {
   const cluster = stopping("db1");
   const told = listen(cluster);
   live(cluster, 5_000, { obey: (_host, command) => (command.kind === "prepare" ? failing(command) : undefined) });
@@ -57,7 +57,7 @@ test("after two failed switches a host that shuts down may stop the primary, and
   expect(cluster.state.durable.failoversWallMs).toEqual([]);
 });
 
-test("without a successor the primary's host may stop at once, and no stopped server is restarted", () => {
+test("if all hosts shut down, the primary's host may stop its server at once, and no stopped server is restarted", () => {
   const cluster = stopping(...REPLICAS);
   live(cluster, 100);
   say(cluster, "db1", { hostOrder: "stop" });
@@ -86,7 +86,7 @@ test("stopping and starting all members does not count against the limit on fail
 });
 
 // Spec: SERVICE-3
-test("in MAINTENANCE a host stops without a switch, and a replica's server starts with its service", () => {
+test("in MAINTENANCE the primary's host may shut down without a switch, and a stopped replica is started when its host's service starts", () => {
   const cluster = stopping();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   say(cluster, "db1", { hostOrder: "stop" });

@@ -59,7 +59,7 @@ function atWork({ id, op }: Command, value = ""): PollPatch {
   return { results: [result] };
 }
 
-describe("a provision", () => {
+describe("a provision (a member's data is replaced by a clone)", () => {
   // Spec: PROVISION-1
   test("clones the replica with the fewest clients, and ends when the new copy replicates", () => {
     const cluster = healthy();
@@ -147,7 +147,7 @@ describe("a provision", () => {
   });
 
   // Spec: PROVISION-2
-  test("does not time out while the agent still reports work on data that is already copied", () => {
+  test("does not time out while the agent keeps sending progress reports, even if the count of copied bytes no longer grows", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, recoverMs: 10_000 } });
     provision(cluster, "db4", "db2");
@@ -336,7 +336,7 @@ describe("a restart", () => {
   });
 
   // Spec: SYNC-5
-  test("of all members leaves the sync set unchanged until the switch", () => {
+  test("of all members does not change which replicas must acknowledge commits before its final switch", () => {
     const cluster = synchronous({ k: 2, onLoss: "degrade" });
     round(cluster);
     for (const host of MEMBERS) say(cluster, host, { protocol: PROTOCOL_VERSION });
@@ -371,7 +371,7 @@ describe("a restart", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
   });
 
-  test("waits for a replica that has no stream yet, and is refused if it stays without one or the primary is silent", () => {
+  test("of a replica is accepted shortly after its stream has ended, but refused later, or if the primary is silent", () => {
     const cluster = healthy();
     say(cluster, "db2", { server: { receiver: { state: "none" } } });
     const obey = (_: string, command: Command) => atWork(command);
@@ -399,7 +399,7 @@ describe("a restart", () => {
 
   // Spec: CANCEL-1
   test.each(["starting", "stopped"] as const)(
-    "that the agent still runs after its operation has ended makes the `cancel` of a later recovery wait (server %s)",
+    "that outlasts its operation on the agent delays the cancellation of a later recovery until the agent is done (server %s)",
     (state) => {
       const cluster = healthy();
       ask(cluster, { kind: "datasource-restart", member: "db2" });
@@ -479,7 +479,7 @@ describe("a primary on which pg_upgrade was run by hand", () => {
     expect(serverOf(cluster, "db2").position).toMatchObject({ systemId: NEW_SYSTEM });
   });
 
-  test("has no good backup, even if one was made before the upgrade", () => {
+  test("is shown as having no good backup once the upgrade is confirmed, because earlier backups no longer count", () => {
     const cluster = upgraded();
     const times = { startedWallMs: 1, endedWallMs: 2 };
     const made = { ...newJobRun(""), ...times, id: 1, member: "db1", epoch: 1, tool: "pgbackrest", by: "admin" };
@@ -513,7 +513,7 @@ describe("a primary on which pg_upgrade was run by hand", () => {
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("cannot be confirmed as upgraded while it is still serving, and no other member can be confirmed in its place", () => {
+  test("is the only member for which `datasource upgraded` is accepted, and the command is refused for a primary that is still serving", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("wrong-state");
     expect(codeOf(ask(upgraded(), { kind: "datasource-upgraded", member: "db2" }).answer)).toBe("wrong-state");

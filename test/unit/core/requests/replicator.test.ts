@@ -47,7 +47,7 @@ test("`replicator offline` stops replication only once the primary needs no prom
   expect(viewOf(cluster)?.replicator).toMatchObject({ state: "offline", order: "offline" });
 });
 
-test("a stopped replicator is neither failed nor started in AUTOMATIC, gets no readers, and falls behind", () => {
+test("a replica whose replication an operator has stopped stays ONLINE, gets no readers, and is not restarted in AUTOMATIC", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   stopped(cluster);
@@ -67,14 +67,14 @@ test("a stopped replicator is neither failed nor started in AUTOMATIC, gets no r
   expect(cluster.state.durable.electorate.members).toContain("db2");
 });
 
-test("a stopped replicator is stopped again if somebody starts it by hand", () => {
+test("replication that `replicator offline` has stopped is stopped again if somebody starts it by hand", () => {
   const cluster = stopped();
   say(cluster, "db2", { server: { receiver: { state: "streaming", upstream: "db1" } } });
   live(cluster, 3_000);
   expect(receiverOf(cluster).state).toBe("frozen");
 });
 
-test("a failover skips a replica whose replicator is stopped, and `online` makes it follow the new primary", () => {
+test("a failover skips a replica that is in `replicator offline`, and `replicator online` makes it follow the new primary", () => {
   const cluster = stopped();
   expect(refusalOf(cluster, { kind: "switch", to: "db2" })).toContain("`replicator db2 online` first");
   say(cluster, "db2", { protocol: PROTOCOL_VERSION });
@@ -100,7 +100,7 @@ test("without a primary, `replicator online` makes the replica electable again",
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
 });
 
-test("the replicator of a SHUNNED replica can be stopped and started, and the replica stays SHUNNED", () => {
+test("replication on a SHUNNED replica can be stopped and started, and the replica stays SHUNNED", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "datasource-shun", member: "db2" });
   ask(stopped(cluster), ONLINE);
@@ -109,14 +109,14 @@ test("the replicator of a SHUNNED replica can be stopped and started, and the re
   expect(viewOf(cluster)?.replicator).toEqual({ role: "replica", state: "online", upstream: "db1" });
 });
 
-test("`datasource recover` starts a stopped replicator", () => {
+test("`datasource recover` restarts replication that `replicator offline` has stopped", () => {
   const cluster = stopped();
   expect(refusalOf(cluster, { kind: "datasource-recover", member: "db2" })).toBeNull();
   liveUntil(cluster, () => cluster.state.durable.operation === null);
   expect(viewOf(cluster)?.replicator).toEqual({ role: "replica", state: "online", upstream: "db1" });
 });
 
-test("a stopped replicator leaves the sync set, and the last one that commits need is stopped only by force", () => {
+test("`replicator offline` ends a replica's duty to acknowledge commits, and needs force if too few replicas would remain", () => {
   const cluster = synchronous({ k: 2 });
   const settle = () => Array.from({ length: 6 }, () => round(cluster));
   settle();

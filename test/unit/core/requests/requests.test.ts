@@ -301,14 +301,14 @@ describe("an operator's command with --force", () => {
     expect(cluster.state.durable.members["db1"]?.state).toBe(state);
   });
 
-  test("makes the shunned former primary the primary again, if it is `welcome`", () => {
+  test("`welcome` makes a shunned former primary the primary again", () => {
     const cluster = shunnedPrimary();
     expect(refusalOf(ask(cluster, db("datasource-welcome", "db1"), { force: true }))).toBe("accepted");
     live(cluster, 10_000);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1", epoch: 2, opened: true });
   });
 
-  test("makes a shunned replica the primary with the log that it has, if it is `welcome` and there is no primary", () => {
+  test("`welcome` promotes a shunned replica with whatever log it has, if there is no primary", () => {
     const cluster = after(settled(), db("datasource-shun", "db3"));
     ask(cluster, db("datasource-shun", "db1"), { force: true });
     live(cluster, 2_000);

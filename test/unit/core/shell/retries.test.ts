@@ -28,7 +28,7 @@ test.each([null, 20, 200, 1_000, 6_000])(
   },
 );
 
-test("an agent that gets no answer at all, and so may be cut off, retries quickly for longer than any timing tolerates silence", () => {
+test("an agent whose polls get no answer at all still retries every 100 ms after 25 s, and every 3 s after five minutes", () => {
   expect(retryMs({ failingMs: 25_000, silentMs: 25_000 })).toBe(100);
   expect(retryMs({ silentMs: 300_000 })).toBe(3_000);
 });
@@ -45,7 +45,7 @@ test("an agent that polled quickly for an operation slows down during a long out
   expect(retryMs({ nextPollMs: 20 })).toBe(1_000);
 });
 
-test("an idle agent that is refused from its start slows down to one poll every 5 s", () => {
+test("an idle agent whose polls have all been refused since it started slows down from one poll a second to one every 5 s", () => {
   const idle = { nextPollMs: null, letsClientsThrough: false };
   expect([0, 300_000].map((failingMs) => retryMs({ ...idle, failingMs }))).toEqual([1_000, 5_000]);
 });

@@ -768,7 +768,7 @@ const table: Record<PhaseKind, Record<EventKind, Outcome>> = {
 };
 
 describe.each(Object.keys(table) as PhaseKind[])("the coordinator in the phase %s", (phase) => {
-  test("can be reached through the state machine", () => {
+  test("can be produced by real events, so the table's starting state is valid", () => {
     expect(kindOf(phases[phase]().state.durable.phase)).toBe(phase);
   });
 

@@ -972,7 +972,7 @@ const restarts: Record<MemberPhaseKind, Record<RestartedUnder, Record<RestartedB
 };
 
 describe.each(Object.keys(table) as MemberPhaseKind[])("a member in the phase %s", (phase) => {
-  test("can be reached through the state machine", () => {
+  test("can be produced by real events, so the table's starting state is valid", () => {
     expect(kindOfMember(memberPhases[phase]().state)).toBe(phase);
   });
 
@@ -1019,14 +1019,14 @@ describe("a member's release of an epoch (its guarantee that it accepts no more 
   });
 
   // Spec: OPEN-3
-  test("covers an epoch whose promotion it refused while read-only", () => {
+  test("is recorded at once if the read-only member refuses to be promoted in that epoch", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [commandOf(member, "promote")] }));
     expect(member.state.durable).toMatchObject({ released: 4, attempted: 1, releaseCause: "promotion-failed" });
   });
 
   // Spec: OPEN-3
-  test("covers an epoch whose promotion it refused while writable, once it is fenced", () => {
+  test("is recorded only after the fence if a writable member refuses to be promoted in that epoch", () => {
     const member = memberPhases.open();
     give(member, ordered(member, commandOf(member, "promote", { epoch: 7 })));
     expect(member.state.durable.released).toBe(1);
@@ -1053,7 +1053,7 @@ describe("a queued command", () => {
     );
   });
 
-  test("does not promote if its lease expired while it waited", () => {
+  test("to promote is not carried out if its lease expired while it was queued", () => {
     const member = memberPhases["closed-busy"]();
     give(member, ordered(member, commandOf(member, "promote")));
     member.atMs += TTL_MS;

@@ -1637,7 +1637,7 @@ function outcomeIn(cluster: Cluster, event: (cluster: Cluster) => ReturnType<(ty
 }
 
 describe.each(Object.keys(switchTable) as SwitchRow[])("a switch in the step %s", (row) => {
-  test("can be reached through the state machine", () => {
+  test("can be produced by real events, so the table's starting state is valid", () => {
     const [step] = row.split(",");
     expect(standOf(switchRows[row]().state.durable)).toContain(step);
   });
@@ -1648,7 +1648,7 @@ describe.each(Object.keys(switchTable) as SwitchRow[])("a switch in the step %s"
 });
 
 describe.each(Object.keys(recoverTable) as RecoverRow[])("a recovery in the step %s", (row) => {
-  test("can be reached through the state machine", () => {
+  test("can be produced by real events, so the table's starting state is valid", () => {
     const [step] = row.split(",");
     expect(standOf(recoverRows[row]().state.durable)).toContain(step);
   });
