@@ -21,6 +21,6 @@ test.each([
   ["starts again after a longer time without waiting commits", "www....www", 2_000],
   ["starts again after commits have needed no replica", "www0www", 2_000],
   ["reports nothing while no commit waits", "wwww.", undefined],
-])("the timer of how long commits wait for a replica's acknowledgement %s", (_, probes, expected) => {
+])("the agent's timer for commits that a replica has not yet acknowledged %s", (_, probes, expected) => {
   expect(measure(probes)).toBe(expected);
 });

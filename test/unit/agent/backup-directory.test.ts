@@ -141,7 +141,7 @@ test("with zstd compression configured but zstd not installed, --check warns and
   expect(names()).toEqual([]);
 });
 
-test("retention keeps the backups that the period needs, the newest verified one, and files that are not this dataservice's", async () => {
+test("deleting expired backups spares those needed for the retention period, the newest verified one, and other owners' files", async () => {
   const foreign = JSON.stringify({ engine: "postgres", systemId: "7", consistentWallMs: 0 });
   const kept = [
     released(50, { "backup.json": foreign }),

@@ -4,7 +4,7 @@ import type { MemberState } from "#shared/core/member/state.ts";
 import { zPoll } from "#shared/protocol/wire.ts";
 import { watchInReigns } from "../../../agent/backup/watches.ts";
 
-test("a report on the backup archive carries the primary's epoch only if it was made after the promotion, and fits the poll's schema", () => {
+test("the agent's report on the backup archive names the primary's epoch only if the archive was inspected after the promotion", () => {
   let phase: object = { kind: "closed" };
   const windows = [{ fromWallMs: 10.5, toWallMs: 20.5 }];
   const report = { windows, failing: { forMs: 0.5, detail: "x".repeat(5_000) }, gap: null, ageMs: 0 };

@@ -92,7 +92,7 @@ test.each([
   expect(() => configWith(keys)).toThrow(complaint);
 });
 
-test("a backup order runs only once, even across a restart of the agent, and a damaged record of it is ignored", async () => {
+test("an order to make a backup runs only once, even across a restart of the agent, and a damaged backup.json is ignored", async () => {
   const made = await resultOf(await runnerOf(WRITES), "1");
   expect(made).toMatchObject({ state: "done" });
   expect(await resultOf(await runnerOf(WRITES), "1")).toEqual(made);
@@ -101,7 +101,7 @@ test("a backup order runs only once, even across a restart of the agent, and a d
   expect((await runnerOf(WRITES)).report).toBeUndefined();
 });
 
-test("the newest backup is restored, and is refused if it is incomplete", async () => {
+test("a restore uses the newest backup, and fails if that backup is incomplete", async () => {
   const runner = await runnerOf(WRITES, { backup_restore_command: 'cp "$1/table" "$INTERREX_TARGET_DIRECTORY/own"' });
   await resultOf(runner, "1");
   const newest = await resultOf(runner, "2");
@@ -202,7 +202,7 @@ test("a backup tool exits when its agent is killed", async () => {
   expect(await until("the end of the command", () => !isAlive(pid))).toBe(true);
 });
 
-test("the agent reports that the backup timer has asked for a backup, unless the request is a day old", async () => {
+test("the agent reports a scheduled backup as due, unless the timer's request for the backup is a day old", async () => {
   const runner = await runnerOf(WRITES);
   const path = at(`state/${DUE_FILE}`);
   writeFileSync(path, "");

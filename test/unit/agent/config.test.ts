@@ -49,7 +49,7 @@ test("a valid agent.toml is read, and its relative paths are resolved against it
   expect(config.fence_ms).toBe(1_500);
 });
 
-test("by default a diverged server is not rebuilt, and its saved log goes to the agent's state directory", () => {
+test("by default a diverged server is not rebuilt, and keep_directory lies inside the agent's state directory", () => {
   const { server } = readConfig(written(GOOD));
   expect(server).toMatchObject({ rebuild: "refuse", keep_directory: join(directory, "state", "diverged") });
   const cloning = readConfig(written(`${GOOD}rebuild = "clone"\nclone_command = "fetch"\nkeep_directory = "kept"\n`));

@@ -24,7 +24,7 @@ function hookOf(script: string, timeout_ms = 60_000) {
   return { directory, program, hook, outputs, failure };
 }
 
-test("the role-change hook first runs once the role is decided, but does not wait on a host that may have been the primary", () => {
+test("the role for the first run of the role-change hook stays unknown while the agent still opens or configures its server", () => {
   const firstRole = ({ state, atMs }: Member) => computeRole(state, clocksAt(atMs), "unknown");
   expect(firstRole(memberPhases.opening())).toBe("unknown");
   const [replica, alone] = [memberPhases["closed-busy"](), memberPhases["closed-idle"]()];

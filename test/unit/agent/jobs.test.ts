@@ -52,7 +52,7 @@ test("a new order cancels the running job, and starts only after that has ended"
   expect([tasks.length, runner.report?.backup]).toMatchObject([2, { id: "2", state: "running" }]);
 });
 
-test("a job that is safe to repeat is not recorded on disk, and is reported only while the coordinator orders it", async () => {
+test("a job that is safe to repeat leaves no record on disk, and its result is reported only while the coordinator still orders the job", async () => {
   const { runner, tasks, ended, stateDirectory } = runnerOf("check", { isRepeatable: true });
   runner.applyOrders({ check: "1" });
   tasks[0]!.finish();

@@ -7,7 +7,7 @@ test.each([
   [-5_000, "5 s ahead"],
   [17_000, "5 s behind"],
 ])(
-  "the clock check with a response that takes 12 s and is dated %i ms after the request says: %s",
+  "if the coordinator takes 12 s to respond, and dates its response %i ms after the request, the host's clock is reported as %s",
   (theirsMs, found) => {
     expect(checkClock({ sentMs: 0, theirsMs, receivedMs: 12_000 }).found).toContain(found);
   },

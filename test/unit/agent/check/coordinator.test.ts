@@ -78,7 +78,7 @@ const refusal = (code: ErrorCode, detail: string) => {
   return { status: body.status, body };
 };
 
-test("a valid token passes, and is sent only with requests that need it", async () => {
+test("--check accepts a valid agent token, and sends the token with only some of its requests to the coordinator", async () => {
   answer = { status: 200, body: { ...view(Date.now()), saidByLaterVersions: 1 } };
   asked = [];
   expect(await checked("token")).toMatchObject({ level: "ok", detail: "good for app1 in alpha" });
@@ -177,7 +177,7 @@ test.for([
   [0, "fail"],
   [1_000, "warning"],
 ] as const)(
-  "with a load average of %i, the agent's check gives a timeout of the coordinator the level %s",
+  "on a host with a load average of %i, a timeout of the coordinator is reported by the check at the level '%s'",
   async ([load, level]) => {
     const silent = createServer(() => {}).listen(0, "127.0.0.1");
     await once(silent, "listening");
@@ -195,15 +195,18 @@ test.for([
 test.each([
   ["that is valid for years", GOOD, "ok"],
   ["that has expired", EXPIRED, "warning"],
-])("the check judges the expiry of a certificate %s", async (_, certificate, level) => {
-  const secured = createSecureServer(certificate);
-  secured.listen(0, "127.0.0.1");
-  await once(secured, "listening");
-  const url = new URL(`https://127.0.0.1:${(secured.address() as AddressInfo).port}/healthz`);
-  const validTo = await fetchCertificateExpiry(createHttpTarget(url));
-  expect(validTo && checkCertificateExpiry(validTo, "harm", "remedy")).toMatchObject({ level });
-  secured.close();
-});
+])(
+  "--check warns of the coordinator's certificate only if it has expired: a certificate %s",
+  async (_, certificate, level) => {
+    const secured = createSecureServer(certificate);
+    secured.listen(0, "127.0.0.1");
+    await once(secured, "listening");
+    const url = new URL(`https://127.0.0.1:${(secured.address() as AddressInfo).port}/healthz`);
+    const validTo = await fetchCertificateExpiry(createHttpTarget(url));
+    expect(validTo && checkCertificateExpiry(validTo, "harm", "remedy")).toMatchObject({ level });
+    secured.close();
+  },
+);
 
 test("failures and warnings are printed first, each with its remedy below", () => {
   const shown = formatChecks([

@@ -19,6 +19,6 @@ test.each([
   ["BEGIN NOT ATOMIC SELECT 1; END", false],
   ["select 'begin'", false],
   ["beginning", false],
-])("the connector decides whether the SQL %j begins a transaction: %s", (sql, expected) => {
+])("the connector detects whether SQL begins a transaction: for %j the answer is %s", (sql, expected) => {
   expect(requests(sql).map((request) => isBeginRequest(request))).toEqual(Array.from({ length: 4 }, () => expected));
 });

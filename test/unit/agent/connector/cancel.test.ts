@@ -56,7 +56,7 @@ test("a cancel request also reaches a draining replica, and a primary that serve
   for (const { server } of [primary, drained]) expect(heardBy(server.accepted)).toEqual([SHORT_KEY]);
 });
 
-test("a cancel request's connection closes only when every replica has handled it or is no longer listed for readers", async () => {
+test("the connector closes a cancel request's connection only when each replica has handled the request or has left the replica list", async () => {
   const quick = await stage.server(closesAfter(SHORT_KEY));
   const slow = await stage.server();
   const frozen = await stage.server();

@@ -100,7 +100,7 @@ describe("a session that a connector's forwarding thread (carrier) has taken ove
     await expect.poll(() => connector.report().active, SOON).toBe(0);
   });
 
-  test("loses no bytes when its client reads slowly, and returns to the carrier afterwards", async () => {
+  test("loses no bytes when its client reads slowly, and returns to the forwarding thread once the client has caught up", async () => {
     const { carrier, lent, untilLent } = await busy();
     const session = await lent();
     const { client, backend } = session;
@@ -115,7 +115,7 @@ describe("a session that a connector's forwarding thread (carrier) has taken ove
   });
 
   // Spec: DOOR-2
-  test("pauses in both directions when its proof expires, and continues with the next proof", async () => {
+  test("pauses in both directions when its route proof expires, and continues with the next proof", async () => {
     const { carrier, connector, serverPort, readOnlyPort, lent } = await busy();
     const { client, backend } = await lent(readOnlyPort);
     const counts = () => [backend.count, client.count];
@@ -146,7 +146,7 @@ describe("a session that a connector's forwarding thread (carrier) has taken ove
   });
 
   // Spec: DOOR-3
-  test("is cut at once by a new epoch, with a reset at the server", async () => {
+  test("is cut at once when a new epoch begins, and its connection to the server is reset", async () => {
     const { carrier, connector, lent } = await busy();
     const { client, backend } = await lent();
     connector.setRoute(route(2, null), now());

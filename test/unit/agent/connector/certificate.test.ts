@@ -93,7 +93,7 @@ test("the connector's certificate contains the configured names, and the address
 describe("a connector's certificate from the dataservice's CA", () => {
   beforeEach(() => void vi.useFakeTimers());
 
-  test("replaces the self-signed one when it arrives, and is stored and renewed each day", async () => {
+  test("replaces the connector's self-signed certificate on arrival, is stored on disk, and is renewed each day", async () => {
     const [config, certify] = [configured(), vi.fn<CertificateOptions["certify"]>(away)];
     const served = start(config, { certify });
     await vi.advanceTimersByTimeAsync(600_000);
@@ -168,7 +168,7 @@ describe("a connector's certificate that the operator supplies", () => {
     ]);
   });
 
-  test("stops the agent from starting if it is unusable, unless a database server depends on the agent", async () => {
+  test("prevents the agent's start if unreadable, unless the agent may wait for the file and use a self-signed certificate meanwhile", async () => {
     const config = configured(FILES);
     expect(() => start(config)).toThrow(/^connector.tls_cert_file \S+cert.pem cannot be read \(ENOENT\): name a file/);
     const served = start(config, { mayWait: true });
@@ -209,7 +209,7 @@ describe("--check", () => {
     expect(await checkServersCa(configured(['server_ca_file = "cert.pem"']))).toMatchObject([{ level: "warning" }]);
   });
 
-  test("says that a coordinator is too old to have a CA", async () => {
+  test("advises upgrading a coordinator that is too old to have a CA for the connector's certificate", async () => {
     const coordinator = createServer((_, response) => response.writeHead(404).end('{"code":"not-found"}'));
     await once(coordinator.listen(0, "127.0.0.1"), "listening");
     onTestFinished(() => void coordinator.close());

@@ -70,7 +70,7 @@ function encrypt({ socket }: Peer): Peer {
 const gone = ({ ended, closed }: Peer) => inTime(Promise.race([ended, closed]), "the end of the connection");
 
 // Spec: TLS-2, TLS-3
-test("a TLS client is asked for its password only after the server has accepted its login", async () => {
+test("the connector asks a TLS client for its password only after the server has answered the client's login packet", async () => {
   const { client: raw, backend } = await (await start())();
   const client = encrypt(raw);
   client.say(packets(2, WITH_TLS));
@@ -86,7 +86,7 @@ test("a TLS client is asked for its password only after the server has accepted 
 });
 
 // Spec: TLS-2
-test("a login that is sent before the handshake does not reach the server", async () => {
+test("a login packet that a client sends between its TLS request and the TLS handshake does not reach the server", async () => {
   const { client, backend } = await (await start())();
   client.say(Buffer.concat([SSL_REQUEST, packets(2, WITH_TLS)]));
   await gone(backend);
@@ -99,7 +99,7 @@ test.each([
   ["prefer", false, false],
   ["prefer", true, true],
 ] as const)(
-  "with server_tls %s and client TLS required %s, the connector offers clients TLS although the server lacks it: %s",
+  "whether the connector offers clients TLS when the server has none (server_tls: %s, client TLS required: %s) is %s",
   async (mode, isRequired, is) => {
     const { client } = await (await start({ mode, isRequired }))();
     expect(parseGreeting(client.bytes.subarray(4))?.flags).toBe(0x8_82_01 | (is ? CLIENT_SSL : 0));
@@ -122,7 +122,7 @@ test.each([
 );
 
 // Spec: TLS-3
-test("without TLS, the connector asks only a known driver on its own host for the password, and stops once that driver has hung up", async () => {
+test("the connector asks a client without TLS for its password only if it is a known local driver that has not hung up on that question", async () => {
   const isAsked = async (open: Awaited<ReturnType<typeof start>>, version: string): Promise<boolean> => {
     const { client, backend } = await open();
     client.say(packets(1, helloOf("MariaDB Connector/J", version)));
@@ -142,7 +142,7 @@ test("without TLS, the connector asks only a known driver on its own host for th
   expect(await isAsked(await start({ acceptProxy: true }), "2.7.6")).toBe(false);
 });
 
-test("the connector removes or replaces the server's proof of its TLS certificate in the OK packet, and keeps the rest", () => {
+test("in the server's OK packet, the connector removes or replaces the proof of the server's TLS certificate, and changes nothing else", () => {
   const ok = (more: string): Buffer => Buffer.from(MYSQL_OK + more, "latin1");
   const [voucher, changes] = [`\x41\x01${"A".repeat(64)}`, "\x06\x01\x04\x03app"];
   expect(withCertificateProof(ok(voucher))).toEqual(ok(""));

@@ -158,7 +158,7 @@ describe("a client whose TLS ends in the connector", () => {
     await Promise.all([backend.heard(startup().length + QUERY.length), client.heard(WELCOME.length + 5)]);
   });
 
-  test("can cancel while connections are held, and gets the hold timeout error over TLS", async () => {
+  test("can send a cancel request while the connector holds new clients, and gets the error over TLS if its own wait times out", async () => {
     const { connector, port, server, writers } = await start({ holdTimeoutMs: 1_000 });
     connector.setRoute(holding(writers), stage.nowMs + 1);
     const cancel = request(CANCEL_REQUEST, Buffer.alloc(36, 7));
@@ -204,7 +204,7 @@ describe("a client without TLS", () => {
     { acceptProxy: false, asked: message("R", int32(3)) },
     { acceptProxy: true, asked: SCRAM },
   ])(
-    "is asked for its clear-text password only if it is local, and not behind a load balancer: accept_proxy is $acceptProxy",
+    "is asked for its clear-text password if it is local, unless the connector is behind a load balancer (accept_proxy: $acceptProxy)",
     async ({ acceptProxy, asked }) => {
       const { port, server } = await start({ acceptProxy });
       const client = await stage.client(port);
@@ -238,7 +238,7 @@ describe("with server_tls = require, a server without TLS receives only the TLS 
     { who: "a client, if the server speaks first", said: startup(), told: "the server offers no TLS", isEager: true },
     { who: "a client with an oversized startup packet", said: long, told: "invalid startup packet" },
     { who: "a cancel request", said: request(CANCEL_REQUEST, Buffer.alloc(8)), told: "" },
-  ])("from $who", async ({ said, told, isReader, isEager }) => {
+  ])("when the connection comes from $who", async ({ said, told, isReader, isEager }) => {
     const { port, readOnlyPort, server } = await start({ mode: "require", endsTls: false, readOnlyFallback: true });
     const client = await stage.client(isReader ? readOnlyPort : port);
     if (isEager) {
@@ -268,7 +268,7 @@ describe("unauthenticated clients", () => {
     expect(closed).toEqual([0, 1]);
   });
 
-  test("get only a few TLS handshakes at a time, and a slow one is closed only if others wait", () => {
+  test("are limited in their concurrent TLS handshakes, and a slow handshake is aborted only if another client waits for its turn", () => {
     const [begun, closed]: [number[], number[]] = [[], []];
     const ends: (() => void)[] = [];
     const queue = (number: number): void => {

@@ -65,7 +65,7 @@ describe("a connector that forwards to the primary", () => {
     expect(await (await stage.client(port)).heard(8)).toBe("greeting");
   });
 
-  test("logs a server that refuses connections once, however often its route is confirmed", async () => {
+  test("logs only once that a server refuses connections, however often the route to that server is confirmed", async () => {
     const { connector, port } = await stage.connector();
     const [closed = 0] = await fixedPorts(1);
     const confirmed = { ...route(1, closed), heardMsAgo: 0 };
@@ -116,7 +116,7 @@ describe("a connector that forwards to the primary", () => {
 
 describe("a connector's route proof", () => {
   // Spec: DOOR-2
-  test("is checked before each chunk in both directions, and a newer one releases the waiting data", async () => {
+  test("is checked before each chunk in both directions: data waits once the proof has expired, and flows when a newer proof arrives", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -214,7 +214,7 @@ describe("a connector's new route to another primary", () => {
   });
 
   // Spec: DOOR-4
-  test("redirects a client that has had no response yet to the new primary, resending only its first packet", async () => {
+  test("redirects a client that the old primary has not answered yet, and resends the client's startup packet to the new primary", async () => {
     const old = await stage.server();
     const young = await stage.server();
     const { connector, port } = await stage.connector();
@@ -322,7 +322,7 @@ describe("a connector that holds clients until a primary is available", () => {
     for (let count = 0; count < 20; count += 1) (await server.next()).say("R");
   });
 
-  test("redials a failing server while the route is unchanged, and signals the failure at once", async () => {
+  test("reports a refused connection to the agent at once, and dials the same server again until it accepts", async () => {
     const first = await stage.server();
     await first.server.close();
     const { connector, port } = await stage.connector();
@@ -381,7 +381,7 @@ describe("a connector that holds clients until a primary is available", () => {
     expect(stage.troubles).toBe(0);
   });
 
-  test("passes other errors of a server on", async () => {
+  test("forwards a server's 'wrong password' error to the client unchanged", async () => {
     const refusal = errorResponse("28P01");
     const { port: serverPort } = await stage.server((peer) => peer.socket.end(refusal));
     const { connector, port } = await stage.connector();
@@ -410,22 +410,25 @@ describe("a connector that holds clients until a primary is available", () => {
   test.each([
     ["has sent nothing is closed", "", ""],
     ["has sent something is reset", "startup", "ECONNRESET"],
-  ])("when a client gives up before any response, the server connection of one that %s", async (_name, said, error) => {
-    const { server, port: serverPort } = await stage.server();
-    const { connector, port } = await stage.connector();
-    connector.setRoute(route(1, serverPort), 1_000);
-    const client = await stage.client(port);
-    const backend = await server.next();
-    client.say(startup().subarray(0, said.length));
-    await backend.heard(said.length);
-    client.socket.end();
-    await inTime(client.closed, "the connector's close");
-    await stage.settled();
-    backend.socket.end();
-    expect(await inTime(backend.closed, "the end of the attempt")).toEqual({ error });
-  });
+  ])(
+    "when a client disconnects before any response, the server connection of a client that %s",
+    async (_name, said, error) => {
+      const { server, port: serverPort } = await stage.server();
+      const { connector, port } = await stage.connector();
+      connector.setRoute(route(1, serverPort), 1_000);
+      const client = await stage.client(port);
+      const backend = await server.next();
+      client.say(startup().subarray(0, said.length));
+      await backend.heard(said.length);
+      client.socket.end();
+      await inTime(client.closed, "the connector's close");
+      await stage.settled();
+      backend.socket.end();
+      expect(await inTime(backend.closed, "the end of the attempt")).toEqual({ error });
+    },
+  );
 
-  test("forgets a client that gives up", async () => {
+  test("no longer counts a waiting client as active after the client has disconnected", async () => {
     const { connector, port } = await stage.connector();
     const client = await stage.client(port);
     client.say(startup());
@@ -437,8 +440,8 @@ describe("a connector that holds clients until a primary is available", () => {
 });
 
 // Spec: SWITCH-2
-describe("a route that holds new clients", () => {
-  test("makes the connector report on-hold only once earlier clients have their server's first response", async () => {
+describe("a route that tells the connector to hold new clients", () => {
+  test("makes the connector report the state on-hold only after the server has answered the clients that were already logging in", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -455,7 +458,7 @@ describe("a route that holds new clients", () => {
     expect([connector.report().state, stage.holds]).toEqual(["on-hold", 1]);
   });
 
-  test("makes the connector report on-hold after a second, even if a server has not answered a client yet", async () => {
+  test("makes the connector report the state on-hold after one second, even if a client still awaits the server's first response", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
@@ -468,7 +471,7 @@ describe("a route that holds new clients", () => {
     expect(connector.report().state).toBe("on-hold");
   });
 
-  test("keeps open sessions running, tells the agent of the hold once, and later admits waiting clients a few at a time", async () => {
+  test("leaves open sessions running, and when the hold ends, the waiting clients are admitted a few at a time", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -636,7 +639,7 @@ describe("a connector that refuses clients", () => {
     await inTime(backend.closed, "the end of the attempt");
   });
 
-  test("a client past its hold time is refused at once when its silent server stops being the primary", async () => {
+  test("a client that has waited past the hold time for a silent server is refused as soon as that server stops being the primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 50 });
     connector.setRoute(route(1, serverPort), 1_000);

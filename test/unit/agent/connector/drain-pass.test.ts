@@ -9,33 +9,33 @@ const client = (name: string, firstMs: number, { latestMs = firstMs, followsComm
 const guess = (idleSinceMs: number[], ...waiting: ReturnType<typeof client>[]) =>
   guessSecondSessions(idleSinceMs, waiting).map(({ name }) => name);
 
-test("in a switch, an idle transaction may need a second session, so the first client held since its last statement is admitted", () => {
+test("an idle transaction that delays a switch may depend on a waiting client, so the first to arrive since it went idle is admitted", () => {
   const waiting = [client("late", 900), client("early", 50), client("second", 310), client("first", 120)];
   expect(guess([300, 100], ...waiting)).toEqual(["first", "second"]);
 });
 
-test("in a switch, no held client is admitted as the second session of a transaction whose last statement came after they arrived", () => {
+test("a switch does not admit a waiting client to unblock an idle transaction if the client arrived before the transaction went idle", () => {
   expect(guess([500], client("early", 100))).toEqual([]);
 });
 
-test("in a switch, a client that arrived right after a commit is the last choice as an idle transaction's second session", () => {
+test("when a switch admits a waiting client to unblock an idle transaction, a client that arrived right after a commit is chosen last", () => {
   const next = client("next transaction", 110, { followsCommit: true });
   expect(guess([100], next, client("second session", 300))).toEqual(["second session"]);
   expect(guess([100], next)).toEqual(["next transaction"]);
 });
 
-test("in a switch, a client that arrived early and was held again is the last choice as an idle transaction's second session", () => {
+test("when a switch admits a waiting client to unblock an idle transaction, a client that is waiting for the second time is chosen last", () => {
   const again = client("held again", 50, { latestMs: 200 });
   expect(guess([100], again, client("second session", 300))).toEqual(["second session"]);
   expect(guess([100], again)).toEqual(["held again"]);
 });
 
-test("in a switch, if admitting one client did not help an idle transaction to finish, the longest-waiting client is admitted", () => {
+test("if a switch has admitted one waiting client and an idle transaction is still open, the longest-waiting client is admitted next", () => {
   const waiting = [client("new", 700), client("held again", 50, { latestMs: 120, followsCommit: true })];
   expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["held again"]);
 });
 
-test("in a switch, a session whose transaction has ended may run statements on the old primary, until it begins another transaction", () => {
+test("in a switch, a session may still run statements on the old primary after its transaction ends, until it begins another one", () => {
   const gate = { isDraining: false, recordCommit: () => {}, endRepeats: () => {}, takeRecentCommit: () => false };
   const pass = new DrainPass(gate, () => 0);
   const allowances = [true, false, true, false].map((isInTransaction) => {

@@ -31,7 +31,7 @@ test("an error in one session's parser closes both its sides, and no other sessi
   );
 });
 
-test("a process that tolerates faults survives errors in timers and promises, and exits when crash() is called", async () => {
+test("after surviveFaults(), a process survives uncaught errors in timers and promises, but still exits when crash() is called", async () => {
   const script = `import { crash, faultCount, surviveFaults } from "${new URL("../../../../agent/process/faults.ts", import.meta.url).href}";
     surviveFaults({ error: () => {} });
     Promise.reject(new Error("a"));

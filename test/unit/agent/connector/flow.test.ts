@@ -121,7 +121,7 @@ test("a route proof that arrives while a chunk is still being written does not m
 });
 
 // Spec: KEEP-2
-test("renewing the route proof does not count as traffic of a session, so that idle sessions are still moved first", async () => {
+test("renewing the route proof does not make an idle session count as having forwarded data", async () => {
   const stage = new Stage();
   const { server, port } = await stage.server();
   const sender = await stage.client(port);

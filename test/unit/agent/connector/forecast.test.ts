@@ -45,7 +45,7 @@ async function begin(options: Partial<ConnectorOptions> = {}) {
   };
 }
 
-test("the forecast of sessions that a switch would cut counts a replica's readers for a switch to it, and ignores unfinished logins", async () => {
+test("the connector's forecast of sessions that a switch would cut lists readers under their replica, and omits unfinished logins", async () => {
   const { stage, connector, serverPort, writers, readersPort, connect, wouldCut } = await begin();
   const [leaving] = [await connect(writers), await connect(writers), await connect(writers, false)];
   connector.setRoute(readers(1, { db2: serverPort }), stage.nowMs);
@@ -71,7 +71,7 @@ test("without keep_sessions the connector forecasts that a switch would cut ever
   await expect.poll(() => connector.report().forecast, POLL).toEqual(forecast);
 });
 
-test("a switch counts a session as cut if its server terminates it, but not if its client leaves", async () => {
+test("during a switch, the connector counts a session as cut if the server terminates it, but not if the client disconnects", async () => {
   const { stage, connector, serverPort, writers, connect } = await begin();
   const [dismissed, leaving] = [await connect(writers), await connect(writers)];
   connector.setRoute({ ...holding(route(1, serverPort)), switchTo: "db2" }, stage.nowMs);
@@ -127,16 +127,19 @@ test.for<[string, boolean, Step[], boolean]>([
   ["the session goes on after a notification", true, [100, DATA, "client", DATA, "client", ALERT], false],
   ["the server terminates it", false, ["client", errorResponse("57P01"), "client"], true],
   ["the server says something else", false, [100, errorResponse("57014"), "client"], false],
-])("detects whether the server or the client ended a session: %s", ([, isEncrypted, steps, areServers]) => {
-  let nowMs = 0;
-  const words = new TerminationDetector(isEncrypted, () => nowMs);
-  for (const step of steps) {
-    if (typeof step === "number") nowMs += step;
-    else if (step === "client") words.fromClient();
-    else words.fromServer(step);
-  }
-  expect(words.isTerminatedByServer).toBe(areServers);
-});
+])(
+  "the connector detects whether the server or the client ended a session, in the case where %s",
+  ([, isEncrypted, steps, areServers]) => {
+    let nowMs = 0;
+    const words = new TerminationDetector(isEncrypted, () => nowMs);
+    for (const step of steps) {
+      if (typeof step === "number") nowMs += step;
+      else if (step === "client") words.fromClient();
+      else words.fromServer(step);
+    }
+    expect(words.isTerminatedByServer).toBe(areServers);
+  },
+);
 
 test("the forecast of cut sessions examines many sessions in short slices, however often it is read", () => {
   vi.useFakeTimers();

@@ -77,7 +77,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
     ["hidden", "insert", false],
     ["unsure", "insert", false],
   ])(
-    "asks if the server hides warnings, and decides whether the success is forwarded (warnings: %s, SQL: %j): %s",
+    "after a cancel, forwards a success only if the server cannot have hidden a warning (warnings: %s, SQL: %j, forwarded: %s)",
     (word, sql, passes) => {
       fc.assert(
         fc.property(sizes, (cuts) => {
@@ -98,7 +98,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
     },
   );
 
-  test("checks a request that begins before the cancel reaches the server, and no later request", () => {
+  test("withholds the success of a request sent before the cancel reached the server, but not that of a later request", () => {
     const { up, down, seat, guard } = guarded();
     const land = seat.cancels.add();
     up(INSERT);
@@ -110,7 +110,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
     expect(down([...INSERTED, READY])).toBe(text(...INSERTED, READY));
   });
 
-  test("in a pipeline, lets later requests succeed if the cancel has made one fail, and otherwise ends the session", () => {
+  test("sends the client an error if the first of two pipelined requests succeeds despite a cancel, but not if that request fails", () => {
     for (const first of [[CANCELLED], INSERTED]) {
       const { up, down, seat } = guarded();
       up([...INSERT, ...INSERT]);
@@ -120,7 +120,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
   });
 
   // Spec: SIGNAL-1
-  test("hides from the client the responses to a statement that it parses again for a moved session", () => {
+  test("rewrites pg_cancel_backend() to a moved session's new id, and hides the resulting extra responses from the client", () => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { ids, up, down } = guarded(cuts);
@@ -165,7 +165,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
 });
 
 // Spec: SIGNAL-1
-describe("a session id in a cancel or KILL", () => {
+describe("a session id in a client's cancel or KILL, after the connector has moved sessions to another server,", () => {
   const REFUSED = { kind: "refused" };
   const session = (id: number) => ({ kind: "session", id });
 
@@ -177,14 +177,14 @@ describe("a session id in a cancel or KILL", () => {
     return { ids, moved, asker: seated(ids, "db2", 1) };
   }
 
-  test("resolves to the session that has it now or had it before a move", () => {
+  test("is translated to the session's current id, whether the client names the old id or the current one", () => {
     const { ids, asker } = afterSwitch();
     expect([10, 20, 30].map((id) => ids.resolve(id, asker))).toEqual([20, 20, 30].map(session));
     expect([ids.chooseShownId(10) > 2 ** 30, ids.chooseShownId(20)]).toEqual([true, 20]);
   });
 
   test.each([{}, { user: "other" }, { user: null }, { isReader: true }])(
-    "is refused if another session has it now: %j",
+    "is refused if it is a moved session's old id and now belongs to another session (that session: %j)",
     (other) => {
       const { ids, asker } = afterSwitch();
       seated(ids, "db2", 10, other);
@@ -192,7 +192,7 @@ describe("a session id in a cancel or KILL", () => {
     },
   );
 
-  test("is refused if two sessions have had it, or while its session is on no server or on another", () => {
+  test("is refused if it is the old id of two sessions, or if its session is not on the requesting client's server", () => {
     const { ids, moved, asker } = afterSwitch();
     const reader = seated(ids, "db3", 10, { isReader: true });
     ids.move(reader, { member: "db2", id: 21 });
@@ -204,7 +204,7 @@ describe("a session id in a cancel or KILL", () => {
     }
   });
 
-  test("resolves to a writer even if a reader has the same id, but is refused between two readers", () => {
+  test("refers to the session on the primary if replica sessions have the same id, but is refused if two replica sessions could be meant", () => {
     const ids = new SessionIds();
     const isReader = true;
     seated(ids, "db1", 10);
@@ -214,7 +214,7 @@ describe("a session id in a cancel or KILL", () => {
     expect(ids.resolve(10, seated(ids, "db2", 1, { isReader }))).toMatchObject(REFUSED);
   });
 
-  test("that a session had between two moves, and another has now, is refused only if the moved session's client has read it", () => {
+  test("is refused if a session had it between two moves and another has it now, but only if the moved session's client has read the id", () => {
     const { ids, moved, asker } = afterSwitch();
     for (const [seat, id] of [
       [moved, 30],
@@ -228,7 +228,7 @@ describe("a session id in a cancel or KILL", () => {
     expect(ids.resolve(20, asker)).toMatchObject(REFUSED);
   });
 
-  test("stays valid after its client has disconnected during a statement", () => {
+  test("still refers to the moved session after that session's client has disconnected during a statement", () => {
     const { ids, moved, asker } = afterSwitch();
     ids.remove(moved, true);
     expect(ids.resolve(10, asker)).toEqual(session(20));

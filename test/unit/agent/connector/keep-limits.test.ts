@@ -58,49 +58,52 @@ describe.each([
     chatter: packets(2, "\x01\x03"),
     data: packets(0, `\x18\0\0\0\0${LONG}`),
   },
-])("a connector that keeps $name sessions", ({ protocol, keeping, greeting, hello, welcome, chatter, data }) => {
-  async function beginLogin(): Promise<{ client: Peer; server: Peer }> {
-    const listening = await stage.server((peer) => peer.say(greeting));
-    const tls = { mode: "disable", context: createSecureContext } as const;
-    const kept = keeping({ passwordFor: () => "secret", settings: [] });
-    const { connector, port } = await stage.connector({ protocol, keeping: { protocol: kept, tls } });
-    connector.setRoute(route(1, listening.port), stage.nowMs);
-    const client = await stage.client(port);
-    await client.heard(greeting.length);
-    client.say(hello);
-    const server = await listening.server.next();
-    await server.heard(hello.length);
-    return { client, server };
-  }
+])(
+  "a connector that can move $name sessions to a new primary",
+  ({ protocol, keeping, greeting, hello, welcome, chatter, data }) => {
+    async function beginLogin(): Promise<{ client: Peer; server: Peer }> {
+      const listening = await stage.server((peer) => peer.say(greeting));
+      const tls = { mode: "disable", context: createSecureContext } as const;
+      const kept = keeping({ passwordFor: () => "secret", settings: [] });
+      const { connector, port } = await stage.connector({ protocol, keeping: { protocol: kept, tls } });
+      connector.setRoute(route(1, listening.port), stage.nowMs);
+      const client = await stage.client(port);
+      await client.heard(greeting.length);
+      client.say(hello);
+      const server = await listening.server.next();
+      await server.heard(hello.length);
+      return { client, server };
+    }
 
-  test.each(["client", "server"])(
-    "a %s that does not read applies backpressure to the other side, and loses no bytes",
-    async (who) => {
+    test.each(["client", "server"])(
+      "stops reading from the sender while the receiving %s does not read, and loses no bytes",
+      async (who) => {
+        const { client, server } = await beginLogin();
+        server.say(welcome);
+        await client.heard(greeting.length + welcome.length);
+        const [reader, writer] = who === "client" ? [client, server] : [server, client];
+        const before = reader.count;
+        reader.socket.pause();
+        const sent = await flood(writer, data);
+        expect(sent).toBeLessThan(FLOOD_BYTES);
+        reader.socket.resume();
+        await reader.heard(before + sent);
+        expect(reader.bytes.subarray(before).equals(Buffer.alloc(sent, data))).toBe(true);
+      },
+    );
+
+    test("stops reading from a client that keeps sending during authentication", async () => {
+      expect(await flood((await beginLogin()).client, data)).toBeLessThan(FLOOD_BYTES);
+    });
+
+    test("cuts a login exchange that exceeds the size limit", async () => {
       const { client, server } = await beginLogin();
-      server.say(welcome);
-      await client.heard(greeting.length + welcome.length);
-      const [reader, writer] = who === "client" ? [client, server] : [server, client];
-      const before = reader.count;
-      reader.socket.pause();
-      const sent = await flood(writer, data);
-      expect(sent).toBeLessThan(FLOOD_BYTES);
-      reader.socket.resume();
-      await reader.heard(before + sent);
-      expect(reader.bytes.subarray(before).equals(Buffer.alloc(sent, data))).toBe(true);
-    },
-  );
-
-  test("a client that keeps sending during authentication is not read", async () => {
-    expect(await flood((await beginLogin()).client, data)).toBeLessThan(FLOOD_BYTES);
-  });
-
-  test("a login exchange that exceeds the size limit is cut", async () => {
-    const { client, server } = await beginLogin();
-    server.say(Buffer.alloc(20_000 * chatter.length, chatter));
-    await client.ended;
-    expect(client.text).toContain("the exchange is longer than 262144 bytes");
-  });
-});
+      server.say(Buffer.alloc(20_000 * chatter.length, chatter));
+      await client.ended;
+      expect(client.text).toContain("the exchange is longer than 262144 bytes");
+    });
+  },
+);
 
 function usedBytes(): number {
   setFlagsFromString("--expose-gc");
@@ -115,7 +118,7 @@ test.each([
   ["fromClient", "P", `#${LONG}\0select set_config($1, '', false)`],
   ["fromServer", "S", `#\0${LONG}`],
 ] as const)(
-  "%s: remembering a setting's or statement's name does not keep the whole long message of type %s in memory",
+  "the connector (%s) remembers the name of a setting or statement without keeping the whole long '%s' message in memory",
   (side, type, text) => {
     const [activity, before] = [new PostgresActivity(), usedBytes()];
     for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));

@@ -158,11 +158,11 @@ describe.each(Object.entries(EXCHANGES))("%s", (_title, exchange) => {
     return { ...outcome, toServer, toClient };
   };
 
-  test("succeeds when the streams arrive byte by byte", async () => {
+  test("succeeds when the connector receives the messages byte by byte", async () => {
     expect(await play(streams, [1])).toMatchObject({ result: exchange.result });
   });
 
-  test("ends the same way on corrupted streams however they are split, and reveals no password", async () => {
+  test("has the same outcome however corrupted messages are split into chunks, and reveals no password", async () => {
     await fc.assert(
       fc.asyncProperty(damage, sizes, async (changes, cuts) => {
         const changed = damaged(streams, changes);

@@ -3,7 +3,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SharedQueryCache } from "../../../../agent/connector/keep/shared-query-cache.ts";
 import { SaveSlots } from "../../../../agent/connector/keep/moves.ts";
 
-test("the next turn to save a session's state for a switch goes to the session idle longest, and skips one that is busy again", () => {
+test("when sessions queue to have their state saved for a switch, the one idle longest goes next, and a busy one is skipped", () => {
   const turns = new SaveSlots(1);
   const saved: string[] = [];
   const busy = new Set<string>();
@@ -22,7 +22,7 @@ test("the next turn to save a session's state for a switch goes to the session i
   expect(saved).toEqual(["first", "idle", "active"]);
 });
 
-test("if a query whose result several sessions share fails, only one other session repeats it, and the cached result expires", async () => {
+test("if a query fails while several sessions await its shared result, it is repeated only once, and the new result is cached briefly", async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const answers = new SharedQueryCache<number>(1_000);

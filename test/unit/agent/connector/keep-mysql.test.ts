@@ -72,13 +72,13 @@ test("corrupted MySQL traffic throws no exception in the connector, and gives th
   );
 });
 
-test("dropping a MySQL packet of maximum size also drops its continuation, whose sequence number is still counted", () => {
+test("when the connector drops a MySQL packet of maximum size, it also drops the continuation, and still tracks the sequence numbers", () => {
   const relay = new PacketRelay(8, ({ isWrapped }) => (isWrapped ? "pass" : "drop"));
   const passed = relay.pass(packets(254, "x".repeat(FULL_PAYLOAD), "rest", "wrapped", "next"));
   expect(passed.toString("latin1", 0, 100)).toBe("\x07\0\0\0wrapped");
 });
 
-test("after a MySQL session is moved, a prepared statement is sent with its id on the new server, and its parameter types once", () => {
+test("after a MySQL session is moved, a prepared statement runs under its new id, and its parameter types are resent only the first time", () => {
   const activity = follow();
   play(activity, TURNS.slice(0, 4));
   for (const statement of activity.statements.all) [statement.serverId, statement.serverHasTypes] = [9, false];

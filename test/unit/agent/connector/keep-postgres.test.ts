@@ -84,7 +84,7 @@ test("corrupted PostgreSQL traffic throws no exception in the connector, and giv
   );
 });
 
-test("a SET is noticed even where a long statement is split, and a session that sets too many settings cannot be moved", () => {
+test("the connector notices a SET deep inside a long statement, and marks a session with too many settings as too large to move", () => {
   const activity = new PostgresActivity();
   feed(query(`${" ".repeat(MAX_PART_BYTES - 8)}set app.far = 1`), [65_536], (chunk) => activity.fromClient(chunk));
   expect(activity.traces.names).toContain("app.far");
@@ -121,7 +121,7 @@ test.each([
   ["select 'data', e'it\\'s data', \"it's\", code -- data'\n/* data' */ from code", "select code from code"],
   ["select 'data'; do 'begin code; end'", "select do begin code end"],
   ["select $$it's$$, code, 'x'", "select code"],
-])("only text that cannot be executed is stripped from %j", (text, words) => {
+])("the connector strips comments and string data, but no executable code, from the SQL %j", (text, words) => {
   expect(
     stripNonCode(text)
       .match(/\w{2,}/g)

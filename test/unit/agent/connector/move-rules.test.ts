@@ -8,12 +8,15 @@ test.each([
   ["unknown", "stay"],
   ["replaced", "dial"],
   ["running", "close"],
-] as const)("if the server that a kept session has lost is %s, the connector decides to %s", (lostServer, decision) => {
-  expect(decideHeld({ lostServer, isDormant: true, isSwitchPrepared: false })).toBe(decision);
-});
+] as const)(
+  "when a movable session has lost its server and the state of that server is '%s', the connector's decision is '%s'",
+  (lostServer, decision) => {
+    expect(decideHeld({ lostServer, isDormant: true, isSwitchPrepared: false })).toBe(decision);
+  },
+);
 
 // Spec: KEEP-7
-test("while a switch is being prepared, a session whose state was saved reconnects only when its client sends a request", () => {
+test("while a switch is being prepared, the connector reconnects a saved session to a server only when the client sends a request", () => {
   const decide = (isDormant: boolean) => decideHeld({ lostServer: null, isDormant, isSwitchPrepared: true });
   expect([decide(true), decide(false)]).toEqual(["stay", "dial"]);
 });
@@ -40,7 +43,7 @@ test.each([
   ["save", new ServerUnavailable("stopping"), "close"],
   ["snapshot", new ChannelClosed("closed"), "server-lost"],
 ] as const)(
-  "when the step '%s' of moving a session fails with %s, the connector decides on %s",
+  "when the step '%s' of moving a session to another server fails with %s, the connector's decision is '%s'",
   (purpose, error, decision) => {
     expect(decideAfterFailure(purpose, error)).toBe(decision);
   },

@@ -8,7 +8,7 @@ test("comments and strings are stripped from MySQL's SQL, but versioned comments
   expect(stripCommentsAndStrings("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");
 });
 
-test("a user variable is found whether or not a backslash escapes a quote", () => {
+test("the connector finds a user variable in SQL, whether or not the server treats a backslash before a quote as an escape", () => {
   const names = (text: string) => findUserVariables(text).map(({ name }) => name);
   expect(names(String.raw`do '\', @a := 1, '\''`)).toContain("a");
   expect(names(String.raw`do '\'', @b := 1`)).toContain("b");
@@ -31,6 +31,9 @@ test.each([
   ["/*!99999 SET @a = 1 */", null],
   ["set password = 'x'", null],
   ["with c as (select 1) update t, c set n = 1", null],
-])("the connector expects the statement %s to raise the MySQL server's statement counter for %s", (text, counted) => {
-  expect(new Tally(false).countedAs(text)).toBe(counted);
-});
+])(
+  "the connector predicts which of MySQL's statement counters the statement %s raises: %s (null means none)",
+  (text, counted) => {
+    expect(new Tally(false).countedAs(text)).toBe(counted);
+  },
+);

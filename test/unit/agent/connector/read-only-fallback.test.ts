@@ -52,7 +52,7 @@ describe("with fallback to the primary, a read-only client that has no replica",
   });
 
   // Spec: READ-3
-  test("waits while writers are held, and then goes to the new primary", async () => {
+  test("waits while the connector holds new writers for a switch, and then goes to the new primary", async () => {
     const [old, young] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, old.port), readers(1, {})], 1_000);
@@ -126,7 +126,7 @@ describe("with fallback to the primary, a read-only client for which a replica i
   });
 
   // Spec: READ-3
-  test("goes to a replica that has returned, while readers on the primary stay until its epoch ends", async () => {
+  test("goes to that replica, while earlier read-only sessions stay on the primary until the primary's epoch ends", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port), readers(1, {})], 1_000);
@@ -176,7 +176,7 @@ describe("a reader's session on the primary", () => {
     expect(await onReplica.backend.heard(startup().length + 1)).toContain("!");
   });
 
-  test("ends if no route proof is renewed, even if the replicas' proof expired before the primary's", async () => {
+  test("ends, as does a session on a replica, when the route proofs for both servers have been expired for longer than the hold time", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 1_000), readers(1, {})], 1_000);

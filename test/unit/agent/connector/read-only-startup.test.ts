@@ -21,7 +21,7 @@ function readOnly(user?: string): Buffer {
   return packet;
 }
 
-describe("when the connector makes a session read-only, the client's bytes", () => {
+describe("the connector's rewriting of a startup packet to make the session read-only", () => {
   const rest = Buffer.from("Q and so on");
   test.each([
     ["a startup packet", [startup(), rest], [readOnly(), rest]],
@@ -37,7 +37,7 @@ describe("when the connector makes a session read-only, the client's bytes", () 
     ["another protocol", [Buffer.from("GET / HTTP/1.1\r\n\r\n")], null],
     ["a packet of the maximum length", [startup("a".repeat(MAX_STARTUP_BYTES - 20)), rest], null],
     ["a truncated packet", [Buffer.concat([startup().subarray(0, -1), Buffer.from("x")]), rest], null],
-  ])("with %s reach the server in the same form, however they are split", (_name, said, expected) => {
+  ])("gives the same bytes however the client's stream is split, for a stream with %s", (_name, said, expected) => {
     const bytes = Buffer.concat(said);
     fc.assert(
       fc.property(fc.array(fc.nat(), { maxLength: 6 }), (cuts) => {

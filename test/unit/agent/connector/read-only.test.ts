@@ -112,7 +112,7 @@ describe("the load by which the connector chooses a replica for a reader", () =>
     expect([two.server.accepted.length, three.server.accepted.length]).toEqual([3, 2]);
   });
 
-  test("is no longer penalized for a failure once the replica serves a session", async () => {
+  test("stops including the penalty for a failed connection once the replica has served a session", async () => {
     let isReady = false;
     const two = await stage.server((peer) => (isReady ? peer.say("R") : peer.socket.end()));
     const three = await answering();
@@ -134,7 +134,7 @@ describe("a session of a reader", () => {
   test.each([
     ["on a replica that is promoted, and only there", 2],
     ["on a replica that left the list, and only there", 1],
-  ])("%s, is cut at once", async (_name, epoch) => {
+  ])("is cut at once %s", async (_name, epoch) => {
     const [two, three] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: two.port, db3: three.port }), 1_000);
@@ -272,7 +272,7 @@ describe("on the readers' port without a replica", () => {
 });
 
 describe("a connector's ports for writers and readers", () => {
-  test("share one report, with the writers' state and the sum of both counts", async () => {
+  test("appear in one status report, which has the state of the writers' port and the session counts of both ports added up", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port, readWritePort } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db1: one.port, db2: two.port }), 1_000);
@@ -337,7 +337,7 @@ describe("a connector's ports for writers and readers", () => {
     expect(connector.report()).toMatchObject({ state: "offline", active: 0 });
   });
 
-  test("open independently: one that is in use does not block the other, and is opened once it is free", async () => {
+  test("open independently: if another program has one port, the connector still opens the other, and can open the first once it is free", async () => {
     const taken = await stage.server();
     const free = await stage.server();
     await free.server.close();
@@ -359,7 +359,7 @@ describe("a connector's ports for writers and readers", () => {
   });
 });
 
-test("with sticky reads, a client's connections go to one replica until it is no longer listed, and then stay with the next", async () => {
+test("with sticky reads, all new readers go to one replica until it leaves the replica list, and do not go back when it returns", async () => {
   const [two, three] = [await answering(), await answering()];
   const { connector, port } = await stage.readOnlyConnector({ readOnlySticky: true });
   const both = { db2: two.port, db3: three.port };

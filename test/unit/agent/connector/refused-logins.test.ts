@@ -70,7 +70,7 @@ test("after a route change, the first refused login triggers a poll at once", as
 });
 
 // Spec: READ-1
-test("a replica that refuses a login is not marked as failed, and gets further readers", async () => {
+test("a replica that rejects a wrong password is not marked as failed, and still gets new readers", async () => {
   const first = await stage.server(refuseWrong);
   const second = await stage.server(refuseWrong);
   const { connector, port } = await stage.readOnlyConnector();

@@ -56,7 +56,7 @@ describe("a route that a connector receives", () => {
     }
   });
 
-  test("to another address in the same epoch supersedes the old one, unless it is older", () => {
+  test("with another address in the same epoch replaces the current route, unless it was requested before the current route", () => {
     expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 20]), destination)).toBe(true);
     expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 5]), destination)).toBe(false);
   });
@@ -80,7 +80,7 @@ describe("a route that a connector receives", () => {
     }
   });
 
-  test("that holds clients renews the proof of open sessions, and holds no client if it arrives late", () => {
+  test("with an order to hold new clients still renews the proof of open sessions, and holds nobody if a newer route came first", () => {
     const held = acceptRoute(accept([route(4, 1, 500), 0]), holding(route(4, 1, 500)), 10);
     expect(held.change).toBe("changed");
     expect(isCoveredByProof(held.state, destination, 509)).toBe(true);
@@ -139,7 +139,7 @@ describe("a primary whose server was found down", () => {
   const first = READ_WRITE.accept(NO_ROUTE, dated, 0).state;
   const down = READ_WRITE.foundDown?.(first, { epoch: 1, target }, 500) ?? first;
 
-  test("gets no new clients from a route proof based on a report from before it went down, but keeps its sessions", () => {
+  test("keeps its sessions, but gets no new clients if the route proof rests on a report from before the server went down", () => {
     const { state } = READ_WRITE.accept(down, { ...dated, heardMsAgo: 600 }, 1_000);
     expect(READ_WRITE.dialable(state, 1_000)).toEqual([]);
     expect(READ_WRITE.covers(state, { epoch: 1, target }, 1_000)).toBe(true);
@@ -153,7 +153,7 @@ describe("a primary whose server was found down", () => {
     expect([change, READ_WRITE.dialable(state, 1_000).length]).toEqual(["changed", 1]);
   });
 
-  test("does not keep clients from the primary of a later epoch", () => {
+  test("does not make the connector treat the primary of a later epoch as down", () => {
     const { state } = READ_WRITE.accept(first, { ...dated, epoch: 2 }, 100);
     expect(READ_WRITE.foundDown?.(state, { epoch: 1, target }, 500)).toBe(state);
   });

@@ -85,7 +85,7 @@ describe("the error with which the connector refuses a PostgreSQL client", () =>
     expect(encodeRefusal(refusal).toString("hex")).toBe(`4500000022${fields}00`);
   });
 
-  test("declines encryption before it answers the startup packet, however the packets are split", () => {
+  test("is sent only after the client's encryption requests have been declined, however the client's packets are split", () => {
     const wanted = Buffer.concat([Buffer.from("NN"), encodeRefusal(refusal)]);
     const bytes = Buffer.concat([request(GSS_REQUEST), request(SSL_REQUEST), startup()]);
     for (let cut = 0; cut <= bytes.length; cut += 1) {

@@ -9,7 +9,7 @@ test.each([
   ['backup_tool = "clone"', "01:59:59", false],
   ["", "02:00:00", false],
 ])(
-  "a container with the key '%s' decides at %s whether to request the daily backup: %s",
+  "a container requests the daily backup only from 02:00 and with a backup tool (configuration: '%s', time: %s, requested: %s)",
   async (key, time, isAsked) => {
     const host = fileHost();
     onTestFinished(host.remove);

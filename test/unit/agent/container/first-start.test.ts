@@ -50,7 +50,7 @@ describe("a container that has not joined its dataservice yet", () => {
     expect(readFileSync(volume.data, "utf8")).toBe("no directory");
   });
 
-  test("is refused under the name of a member that has already reported, even as the primary", () => {
+  test("may not join under the name of a member whose agent has reported before, even if that member is the primary", () => {
     expect(() => assertNewMember(viewOf("db1", ["db1"]), "line")).toThrow(
       /has lost its volume[^]*rex member replace db1/,
     );
@@ -85,7 +85,7 @@ describe("a data volume that the stock database image has created", () => {
     ["in PostgreSQL 18's layout", ["18/docker/PG_VERSION", "18/docker/base/1", "18/docker/.hidden"]],
     ["half moved", ["server-data.moving/PG_VERSION", "base/1", ".hidden"]],
     ["beside an unfinished database", ["PG_VERSION", "base/1", ".hidden", "server-data.unfinished", "server-data/x"]],
-  ])("is taken over with its data %s", (_, files) => {
+  ])("is taken over by the Interrex container when the database files are %s", (_, files) => {
     const volume = volumeWith([...files, "agent-config/token", "lost+found/1"]);
     const source = chooseDataSource(volume, IMAGE, viewOf("db1"));
     if (typeof source === "string") throw new Error(source);
@@ -104,7 +104,7 @@ describe("a data volume that the stock database image has created", () => {
 });
 
 describe("the container's command", () => {
-  test("is passed to the agent's starts of PostgreSQL, and stale lock files are removed", () => {
+  test("supplies the options with which the agent starts PostgreSQL, and stale lock files are removed before the start", () => {
     const volume = volumeWith({
       "server-data/PG_VERSION": "17",
       "agent-config/token": "",

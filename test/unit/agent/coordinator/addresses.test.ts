@@ -26,7 +26,7 @@ test("after a restart the agent polls the coordinator that replied last, unless 
   expect(start("https://mon3").all).toEqual([{ url: "https://mon3", ca: "configured" }]);
 });
 
-test("a coordinator address that the agent was only referred to is not stored, and a referral from https to http is ignored", () => {
+test("when the agent is redirected to another coordinator, it does not store that address, and ignores a redirect from https to http", () => {
   const { start } = host();
   const [addresses, plain] = [start(), { url: "http://mon3", ca: null }];
   addresses.learn(MON1, { id: 3, addresses: [MON1, plain] });
@@ -36,7 +36,7 @@ test("a coordinator address that the agent was only referred to is not stored, a
   expect(start().all).toHaveLength(1);
 });
 
-test("a damaged file of coordinator addresses is ignored, and addresses that cannot be stored are used but not confirmed", () => {
+test("the agent ignores a damaged file of coordinator addresses, and still uses new addresses when it cannot store them", () => {
   const { directory, complaints, start } = host();
   writeFileSync(join(directory, "coordinators.json"), "{");
   const addresses = start();

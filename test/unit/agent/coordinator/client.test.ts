@@ -60,7 +60,7 @@ test("a poll is sent to its dataservice's path with the token and the user agent
 });
 
 // Spec: NET-1
-test("a poll has twice the timeout on a new connection, because the coordinator may be far away", async () => {
+test("a poll on a new connection may take twice the usual timeout, because the coordinator may be far away", async () => {
   const slowly = onPoll((poll, response) => {
     const text = replyTo(poll, {});
     setTimeout(() => response.writeHead(200, signedWith("t", poll, text)).end(text), 300);
@@ -107,7 +107,7 @@ test.each([
 });
 
 // Spec: ALONE-5, ONE-2
-test("of two coordinators, the one with the higher installation number is preferred even if slower, and a silent one blocks no reply", async () => {
+test("of two coordinators, the agent learns to prefer the newer installation even if it is slower, and does not wait for a silent one", async () => {
   const replyOf = (number: number): PollOutcome => ({
     kind: "reply",
     reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },

@@ -347,7 +347,7 @@ function timeoutFor(cause: UnreachableCause): number {
 
 // Spec: POLL-5
 test.concurrent.each(ALL)(
-  "a poll that meets %s fails with the cause %s, and the lease is unaffected",
+  "a poll that runs into %s fails with the cause '%s', and the primary keeps its lease",
   async (_, cause, open) => {
     const place = await open();
     const { loop, lease, events, outcomes, until } = await holder(place, straight, { timeoutMs: timeoutFor(cause) });
@@ -364,7 +364,7 @@ test.concurrent.each(ALL)(
 );
 
 test.concurrent.each(ALL)(
-  "a poll through a peer that meets %s counts as unreachable, and the lease is unaffected",
+  "when a poll relayed by another agent runs into %s, the coordinator counts as unreachable, and the primary keeps its lease",
   async (_, cause, open) => {
     const place = await open();
     const { loop, lease, events, outcomes, until } = await holder(place, throughPeer, { timeoutMs: timeoutFor(cause) });
@@ -440,7 +440,7 @@ test("the certificate of a coordinator at an IPv6 address is also verified throu
   expect(await client.poll(poll, one.detours())).toMatchObject({ kind: "reply" });
 });
 
-test("an agent stops polling through a peer if its direct connection to the coordinator was only slower", async () => {
+test("an agent stops relaying its polls through another agent once the coordinator's slow direct reply arrives", async () => {
   const asked = Promise.withResolvers<() => void>();
   const slow = await web((request, response) => asked.resolve(() => answering({})(request, response)));
   const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", (await web(answering({}))).url)]);

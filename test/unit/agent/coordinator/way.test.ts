@@ -25,7 +25,7 @@ test.each([
   ["https://localhost", { HTTPS_PROXY: PROXY }, null],
   ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
 ])(
-  "for the coordinator %s with the environment %j, the HTTP proxy is tried %s (null means never)",
+  "for the coordinator %s and the environment %j, the HTTP proxy's place in the order of attempts is %s (null means unused)",
   (url, environment, order) => {
     expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
   },

@@ -36,7 +36,7 @@ test.each([
   expect(sieveFor(text).text(text)).toBe(kept);
 });
 
-test("a JSON document keeps its numbers and codes, but keys are redacted whatever they look like", () => {
+test("redacting a JSON document keeps numbers and error codes, but hides a field named 'key' and values that look like secret keys", () => {
   const document = { epoch: 7, code: "tool-failed", lsn: "0/1765D60", key: "1234", other: "ab12".repeat(16) };
   expect(sieveFor(JSON.stringify(document)).document(document)).toEqual({ ...document, key: "?", other: "?" });
 });

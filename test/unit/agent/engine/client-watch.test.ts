@@ -11,7 +11,7 @@ vi.mock(import("../../../../agent/os/awake-clock.ts"), async (original) => ({
 
 const group = (address: string) => ({ address, users: "app", count: 2, lasting: 1 });
 
-test("the agent keeps reporting clients seen on the Unix socket for a minute, and TCP clients only until its next count", async () => {
+test("the agent reports a client on the Unix socket for a minute after last seeing it, but a TCP client only until it next counts clients", async () => {
   const watch = new ClientWatch();
   const countAfter = async (ms: number, query: Parameters<ClientWatch["update"]>[0]) => {
     clock.ms += ms;

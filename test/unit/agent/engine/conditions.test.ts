@@ -74,7 +74,7 @@ test("a changed setting that the agent owns is reported as a problem until it is
   expect(await after(200)).toMatchObject({ troubles: [], repairs });
 });
 
-test("a restoration that fails half-way is reported and repeated, even if the setting looks right", async () => {
+test("if restoring a changed setting fails half-way, the agent reports the failure and tries again, even if the value looks right", async () => {
   const { values, restore, after } = watched();
   values.own = "off";
   restore.mockImplementationOnce(async () => {
@@ -88,7 +88,7 @@ test("a restoration that fails half-way is reported and repeated, even if the se
   expect(await after(100)).toMatchObject({ troubles: [], repairs: [{ seq: 1 }] });
 });
 
-test("the agent surveys the server's settings every few seconds, and reports the findings until the next survey", async () => {
+test("the agent checks the server's settings every few seconds, and reports a wrong setting until the next check finds it corrected", async () => {
   const { values, survey, after } = watched();
   values.theirs = "off";
   await after(100);
@@ -123,7 +123,7 @@ test("--check fails for a setting that risks acknowledged commits only with sync
   expect(levels({ ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } })).toEqual(["fail", "fail"]);
 });
 
-test("a setting that would matter only in another role is a warning of --check, not a problem", async () => {
+test("a wrong setting that would matter only in another role causes a warning in --check, but the running agent reports no problem", async () => {
   const { values, survey, after } = watched();
   values.theirs = "later";
   await after(1_000);

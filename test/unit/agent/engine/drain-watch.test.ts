@@ -12,7 +12,7 @@ test("a switch does not terminate idle sessions until the transactions that were
   expect(spared).toEqual([true, true, false]);
 });
 
-test("in its last round of waiting for transactions, a switch spares no idle session and reports no stalled transaction", () => {
+test("in its last round of waiting for transactions, a switch may terminate idle sessions, and reports no idle transaction as stalling it", () => {
   const watch = new DrainWatch({ ...TASK, stallMs: undefined }, null);
   expect(watch.record(idle("a", 60_000)).stalledMs).toBeNull();
   expect(watch.sparesIdle).toBe(false);
@@ -22,7 +22,7 @@ test.each([
   ["the same transaction stalls again", "a", TASK.drainMs, { repeaters: [], stalledMs: 400 }],
   ["the session's next transaction is terminated", "b", TASK.drainMs, { repeaters: [7], stalledMs: null }],
   ["with --no-kill it stalls instead", "b", 2 * TASK.deadlineMs, { repeaters: [], stalledMs: 400 }],
-])("after a transaction has stalled a switch by staying idle, %s", (_, id, drainMs, expected) => {
+])("when a switch tries again after a session's idle transaction has stalled it, %s", (_, id, drainMs, expected) => {
   const expiry = vi.spyOn(Deadline.prototype, "isExpired", "get").mockReturnValue(true);
   onTestFinished(() => expiry.mockRestore());
   const first = new DrainWatch({ ...TASK, drainMs }, null);
@@ -31,7 +31,7 @@ test.each([
   expect(new DrainWatch({ ...TASK, drainMs }, first).record(idle(id))).toEqual(expected);
 });
 
-test("a switch reports once each terminated session that stalled it repeatedly, or whose transaction outlasted the drain time", async () => {
+test("a switch names each terminated session once, whether it had stalled the switch repeatedly or its transaction ran too long", async () => {
   const watch = new DrainWatch(TASK, null);
   const describe = (session: number) => ({
     session,

@@ -59,7 +59,7 @@ test("of the data directories that rebuilds have saved, the newest are kept, and
   expect(left()).toEqual([1, 4, 5]);
 });
 
-test("lost writes that a rebuild saved are kept and reported until acknowledged, even if the coordinator has forgotten them", async () => {
+test("a saved data directory with lost writes is kept and reported through later rebuilds, until the loss is acknowledged", async () => {
   const losses = [{ incarnation: "1", wallMs: expect.any(Number), paths: [old(1)] }];
   expect((await rebuild(1, { held: ["1"] })).losses).toEqual(losses);
   for (const n of [2, 3, 4]) await rebuild(n);
@@ -91,7 +91,7 @@ test("no saved data directory is deleted on the basis of a damaged list, or outs
   expect([left(), existsSync(path)]).toEqual([[1, 4, 5], true]);
 });
 
-test("tablespaces are deleted with their saved directory, unless an operator has made them or the server uses them", async () => {
+test("deleting a data directory that a rebuild saved also deletes its tablespaces, unless an operator made them or the server uses them", async () => {
   await rebuild(1);
   const spaces = [`cloned.${moment(1)}`, "original", `used.${moment(1)}`].map(at);
   for (const path of [...spaces, join(old(1), "pg_tblspc")]) mkdirSync(path);

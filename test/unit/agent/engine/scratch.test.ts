@@ -8,7 +8,7 @@ import { Scratch } from "../../../../agent/engine/config/scratch.ts";
 const NOBODY = 65_534;
 
 test.runIf(process.getuid?.() === 0)(
-  "a trial run of a server removes the scratch directory that a killed agent left, but not another account's",
+  "a new temporary server's start removes the scratch directory that a killed agent left, but not one that another account owns",
   async () => {
     const parent = mkdtempSync(join(tmpdir(), "interrex-scratch-"));
     vi.stubEnv("TMPDIR", parent);

@@ -70,13 +70,13 @@ describe.each([
     return { sessions, runRound };
   }
 
-  test("terminates and reports a session that holds it up again by idling in its next transaction", async () => {
+  test("terminates and reports a session that has stalled the switch once and is now idle in its next transaction", async () => {
     const { runRound } = await afterStall();
     const named = [{ session: 7, user: "app", database: "shop", client: "web", ageMs: 2_000 }];
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: false, named });
   });
 
-  test("reports a session that holds it up repeatedly only once, even if another session then holds it up", async () => {
+  test("reports a terminated session only once, even if another session then stalls the switch", async () => {
     const { sessions, runRound } = await afterStall();
     sessions.set(8, "43");
     expect(await runRound()).toMatchObject({ ended: 1, hasStalled: true, named: [{ session: 7 }] });
@@ -84,7 +84,7 @@ describe.each([
     expect(await runRound()).toEqual({ ended: 0, hasStalled: false, named: [] });
   });
 
-  test("names a transaction that outlasts the drain time", async () => {
+  test("terminates and reports a session whose transaction is still open when the time for waiting is over", async () => {
     const { runRound } = await afterStall();
     expect(await runRound({ drainMs: 0, stallMs: 60_000 })).toMatchObject({ ended: 1, named: [{ session: 7 }] });
   });

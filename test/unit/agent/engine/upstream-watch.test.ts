@@ -50,7 +50,7 @@ test.each([
   ["has always refused", [refuses], false],
   ["was never reached", [hangs], false],
 ])(
-  "a replica's agent decides whether to report as unreachable an upstream that %s",
+  "a replica's agent reports its upstream as unreachable only if it stops answering after a successful login; an upstream that %s",
   async (_, attempts, isReported) => {
     vi.useFakeTimers();
     onTestFinished(() => void vi.useRealTimers());

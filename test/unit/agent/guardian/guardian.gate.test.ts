@@ -129,7 +129,7 @@ function between(least: number, most: number): (value: number) => boolean {
   return (value) => value >= least && value < most;
 }
 
-test("after the agent exits, the server is killed when the last reported lease expires, even if that was never stored", async () => {
+test("after the agent exits, the guardian kills the server when the last lease that the agent reported expires, even if it is not on disk", async () => {
   const link = await meet();
   const first = renewable();
   new StateFile(stateDirectory).write(first, true);
@@ -154,7 +154,7 @@ test("the guardian enforces the lease on disk if the agent exited before reporti
 });
 
 // Spec: GUARD-2
-test("the guardian enforces a newly reported longer lease, although it began before the one that it replaces", async () => {
+test("when the agent reports a lease that began earlier than the previous one but ends later, the guardian kills only at the later end", async () => {
   const link = await meet();
   const long = renewable();
   link.report({ durable: opened(), phase: OPEN });
@@ -170,7 +170,7 @@ test("when the lease expires, the guardian wakes a silent agent, and kills the s
   expect(looks).toBe(1);
 });
 
-test("an agent that is fencing gets a part of the time allowed for a fence before the guardian kills the server", async () => {
+test("while the agent is fencing the server, the guardian waits for 60 percent of the fence's time limit before it kills the server", async () => {
   const link = await meet();
   const durable = opened();
   link.report({ durable, phase: FENCING });
@@ -235,7 +235,7 @@ test("a hanging guardian is reported, and the agent connects once it resumes", a
   expect(guardianPid()).toBe(pid);
 });
 
-test("the guardian still enforces a lease after the agent has lost its state, and also the next lease, of a lower epoch", async () => {
+test("when the agent loses its state, the guardian still enforces the running lease, and then a new lease with a lower epoch", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
   link.report({ durable, phase: { ...OPEN, epoch: 7 } });

@@ -77,7 +77,7 @@ describe("the guardian's decision when the lease expires:", () => {
 describe("when the guardian merges two reports of the lease,", () => {
   const later = { epoch: 3, ttlMs: TTL_MS, base: after(10), bootId: BOOT, hasLeaseDoor: false };
 
-  test("the later lease wins in either order, and a lease from another boot never does", () => {
+  test("the later lease wins whichever report comes first, and a lease from another boot of the host never wins", () => {
     expect(mergeLeaseViews(held(), held({ lease: later }), BOOT).lease).toEqual(later);
     expect(mergeLeaseViews(held({ lease: later }), held(), BOOT).lease).toEqual(later);
     const foreign = { ...later, bootId: "another", epoch: 9 };
@@ -86,13 +86,13 @@ describe("when the guardian merges two reports of the lease,", () => {
     expect(mergeLeaseViews(held(), held({ lease: null }), BOOT).lease).toEqual(held().lease);
   });
 
-  test("a newly reported lease wins if it ends later, or if it began later", () => {
+  test("the newly reported lease replaces the known one if it either ends later or began later", () => {
     const long = { ...later, base: BASE, ttlMs: 30_000 };
     expect(mergeLeaseViews(held({ lease: later }), held({ lease: long }), BOOT).lease).toEqual(long);
     expect(mergeLeaseViews(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
   });
 
-  test("the newer policy wins, and epoch numbers only grow", () => {
+  test("the policy with the higher version (such as MAINTENANCE) wins, and the attempted and released epochs never decrease", () => {
     const count = fc.nat({ max: 5 });
     const arbitrary = fc.record({ attempted: count, released: count, policyVersion: count });
     fc.assert(

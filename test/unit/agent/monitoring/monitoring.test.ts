@@ -79,7 +79,7 @@ test.each([
   // A coordinator with a wrong secret says this to all.
   ["unauthorized", 200],
 ])(
-  "a replica that the coordinator refuses with %s answers read checks with %i, until it is admitted",
+  "after the coordinator refuses a replica's poll with %s, health checks for readers get the status %i until a poll is accepted",
   async (code, status) => {
     const { url, monitoring } = await open();
     const datasource = { state: "online", isReadable: true, isSync: false, primaryEnd: null };

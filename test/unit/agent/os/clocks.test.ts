@@ -21,7 +21,7 @@ test("two processes of one boot read the same clocks", () => {
   expect(largestElapsedMs(before, inChild)).toBeLessThan(CHILD_TIMEOUT_MS);
 });
 
-test("the boot clock continues while the kernel's file cannot be read, and follows it again after that", async () => {
+test("the clock of time since boot keeps running while /proc/uptime is unreadable, and follows that file again once it is readable", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-clock-"));
   const path = join(directory, "uptime");
   try {

@@ -64,7 +64,7 @@ function judge(pid: number | undefined, name = "our data"): string {
 
 // Spec: PROOF-2
 describe.skipIf(!mayMount)("a server process whose working directory the agent cannot inspect", () => {
-  test("does not count as the agent's server in a container that has another directory of the same disk", async () => {
+  test("is not the agent's server if it runs in a container whose volume is a different directory on the same disk", async () => {
     const pid = await start(container("our"));
     expect([judge(pid), judge(pid, "alias"), judge(pid, "missing")]).toEqual(["false", "false", "false"]);
   });
@@ -83,7 +83,7 @@ describe.skipIf(!mayMount)("a server process whose working directory the agent c
     expect(judge(pid)).toContain("may belong to this server");
   });
 
-  test("is not the agent's server if it runs under another account than the owner of the missing data directory's parent", async () => {
+  test("is not the agent's server if the data directory is missing and the directory's parent belongs to a different account than the process", async () => {
     const other = await start(`exec setpriv --reuid=${UID + 2} --regid=${UID + 2} --clear-groups ./postgres`);
     expect(judge(other, "our/missing/data")).toBe("false");
     expect(judge(other, "missing")).toContain("may belong to this server");
@@ -91,7 +91,7 @@ describe.skipIf(!mayMount)("a server process whose working directory the agent c
     expect(judge(own, "our/missing/data")).toContain("may belong to this server");
   });
 
-  test("may be the agent's server after chroot, which hides the mount that it works in", async () => {
+  test("may be the agent's server if it runs in a chroot, which hides where its working directory is mounted", async () => {
     const pid = await start(`${IMAGE}; exec chroot root env --chdir=/inner ${AS_SERVER} /postgres`);
     expect(judge(pid, "root/inner")).toContain("may belong to this server");
   });

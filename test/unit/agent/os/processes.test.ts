@@ -90,7 +90,7 @@ test("a server whose lock file cannot be read is unresponsive, not stopped", asy
   blind.close();
 });
 
-test("processes are still found in a data directory that was deleted, but not in one that never existed", () => {
+test("a server's processes are still found after its data directory was deleted, and none are found for a directory that never existed", () => {
   expect(serverProcesses(dataDirectory)).toEqual([pid]);
   rmSync(dataDirectory, { recursive: true });
   expect(serverProcesses(dataDirectory)).toEqual([pid]);
@@ -129,24 +129,27 @@ test.each(["mariadbd", "mysqld"])(
 test.each([
   ["dd", false],
   ["mysqld", true],
-])("an exiting %s process in the data directory counts as the server: %s", async (program, isServer) => {
-  copyFileSync("/bin/dd", join(directory, program));
-  const verdicts = await until(
-    "a look at it while it frees its memory",
-    { deadlineMs: 20_000, everyMs: 0 },
-    async () => {
-      const child = spawn(join(directory, program), ["if=/dev/zero", "bs=256M"], { cwd: dataDirectory });
-      await once(child.stdout, "readable");
-      const [id, seen] = [child.pid ?? 0, new Set<boolean>()];
-      child.kill("SIGKILL");
-      while (isAlive(id)) {
-        if (existsSync(`/proc/${id}/exe`)) continue;
-        const verdict = isServerPid(id, dataDirectory);
-        if (existsSync(`/proc/${id}/cwd`)) seen.add(verdict);
-      }
-      await once(child, "exit");
-      return seen.size > 0 ? [...seen] : notYet("it has exited unseen");
-    },
-  );
-  expect(verdicts).toEqual([isServer]);
-});
+])(
+  "whether an exiting %s process that works in the data directory still counts as the server is %s",
+  async (program, isServer) => {
+    copyFileSync("/bin/dd", join(directory, program));
+    const verdicts = await until(
+      "a look at it while it frees its memory",
+      { deadlineMs: 20_000, everyMs: 0 },
+      async () => {
+        const child = spawn(join(directory, program), ["if=/dev/zero", "bs=256M"], { cwd: dataDirectory });
+        await once(child.stdout, "readable");
+        const [id, seen] = [child.pid ?? 0, new Set<boolean>()];
+        child.kill("SIGKILL");
+        while (isAlive(id)) {
+          if (existsSync(`/proc/${id}/exe`)) continue;
+          const verdict = isServerPid(id, dataDirectory);
+          if (existsSync(`/proc/${id}/cwd`)) seen.add(verdict);
+        }
+        await once(child, "exit");
+        return seen.size > 0 ? [...seen] : notYet("it has exited unseen");
+      },
+    );
+    expect(verdicts).toEqual([isServer]);
+  },
+);

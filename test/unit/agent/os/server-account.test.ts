@@ -23,7 +23,7 @@ test("an account is looked up by name, with its home directory", () => {
   expect(() => lookUpAccount("nobody-of-that-name")).toThrow("getent");
 });
 
-test("a program run as another account gets that account's home, and only listed variables of the agent", () => {
+test("a program that the agent runs under another account gets that account's HOME, and does not inherit the agent's secret variables", () => {
   process.env["INTERREX_TEST_TOKEN"] = "secret";
   try {
     const account = { uid: 7, gid: 8, name: "server", home: "/srv/home" };
@@ -41,7 +41,7 @@ test("a program run as another account gets that account's home, and only listed
   }
 });
 
-test("a process that is switching account to start the server counts as the server, and no other does", async () => {
+test("a wrapper process that is about to become postgres counts as a server process, but one about to become pg_rewind does not", async () => {
   mkdirSync(join(directory, "data"));
   const start = (program: string) => {
     const { args } = buildServerCommand({ dataDirectory: directory, runAs: { uid: 7, gid: 8 } }, program, []);
@@ -63,7 +63,7 @@ test("a process that is switching account to start the server counts as the serv
 
 const maySpare = spawnSync("sh", ["-c", `echo -500 > ${ORDER}`], { stdio: "ignore" }).status === 0;
 
-test("an agent's protection from the OOM killer is not inherited by programs, but is given to a server if permitted", () => {
+test("programs that the agent starts do not inherit its protection from the OOM killer, but a server is protected if the system permits", () => {
   const program = `
     import { spawnSync } from "node:child_process";
     import { readFileSync, writeFileSync } from "node:fs";

@@ -142,7 +142,7 @@ describe("an agent that starts while the coordinator is down", () => {
     expect(after.endpoint.port).not.toBe(before.endpoint.port);
   });
 
-  test("nudges no peer until the coordinator has sent the list of peers", async () => {
+  test("asks no peer to poll at once (a nudge) until the coordinator has sent the list of peers", async () => {
     const two = await open("db2");
     let nudges = 0;
     const three = await open("db3", {

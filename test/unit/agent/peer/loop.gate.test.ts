@@ -114,7 +114,7 @@ function reply({ seq }: Poll, patch: Partial<Reply> = {}): PollOutcome {
 const UNREACHABLE: PollOutcome = { kind: "unreachable", cause: "refused", detail: "nobody there" };
 
 describe("an agent asks its peers to poll at once", () => {
-  test("after an unscheduled poll has reached the coordinator, but not after a scheduled one", async () => {
+  test("after one of its own unscheduled polls has reached the coordinator, but not after a scheduled poll", async () => {
     const { sent, nudges, polls } = run((poll) => reply(poll, { nextPollMs: 600 }));
     expect(nudges()).toBe(0);
     await sent(1);
@@ -149,7 +149,7 @@ describe("an agent asks its peers to poll at once", () => {
 });
 
 describe("a coordinator that does not answer is polled again", () => {
-  test("quickly while the connector has a valid proof, and slowly once that has expired", async () => {
+  test("quickly while the connector has a valid route proof, and slowly once the proof has expired", async () => {
     const target = { member: "db1", host: "127.0.0.1", port: 5_432 };
     const validMs = 2_000;
     const routes: Reply["routes"] = [{ service: "read-write", epoch: 1, target, hold: false, validMs }];
@@ -184,7 +184,7 @@ test("if the coordinator's reply has no route for writers, the route is fetched 
 });
 
 // Spec: READ-2
-describe("while the coordinator is down, an agent that routes readers", () => {
+describe("while the coordinator is down, an agent whose connector has a port for readers", () => {
   const at = (member: string) => ({ member, host: "127.0.0.1", port: 5_432 });
   const writers = { service: "read-write", epoch: 2, target: at("db1"), hold: false, validMs: 400 } as const;
   const readers: Route = {
@@ -198,7 +198,7 @@ describe("while the coordinator is down, an agent that routes readers", () => {
   const once = (poll: Poll) =>
     poll.seq === 1 ? reply(poll, { routes: [writers, readers], nextPollMs: 50 }) : UNREACHABLE;
 
-  test("asks the replicas of the last list directly, as long as the primary's agent confirms its epoch", async () => {
+  test("asks the last known replicas directly whether they may serve reads, as long as the primary's agent confirms the epoch", async () => {
     const asked: unknown[] = [];
     const { routes } = run(once, {
       askRoute: () => Promise.resolve(writers),
@@ -229,7 +229,7 @@ describe("while the coordinator is down, an agent that routes readers", () => {
     await expect.poll(next, SOON).toMatchObject({ targets: [at("db3")] });
   });
 
-  test("gets no replicas if no primary confirms its epoch, and ignores a peer that answers for another member", async () => {
+  test("renews no replica list unless a primary confirms the epoch, and ignores a peer that answers in another member's name", async () => {
     const alone = run(once, { askReader: (member) => Promise.resolve(at(member)) });
     const lateMs = performance.now() + readers.validMs;
     // The second poll after the list has run out: what followed the first one is over then.

@@ -115,7 +115,7 @@ describe("a promise requested from a peer", () => {
     expect(count).toBe(0);
   });
 
-  test("can still be requested when a newly started coordinator lists no peers", async () => {
+  test("can still be requested at the peer's known address after a newly started coordinator has sent an empty list of peers", async () => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise: () => Promise.resolve(null), route: () => null } });
     acquaint(one.channel, two.channel);

@@ -13,14 +13,17 @@ function lineOf(reason: MemberLogEvent, format: "json" | "text" = "json"): { lev
 test.each([
   [["db3"], "db3 has not promised; start its agent in time"],
   [["db2", "db3"], "db2, db3 have not promised; start their agents in time"],
-])("the agent's log names the members whose promise is missing (%s), and when writes will stop", (of, who) => {
-  expect(lineOf({ kind: "promise-missing", epoch: 4, of, leftMs: 2_830 })).toEqual({
-    level: "warn",
-    text: `the right to write ends in 3 s, and the server is then closed until all members or the coordinator answer: ${who}, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`,
-  });
-});
+])(
+  "the agent logs which members (%s) have not given the promise that the primary needs to keep writing, and when writes will stop",
+  (of, who) => {
+    expect(lineOf({ kind: "promise-missing", epoch: 4, of, leftMs: 2_830 })).toEqual({
+      level: "warn",
+      text: `the right to write ends in 3 s, and the server is then closed until all members or the coordinator answer: ${who}, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`,
+    });
+  },
+);
 
-test("an event is logged by its kind in JSON, and in text as a sentence, which is a warning unless an operator caused it", () => {
+test("a fence is logged as 'fencing' in JSON logs, and in text logs as a sentence, which is a warning unless the fence was commanded", () => {
   const fencing = { kind: "fencing", releases: 4, cause: "lease-lost" } as const;
   expect(lineOf(fencing)).toEqual({ level: "info", text: "fencing" });
   expect(lineOf(fencing, "text")).toEqual({

@@ -37,10 +37,13 @@ test.each<[ConfigTable, Typed, ConfigTable]>([
   [{ ...ENDING, tls_names: "db.example" }, FILES, OWN],
   [OWN, { tlsCert: "none" }, ENDING],
   [OWN, { clientTls: "passthrough", keepSessions: "/passwords" }, { ...PASSING, client_tls: "passthrough" }],
-])("the connector table %j with the flags %j becomes a valid table", (before, typed, wanted) => {
-  expect(after(before, typed)).toEqual(wanted);
-  expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();
-});
+])(
+  "setup turns the [connector] section %j and the flags %j into the expected valid section",
+  (before, typed, wanted) => {
+    expect(after(before, typed)).toEqual(wanted);
+    expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();
+  },
+);
 
 test.each<[ConfigTable, Typed, string]>([
   [{}, { clientTls: "terminate" }, "give --keep-sessions, too"],
@@ -52,11 +55,11 @@ test.each<[ConfigTable, Typed, string]>([
   [ENDING, { tlsName: "db.example:6432" }, "--tls-name has 'db.example:6432'"],
   [ENDING, { tlsName: "," }, "--tls-name has ','"],
   [OWN, { tlsName: "db.example" }, "--tls-cert none"],
-])("the connector table %j with the flags %j is refused: %s", (before, typed, said) => {
+])("setup refuses to combine the [connector] section %j with the flags %j: %s", (before, typed, said) => {
   expect(() => after(before, typed)).toThrow(said);
 });
 
-test("setup's plan has a note about the connector's clients only if they will see a different certificate", () => {
+test("setup's plan has a note about TLS only if the change makes the connector's clients see a different certificate", () => {
   const notes = (before: ConfigTable, next: ConfigTable) =>
     clientTlsNotes({ top: {}, tables: { connector: before } }, { top: {}, tables: { connector: next } }).join(" ");
   expect(notes(ENDING, OWN)).toContain(`the CA of ${FILES.tlsCert}`);

@@ -53,7 +53,7 @@ test("a coordinator on http that is given TLS keeps serving http as well, until 
   expect(unit()).toContain("--tls-name new.test --port");
 });
 
-test("the coordinator's setup validates and watches the operator's certificate files, and stops using them only if forced", async () => {
+test("the coordinator's setup validates the operator's certificate files, watches them for renewal, and drops them only if forced", async () => {
   const files = { cert: join(host.root, "cert.pem"), key: join(host.root, "key.pem") };
   host.put("cert.pem", ELSEWHERE.cert);
   host.put("key.pem", GOOD.key);
@@ -69,7 +69,7 @@ test("the coordinator's setup validates and watches the operator's certificate f
   expect([unit().includes("--tls-cert"), existsSync(join(host.units, RENEWAL_PATH))]).toEqual([false, false]);
 });
 
-test("an operator's own rex.toml is not changed, and its token is sent to no other coordinator", async () => {
+test("the coordinator's setup leaves an operator's own rex.toml unchanged, and rex sends that file's token only to that file's URL", async () => {
   await setup({ ...OUTER, tls: {} });
   const own = 'url = "https://rex.test/a"\ntoken = "secret"\n';
   writeFileSync(consoleFile(), own);

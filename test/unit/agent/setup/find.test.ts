@@ -105,7 +105,7 @@ describe("the address of a host", () => {
     expect(findAddresses(null, [], OWN).map(({ address }) => address)).toEqual(OWN);
   });
 
-  test("excludes container interfaces, and has a network for a pg_hba.conf rule", () => {
+  test("is never that of a container interface, and its subnet is found for use in a pg_hba.conf rule", () => {
     expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11", "10.0.0.12"]);
     expect(findNetwork("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
     expect(findNetwork("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");

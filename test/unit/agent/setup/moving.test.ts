@@ -18,7 +18,7 @@ function keysOf(text: string) {
   return zAgentKeys.parse(keysToPassOn(file));
 }
 
-test("when a host's address changes, setup moves the listeners on the old address to the new one, and leaves a virtual address", () => {
+test("when a host's address changes, setup replaces the old address throughout agent.toml, and leaves other addresses unchanged", () => {
   const tables = {
     server: { host: "10.0.0.1" },
     monitoring: { host: "10.0.0.1", port: 9187 },
@@ -31,7 +31,7 @@ test("when a host's address changes, setup moves the listeners on the old addres
   });
 });
 
-test("when a router's address changes, setup leaves a connector that listens on loopback there", () => {
+test("when the address of a host without a server changes, setup leaves a connector that listens on 127.0.0.1 unchanged", () => {
   const tables = { connector: { host: "127.0.0.1" }, monitoring: { host: "10.0.0.1" } };
   expect(replaceAddress(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
 });

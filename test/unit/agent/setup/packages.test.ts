@@ -30,7 +30,7 @@ test.each([
   },
 );
 
-test("the packages of a Debian primary are not named on Red Hat", () => {
+test("for a library that a Debian primary uses, setup suggests the Debian package on a Debian host, but no package on Red Hat", () => {
   const input = { primary: { libraries: [{ name: "pg_cron", package: "postgresql-17-cron" }] } } as AdoptionInput;
   const advise = (manager: string) => checkLibraries(hostWith([manager]), input, () => false);
   expect(advise("apt-get")).toMatchObject([{ lines: ["apt-get install postgresql-17-cron"] }]);

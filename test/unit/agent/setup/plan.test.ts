@@ -95,7 +95,7 @@ describe("a first setup", () => {
     );
   });
 
-  test("leaves the server's start to its unit until the dataservice is bootstrapped", async () => {
+  test("starts the agent, but lets the server's own systemd unit start the server until the dataservice is bootstrapped", async () => {
     expect(await setupMain(words({ rebuild: "clone" }), APPLY, host)).toBe(0);
     const asked = commands();
     expect(asked).toContain("systemctl start interrex-agent.service");
@@ -204,7 +204,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
     expect(existsSync(join(host.units, "interrex-takeover.path"))).toBe(false);
   });
 
-  test("a unit that an earlier version has masked is unmasked once its drop-in is in force", async () => {
+  test("setup unmasks a server unit that an earlier version masked, but only after systemd has loaded the unit's drop-in", async () => {
     host.run = withAnswer(host.run, "systemctl is-enabled postgresql-15.service", "masked\n");
     expect(await setupMain({}, APPLY, host)).toBe(0);
     expect(said()).toMatch(/zz-interrex.conf[^]*daemon-reload[^]*unmask and enable postgresql-15.service/);
@@ -225,7 +225,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
     expect(text).toContain("connector.port: (unset) becomes 6432");
   });
 
-  test("an address that the host does not have changes nothing", async () => {
+  test("setup refuses an address that the host does not have, and changes nothing", async () => {
     expect(await setupMain({ address: "192.0.2.1" }, APPLY, host)).toBe(1);
     expect(said()).toContain("this host does not have that address. Nothing was changed.");
   });
@@ -482,8 +482,8 @@ describe("a coordinator's setup", () => {
   });
 });
 
-describe("while another command changes the host", () => {
-  test("setup waits for that command to end, and plans only then", async () => {
+describe("while another setup or removal is running on the host", () => {
+  test("setup waits for the other command to end before it plans its own changes", async () => {
     host.startTimeoutMs = 30_000;
     host.hasSystemd = false;
     const statuses = await Promise.all([setupMain(words(), APPLY, host), setupMain(words(), APPLY, host)]);
@@ -493,7 +493,7 @@ describe("while another command changes the host", () => {
     expect(text.split(`write ${fileOf("agent.toml")}`)).toHaveLength(2);
   });
 
-  test("setup and removal time out, but a plan is still shown", async () => {
+  test("setup and removal with --apply time out and change nothing, but setup without --apply still works", async () => {
     const unlock = await lockHost(host);
     expect([await setupMain(words(), APPLY, host), await removeMain(APPLY, host)]).toEqual([1, 1]);
     expect(said()).toContain("Nothing was changed. Run this command again when that has ended.");

@@ -25,7 +25,7 @@ afterEach(() => host.remove());
 
 const reboot = (): void => rmSync(`${host.lockFile}.join-line`, { force: true });
 
-test("a refused setup keeps the join line until a reboot, and writes nothing into /etc", () => {
+test("a setup that is refused remembers the secret line for --join only until a reboot, and writes nothing into /etc", () => {
   keepLine(host, LINE);
   settleLine(host);
   expect([findKeptLine(host), existsSync(host.configuration)]).toEqual([formatJoinLine(LINE), false]);
@@ -33,7 +33,7 @@ test("a refused setup keeps the join line until a reboot, and writes nothing int
   expect(findKeptLine(host)).toBeNull();
 });
 
-test("a setup that has begun keeps the join line through a reboot, until the agent is configured", () => {
+test("a setup that has begun remembers the secret line for --join through a reboot, until the agent is configured", () => {
   const file = join(host.configuration, "join-line");
   keepLine(host, LINE);
   host.put("etc/interrex/token", LINE.token);
@@ -45,17 +45,20 @@ test("a setup that has begun keeps the join line through a reboot, until the age
   expect([findKeptLine(host), existsSync(file)]).toEqual([null, false]);
 });
 
-test.each([true, false])("a refusal after a change does not say that nothing was changed (json: %s)", async (json) => {
-  const refuse = (): Promise<Plan> => Promise.reject(new SetupError(["it is unfit. Nothing was changed."]));
-  const changes = [{ what: "write a file", details: [], apply: () => {} }];
-  const plan = async (): Promise<Plan> => ({ found: [], changes, tasks: [], next: { what: "go on", plan: refuse } });
-  expect(await runPlan(host, { apply: true, json }, plan)).toBe(1);
-  expect(host.said.join("")).toMatch(/write a file[^]*it is unfit\.(?! Nothing)/);
-  await runPlan(host, { apply: true, json }, refuse);
-  expect(host.said.at(-1)).toContain("it is unfit. Nothing was changed.");
-});
+test.each([true, false])(
+  "when setup is refused after it has already changed something, its message omits 'Nothing was changed' (json: %s)",
+  async (json) => {
+    const refuse = (): Promise<Plan> => Promise.reject(new SetupError(["it is unfit. Nothing was changed."]));
+    const changes = [{ what: "write a file", details: [], apply: () => {} }];
+    const plan = async (): Promise<Plan> => ({ found: [], changes, tasks: [], next: { what: "go on", plan: refuse } });
+    expect(await runPlan(host, { apply: true, json }, plan)).toBe(1);
+    expect(host.said.join("")).toMatch(/write a file[^]*it is unfit\.(?! Nothing)/);
+    await runPlan(host, { apply: true, json }, refuse);
+    expect(host.said.at(-1)).toContain("it is unfit. Nothing was changed.");
+  },
+);
 
-test("setup lists one restart in place of all the tasks that a restart would settle, but still lists a failed check", () => {
+test("setup merges all the operator's tasks that a server restart would settle into one restart task, and keeps the other tasks", () => {
   const restart = buildRestartTask("postgresql@17-main.service");
   const archive = { why: "archive_mode needs a restart", lines: [], requirement: "archive-mode" };
   const pending = { why: "settings wait", lines: [], requirement: "server-configuration", isAdvice: true };

@@ -40,19 +40,22 @@ afterEach(async () => {
   host.remove();
 });
 
-test.each(["link", "data/", "link/"])("setup recognises the running server by the path %s", async (path) => {
-  host.put("token", "rex_agent_alpha_1_2\n");
-  const words = {
-    dataservice: "alpha",
-    host: "db1",
-    coordinator: "https://interrex.example.com",
-    tokenFile: join(at, "token"),
-    address: "127.0.0.1",
-    dataDirectory: join(at, path),
-  };
-  expect(await setupMain(words, { ...APPLY, apply: false }, host)).toBe(0);
-  expect(host.said.join("")).toContain(`PostgreSQL ${join(at, "data")} runs and accepts writes.`);
-});
+test.each(["link", "data/", "link/"])(
+  "setup recognises the running server when its data directory is given through a symlink or with a trailing slash: %s",
+  async (path) => {
+    host.put("token", "rex_agent_alpha_1_2\n");
+    const words = {
+      dataservice: "alpha",
+      host: "db1",
+      coordinator: "https://interrex.example.com",
+      tokenFile: join(at, "token"),
+      address: "127.0.0.1",
+      dataDirectory: join(at, path),
+    };
+    expect(await setupMain(words, { ...APPLY, apply: false }, host)).toBe(0);
+    expect(host.said.join("")).toContain(`PostgreSQL ${join(at, "data")} runs and accepts writes.`);
+  },
+);
 
 test.each(["link", "data/"])("removal is refused on a primary whose data directory is given as %s", async (path) => {
   const identity = { dataservice: "alpha", host: "db1" };

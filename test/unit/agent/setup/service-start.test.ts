@@ -8,7 +8,7 @@ import { OrderFiles } from "../../../../agent/member/service/order.ts";
 import { thisHost } from "../../../../agent/tools/setup/host.ts";
 import { runServiceCommand } from "../../../../agent/tools/setup/service.ts";
 
-test("a short-lived process before the server's, such as `postgres -C`, does not count as a failed start", async () => {
+test("starting the server's service does not fail when a short-lived process, such as `postgres -C`, exits before the server starts", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-service-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   writeFileSync(

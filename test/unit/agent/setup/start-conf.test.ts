@@ -28,7 +28,7 @@ describe("Debian's start.conf", () => {
     expect(enableStart(disableStart(DEBIANS, "pg_ctl start"))).toBe(DEBIANS);
   });
 
-  test("is not enabled if an operator has disabled it, and keeps a mode that was written since", () => {
+  test("is not re-enabled by the agent's removal if an operator disabled it, and keeps a mode that an operator wrote after setup", () => {
     expect(enableStart("disabled\n")).toBeNull();
     expect(enableStart(disableStart(DEBIANS, "pg_ctl start").replace(/^disabled$/m, "manual"))).toContain("\nmanual\n");
   });

@@ -131,13 +131,13 @@ describe("a server's settings after the agent is removed", () => {
   ];
   const conninfo = { name: "primary_conninfo", value: "host=db2" };
 
-  test("are those from before the setup, in any order", () => {
+  test("are the same as before setup, apart from their order", () => {
     const ours = applyManagedSettings(own, { kind: "none" });
     expect(restoreSettings(ours, own, true)).toEqual(expect.arrayContaining(own));
     expect(restoreSettings(ours, own, true)).toHaveLength(own.length);
   });
 
-  test("still name a replica's primary, and restore a frozen replica's restore_command", () => {
+  test("keep a replica's primary_conninfo, and include the restore_command that the agent had suspended", () => {
     const ours = [
       ...applyManagedSettings(own, { kind: "frozen" }).filter(({ name }) => name !== conninfo.name),
       conninfo,

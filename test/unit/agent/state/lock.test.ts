@@ -76,7 +76,7 @@ describe("an agent that finds its state directory locked by another", () => {
   const waiting = (onWait: (holder: string) => void = () => {}, signal = new AbortController().signal) =>
     waitForStateLock(directory, { onWait, signal });
 
-  test("names the other's process at once, and gets the lock when that exits", async () => {
+  test("names the other agent's process at once, and gets the lock when that process exits", async () => {
     expect(findRunningAgent(directory)).toBe(null);
     expect(await taken(LOCKS[0][2])).toBe("true");
     const holder = `process ${child?.pid}`;

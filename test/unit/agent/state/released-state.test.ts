@@ -44,7 +44,7 @@ describe.each(RELEASED)("the agent's state files as written by version %s", (ver
     });
   });
 
-  test("the primary's stored lease and sync set are read", () => {
+  test("the primary's stored lease and its list of synchronous replicas are read", () => {
     const durable = new StateFile(releasedPath(version, "agents", "primary")).read();
     expect(durable?.lease).toMatchObject({ epoch: 1, ttlMs: Number(version) < 5 ? 5_000 : 12_000 });
     expect(durable?.syncSet).toMatchObject({ k: 1, members: ["db2", "db3"] });

@@ -47,7 +47,7 @@ test("the written state is read back, including the lease", () => {
 });
 
 // Spec: RECOVER-2
-test("an older state file that lacks the newer fields is read as having possibly written in its last epoch, and as undamaged", () => {
+test("an older state file without ownEpoch and isDamaged is read with the last attempted epoch as ownEpoch, and as undamaged", () => {
   const file = new StateFile(directory);
   file.write(durable({ epochSeen: 4, attempted: 4, ownEpoch: 0, isDamaged: true }), true);
   expect(file.read()).toMatchObject({ ownEpoch: 0, isDamaged: true });
@@ -82,7 +82,7 @@ test("the state file has format 2 only while it has a field that format 1 lacks"
 });
 
 // Spec: ID-5
-test("a state write without fsync leaves state.json alone, and changes only the lease, the version and the opened epoch", () => {
+test("a state write without fsync leaves state.json unchanged: the new lease and version are read back, but a new attempted epoch is not", () => {
   const file = new StateFile(directory);
   file.write(durable({ version: 1 }), true);
   const before = readFileSync(join(directory, "state.json"), "utf8");
@@ -167,7 +167,7 @@ test("a missing or torn lease file loses the lease, and nothing else", () => {
 });
 
 // Spec: ID-14
-test("the furthest log position is the later of those in state.json and lease.json, unless the server was rebuilt between them", async () => {
+test("the agent reads back the later of the log positions in state.json and lease.json, but ignores a position from before a rebuild", async () => {
   const at = (lsn: string): Position => ({ engine: "postgres", systemId: "7", timeline: 1, lsn, history: [] });
   const file = new StateFile(directory);
   file.write(durable({ furthest: at("0/3000128") }), true);
@@ -229,7 +229,7 @@ test.each<[Partial<MemberDurable>, number]>([
 });
 
 // Spec: ALONE-11
-test("the stored list of members is dropped if an earlier release, which does not update it, has run since", () => {
+test("the stored list of members is ignored if an earlier release of the agent, which does not update the list, has run since it was written", () => {
   new StateFile(directory).write(durable({ startCount: 3, members: ["db1", "db2"] }), true);
   new StateFile(directory).write(durable({ startCount: 4 }), true);
   expect(new StateFile(directory).read()?.members).toBeUndefined();

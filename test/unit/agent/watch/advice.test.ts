@@ -15,7 +15,7 @@ test("a watch-only agent does not advise changing the other manager's synchronou
 });
 
 test.each(["rewinding-from", "rewind-rights", "replication-account"])(
-  "a watch-only agent's check passes the finding %s, and says that the takeover will fix it",
+  "a watch-only agent's --check rates the finding '%s' as ok, and says that `setup --take-over` will fix it",
   (code) => {
     expect(shown(code)).toMatchObject({ level: "ok", detail: "found; `rex agent setup --take-over` sees to that" });
   },

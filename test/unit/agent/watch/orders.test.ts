@@ -23,7 +23,7 @@ test.each([
   [true, false],
   [false, true],
 ])(
-  "with watchesOnly %s, a fence command makes the agent consider its dataservice bootstrapped: %s",
+  "a fence command marks the dataservice as bootstrapped only if the agent is not watch-only (watch-only: %s, marked: %s)",
   async (watchesOnly, isFounded) => {
     const observe = async () => view;
     const engine = makeWatchOnlyEngine(() => ({

@@ -6,7 +6,7 @@ import {
 } from "../../../../../agent/engine/binlog/replication/acknowledgers.ts";
 import { isLoginRefused } from "../../../../../agent/engine/binlog/replication/login.ts";
 
-test("a member's own account maps to the shared replication account, and any other account to itself", () => {
+test("a member's personal replication account is resolved to the shared replication account, and any other account to itself", () => {
   const accounts = ["other", "repl.icator", acknowledgerAccountName("repl.icator", "db1.example.com"), "repl.icator"];
   expect(findCommonAccount("repl.icator.db1.example.com", accounts)).toBe("repl.icator");
   for (const account of ["other", "repl.icator", "replicator", ""])

@@ -123,7 +123,7 @@ test.each([
   ["beside an index that was moved with it", "logs", "./binlog.000002", "logs/binlog.000002"],
   ["in the data directory, with an index elsewhere", "elsewhere", "./binlog.000002", "binlog.000002"],
   ["at the absolute path in the index", "logs", "/other/binlog.000002", "/other/binlog.000002"],
-])("a binary log file is located %s", async (_, folder, line, expected) => {
+])("the agent finds a binary log file that lies %s", async (_, folder, line, expected) => {
   writeFileSync(file, START);
   mkdirSync(join(dataDirectory, "elsewhere"));
   const index = join(dataDirectory, folder, "binlog.index");
@@ -131,7 +131,7 @@ test.each([
   expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
 });
 
-test("a binary log counts as quick to read only once the agent has read most of its large newest file in advance", async () => {
+test("a binary log with a large newest file counts as quick to read only after the agent has read that file in advance", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, ...Array.from({ length: 9 }, (_, index) => transaction(5 + index))]));
   expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(false);
@@ -148,7 +148,7 @@ test("a log that ends with a rotation to a missing file does not count as cleanl
   });
 });
 
-test("the start of the log is read again when the server has begun a new log with the same file names", async () => {
+test("the position at which the binary log begins is read again after the server has begun a new log with the same file names", async () => {
   const start = new LogStart(MARIADB.numberBefore);
   for (const before of [4, 9]) {
     rmSync(file, { force: true });
@@ -160,7 +160,7 @@ test("the start of the log is read again when the server has begun a new log wit
 test.each([
   ["a system error is transient, and reading continues", { code: "EMFILE" }, [null, 10, 10, 30]],
   ["a file that cannot be parsed is not read again while its server runs", {}, [null, 10]],
-])("after an error in reading the binary log: %s", async (_, error, expected) => {
+])("when the agent gets an error while reading the binary log in advance, %s", async (_, error, expected) => {
   const sinces: (number | null)[] = [];
   const readOn = async (_file: string, since: LogScan<null> | null): Promise<LogScan<null>> => {
     sinces.push(since?.completeTo ?? null);
@@ -174,7 +174,7 @@ test.each([
 });
 
 // Spec: CHOOSE-10
-test("the end of the binary log that a replica lacks is found without reading the transactions before it", async () => {
+test("the agent finds the last transactions of a binary log, which a replica lacks, without reading the earlier transactions", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);

@@ -7,7 +7,7 @@ import { parsePrintedOptions } from "../../../../../agent/engine/binlog/server/d
 import { selectNeededOptions } from "../../../../../agent/engine/binlog/server/needed-options.ts";
 import type { ReplayPlan } from "../../../../../agent/backup/binlog/archive/recovery.ts";
 
-test("a server restored from a backup gets the backup's storage format and the host's encryption keys, but no paths of the live server", () => {
+test("a server restored from a backup uses the backup's storage options and the host's encryption keys, but none of the live server's paths", () => {
   const backups = `--innodb-page-size=8192 --innodb-data-file-path=/disk/ibdata1:12M;/other/ibdata2:1G:autoextend
 --plugin-load-add=file_key_management.so --file-key-management-filename=/old/keys`;
   const hosts = `--innodb_page_size=16k --innodb_undo_directory=/undo --log-bin=/log/bin --init-file=/start.sql

@@ -12,7 +12,7 @@ test.each([
   ["has rolled its writes back to a savepoint", "41", "", false],
   ["has begun a transaction", null, "41", false],
 ])(
-  "a switch decides from its past and present transaction whether to end a session that %s",
+  "a switch ends a session only once the transaction that it had open is over; the case of a session that %s",
   (_, before, now, leaves) => {
     expect(selectLeavingSessions(session(now), session(before)).has(7)).toBe(leaves);
   },

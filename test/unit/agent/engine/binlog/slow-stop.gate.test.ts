@@ -29,7 +29,7 @@ async function stop(atTerm: string, limits: FenceLimits): Promise<unknown> {
 }
 
 // Spec: RESTART-1, FENCE-1
-test("a server that stops slowly is killed at the time limit, unless it makes progress and the stop is not a fence", async () => {
+test("a slowly stopping server is killed at the time limit, except that an ordinary stop, unlike a fence, waits while it makes progress", async () => {
   const patient = { ...LIMITS, onProgress: () => {} };
   expect(await Promise.all([stop(WORK, patient), stop("sleep 15", patient), stop(WORK, LIMITS)])).toEqual([
     { ok: true, signal: null },

@@ -13,9 +13,12 @@ test.each([
   ["was reset", "0-1-2", "0-1-10", false],
   ["has lost its earlier epochs", `0-${THIRD}-31`, THREE_REIGNS, false],
   ["has a second domain", "0-1-10,5-1-1", "0-1-10", true],
-])("the agent decides whether a binary log that %s still has its earlier GTIDs", (_, now, earlier, isKept) => {
-  expect(MARIADB_GTIDS.hasKept?.(now, earlier)).toBe(isKept);
-});
+])(
+  "the agent detects whether a binary log has lost GTIDs that it had earlier, for a log that %s",
+  (_, now, earlier, isKept) => {
+    expect(MARIADB_GTIDS.hasKept?.(now, earlier)).toBe(isKept);
+  },
+);
 
 test.each([
   ["only received transactions", "0-1-10", "0-1-10", "0-1-15", true],
@@ -31,7 +34,7 @@ test.each([
     false,
   ],
 ])(
-  "the agent decides whether a binary log with %s contains only transactions that the primary has",
+  "the agent detects whether a member's binary log has transactions that the primary lacks, for a log with %s",
   (_, written, replicated, primary, isShared) => {
     const own = { written: parseGtids(written), replicated: parseGtids(replicated) };
     expect(isAllFromPrimary(own, parseGtids(primary))).toBe(isShared);

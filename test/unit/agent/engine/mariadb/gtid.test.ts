@@ -71,7 +71,7 @@ test("a MariaDB position includes received transactions that are not applied yet
 });
 
 describe("a write that somebody made on a replica", () => {
-  test("is recorded as errant, and does not otherwise change the position", () => {
+  test("is recorded separately in the replica's position, whose timeline and number stay unchanged", () => {
     const written = parseGtids(`0-${R2}-10,0-3-11`);
     const position = computeMariadbPosition({ systemId: "1", written, own: findLastGtid(written) });
     expect(position).toEqual({ ...at(`0-${R2}-10`), own: "0-3-11" });
@@ -108,12 +108,15 @@ describe("a write that somebody made on a replica", () => {
     ],
     ["not a write on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
     ["not a write on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
-  ])("is detected correctly: %s", (_, written, replicated, replica, recorded, isOwn) => {
-    const facts = { written, replicated, server_id: 3 };
-    const own = detectOwnWrite({ member: "db2", facts, replica, metadata: { ownWrite: recorded } });
-    expect(own).toEqual(isOwn ? findLastGtid(parseGtids(written)) : null);
-  });
-  test("is found before later transactions of the primary, unless it was there when the replica began to follow", () => {
+  ])(
+    "is told apart from replicated transactions and a primary's writes; the write is %s",
+    (_, written, replicated, replica, recorded, isOwn) => {
+      const facts = { written, replicated, server_id: 3 };
+      const own = detectOwnWrite({ member: "db2", facts, replica, metadata: { ownWrite: recorded } });
+      expect(own).toEqual(isOwn ? findLastGtid(parseGtids(written)) : null);
+    },
+  );
+  test("is detected even when transactions of the primary follow it, unless it existed before the replica began to follow that primary", () => {
     const facts = { written: `0-3-11,0-${R2}-12`, replicated: `0-${R2}-12`, server_id: 3 };
     const detect = (sequence: number) => {
       const metadata = { ownWrite: "", followedAt: { server: 3, sequence } };
@@ -121,7 +124,7 @@ describe("a write that somebody made on a replica", () => {
     };
     expect([detect(10), detect(11)]).toEqual([{ domain: 0, server: 3, sequence: 11 }, null]);
   });
-  test("becomes part of the history if that replica is promoted, and members that are behind the write can still follow", () => {
+  test("becomes part of the history if that replica is promoted, and a member whose log ends before the write counts as behind, not diverged", () => {
     const successor = at(`0-1-5,0-${R2}-10,0-3-11,0-${R3}-12`);
     expect(successor.own).toBeUndefined();
     expect(comparePositions(at(`0-1-5,0-${R2}-10`), successor)).toBe("behind");

@@ -7,7 +7,7 @@ import { defaultScratchParent } from "../../../../../agent/backup/verify.ts";
 import { findStagingDirectory } from "../../../../../agent/engine/mysql/clone.ts";
 
 // Spec: PROVISION-1
-test("only a server that AppArmor confines writes its clone to the directory that its package allows", () => {
+test("a clone is first written to the mysql-files directory, which AppArmor allows, only if AppArmor confines the server", () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-detour-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const data = join(directory, "mysql");

@@ -32,30 +32,33 @@ test.each([
     { givenMs: [10], by: "SIGKILL" },
   ],
   ["is skipped if there is no time for a clean stop", { fastMs: 0, takesMs: 0 }, { givenMs: [], by: "SIGKILL" }],
-])("ending the sessions before a stop %s", async (_, { fastMs, takesMs }, expected) => {
-  const givenMs: number[] = [];
-  const beforeStop = async (_connection: unknown, ms: number) => {
-    givenMs.push(ms);
-    await pause(takesMs);
-  };
-  const unused = { binDirectory: directory, socketDirectory: directory, listenHost: "127.0.0.1", port: 1, user: "u" };
-  const options = {
-    ...unused,
-    dataDirectory: directory,
-    replicationUser: "r",
-    passwordFile: null,
-    applicationName: "db1",
-    runAs: null,
-    probeTimeoutMs: 500,
-    logFile: join(directory, "log"),
-    configFile: null,
-    rebuild: null,
-    log: pino({ level: "silent" }),
-  };
-  const engine = binlogEngine(options, { ...MYSQL, beforeStop, endCommits: null });
-  const ended = once(server, "exit");
-  expect(await engine.fence({ fastMs, killMs: 20_000, deadlineMs: 30_000 })).toEqual({ ok: true });
-  const [, by] = (await ended) as [unknown, string];
-  expect({ givenMs, by }).toEqual(expected);
-  await engine.close();
-});
+])(
+  "when the agent fences MySQL, the step that ends the server's sessions %s",
+  async (_, { fastMs, takesMs }, expected) => {
+    const givenMs: number[] = [];
+    const beforeStop = async (_connection: unknown, ms: number) => {
+      givenMs.push(ms);
+      await pause(takesMs);
+    };
+    const unused = { binDirectory: directory, socketDirectory: directory, listenHost: "127.0.0.1", port: 1, user: "u" };
+    const options = {
+      ...unused,
+      dataDirectory: directory,
+      replicationUser: "r",
+      passwordFile: null,
+      applicationName: "db1",
+      runAs: null,
+      probeTimeoutMs: 500,
+      logFile: join(directory, "log"),
+      configFile: null,
+      rebuild: null,
+      log: pino({ level: "silent" }),
+    };
+    const engine = binlogEngine(options, { ...MYSQL, beforeStop, endCommits: null });
+    const ended = once(server, "exit");
+    expect(await engine.fence({ fastMs, killMs: 20_000, deadlineMs: 30_000 })).toEqual({ ok: true });
+    const [, by] = (await ended) as [unknown, string];
+    expect({ givenMs, by }).toEqual(expected);
+    await engine.close();
+  },
+);

@@ -12,7 +12,7 @@ const PAUSING: WalReception = {
 const HELD: WalReception = { ...PAUSING, hasArchive: false, isArchiveHeld: true };
 
 // Spec: FREEZE-1
-test("a standby whose stream ends while it is barred from the WAL archive counts as receiving until it has tried the archive again", () => {
+test("after its stream ends, a standby counts as possibly receiving WAL until it has looked in the WAL archive again", () => {
   const watch = new ArchiveReceptionWatch();
   expect(watch.mayReceive(HELD, 0)).toBe(false);
   expect(watch.mayReceive({ ...HELD, streams: true }, 100)).toBe(true);

@@ -90,7 +90,7 @@ describe("the agent's listing of the WAL archive", () => {
   });
 });
 
-test("recovery windows end at the last commit before a gap, and exclude backups that lack WAL or contain lost WAL", async () => {
+test("a recoverable time range ends at the last commit before a gap in the WAL archive, and never starts at an unusable backup", async () => {
   const backup = (timeline: number, number: number, offset = "000080") =>
     ({
       label: `${timeline}-${number}`,
@@ -140,13 +140,13 @@ describe("choosing the timeline to recover along, from the WAL archive alone", (
     expect(await choice(old, 200)).toEqual([3, null]);
   });
 
-  test("a test restore's timeline is not followed, or only with a warning if it was archived last", async () => {
+  test("a timeline made by a test restore is not chosen, unless it was archived last, in which case it is chosen with a warning", async () => {
     const old = { last: 12, archived: 300, committed: 290 };
     expect(await choice(old, 200)).toEqual([1, null]);
     expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
   });
 
-  test("an old timeline with a commit soon after the fork is followed with a warning, unless a member or backup is on the later one", async () => {
+  test("an old timeline with a commit just after the fork is chosen with a warning, unless a member or backup is on the newer timeline", async () => {
     const old = { last: 10, archived: 110, committed: 105 };
     expect(await choice(old, 101)).toEqual([1, expect.stringContaining("may be that of a former primary")]);
     expect(await choice(old, 101, [1, 3])).toEqual([3, null]);

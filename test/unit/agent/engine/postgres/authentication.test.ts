@@ -4,7 +4,7 @@ import { firstLoginMethod, nextLoginMethod } from "../../../../../agent/engine/p
 
 const refused = Object.assign(new Error("Peer authentication failed"), { code: "28000" });
 
-test("each of several concurrent refused connections retries as the server's OS account", () => {
+test("when PostgreSQL refuses several concurrent logins of the agent, each is retried under the server's OS account", () => {
   const account = { uid: 101, isRequired: false };
   const entrance = { host: "/var/run/postgresql", order: ["plain" as const], account };
   const [one, other] = [firstLoginMethod(entrance), firstLoginMethod(entrance)];

@@ -13,7 +13,10 @@ test.each([
     /and KillMode=process$/,
   ],
   ["a unit whose properties are unknown", {}, "warning", /systemctl cat/],
-])("the check judges a systemd unit: %s", (_, properties, level, detail) => {
-  const verdict = checkServerUnit("its.service", 7, properties);
-  expect([verdict.level, verdict.remedy ?? verdict.found]).toEqual([level, expect.stringMatching(detail)]);
-});
+])(
+  "--check verifies that systemd will neither restart the server nor kill it with the agent, given %s",
+  (_, properties, level, detail) => {
+    const verdict = checkServerUnit("its.service", 7, properties);
+    expect([verdict.level, verdict.remedy ?? verdict.found]).toEqual([level, expect.stringMatching(detail)]);
+  },
+);

@@ -97,7 +97,7 @@ describe("the connection string for the next upstream", () => {
     expect(composed().has("password")).toBe(false);
   });
 
-  test("reuses the password for the previous upstream if the password file has no other", () => {
+  test("reuses the previous upstream's password if the password file has no entry for the new upstream", () => {
     const passfile = join(directory, "pass");
     writeFileSync(passfile, "a:5432:replication:repl:known\n", { mode: 0o600 });
     saveOperatorConninfo(directory, `host=a user=repl passfile=${passfile}`);
@@ -114,7 +114,7 @@ test.each([
   ["sslmode=require", ["tls"], false],
   ["sslmode=verify-ca", ["tls"], true],
 ])(
-  "the connection options '%s' decide in which order TLS and plain text are tried, and whether the certificate is verified",
+  "the sslmode in the connection options '%s' sets the order of TLS and plain-text attempts, and whether the certificate is verified",
   (text, order, verifies) => {
     const tls = buildTls(parseConninfo(text), null);
     expect(tls.order).toEqual(order);

@@ -19,7 +19,7 @@ const RESTARTED: LogFacts = {
 };
 
 test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
-  "a restarted standby's WAL end is final when it waits for more WAL: %s",
+  "a restarted standby's WAL position counts as final once its replay waits for more WAL (wait event %s)",
   (at) => {
     const facts = { ...RESTARTED, startupWaitsFor: at };
     expect(hasReplayedLocalWal(facts)).toBe(true);
@@ -28,7 +28,7 @@ test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
 );
 
 // Spec: ID-14
-test("a restarted standby's WAL end is not final while its replay is paused, or just after it resumes", () => {
+test("a restarted standby's WAL position does not count as final while its replay is paused, or just after the replay resumes", () => {
   const paused = { ...RESTARTED, startupWaitsFor: "RecoveryPause" };
   expect(hasReplayedLocalWal(paused)).toBe(true);
   expect(isWalEndCertain(paused, END)).toBe(false);
@@ -39,7 +39,7 @@ test("a restarted standby's WAL end is not final while its replay is paused, or 
   expect(isWalEndCertain({ ...RESTARTED, startupWaitsFor: "RecoveryApplyDelay" }, END)).toBe(false);
 });
 
-test("a restarted standby's WAL end is final once it has received WAL on the timeline that it replays", () => {
+test("a restarted standby's WAL position counts as final once it has received WAL on the timeline that it replays", () => {
   expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000" }, END)).toBe(true);
   expect(isWalEndCertain({ ...RESTARTED, received: "0/4000000" }, END)).toBe(false);
   expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000", identified: null }, END)).toBe(false);

@@ -22,9 +22,12 @@ test.each([
   [{ ignore_slots: [{ database: "shop", plugin: "pgoutput" }] }, ["barman", "db_2"], ["cdc"]],
   [{ postgresql: { use_slots: "off" } }, [], []],
   [{}, [], []],
-])("with Patroni's settings %j, the members' slots are %j and the other slots are %j", (patroni, members, others) => {
-  expect(classifySlots(SLOTS, patroni, ["db-1", "db-2"])).toEqual({ members, others });
-});
+])(
+  "with Patroni's settings %j, the replication slots %j count as made for members, and %j as kept for other consumers",
+  (patroni, members, others) => {
+    expect(classifySlots(SLOTS, patroni, ["db-1", "db-2"])).toEqual({ members, others });
+  },
+);
 
 test("repmgr's slots count as members' slots, unless a standby uses one", () => {
   const slots = [physical("repmgr_slot_1"), physical("repmgr_slot_9", true), physical("barman")];

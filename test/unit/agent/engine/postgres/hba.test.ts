@@ -50,7 +50,10 @@ test.each([
   ],
   ["the keyword sameuser", ["local sameuser all peer"], SOCKET, "hba:1"],
   ["another role", ["local all anna,bert peer"], SOCKET, null],
-])("matching pg_hba.conf rules: %s", (_, lines, caller, expected) => {
-  const found = findHbaRule(rules(...lines), caller);
-  expect(typeof found === "string" ? found : (found?.location ?? null)).toBe(expected);
-});
+])(
+  "the agent works out which pg_hba.conf rule applies to a connection, in the case: %s",
+  (_, lines, caller, expected) => {
+    const found = findHbaRule(rules(...lines), caller);
+    expect(typeof found === "string" ? found : (found?.location ?? null)).toBe(expected);
+  },
+);

@@ -55,7 +55,7 @@ test("a rebuilt server gets its own host's configuration files, including subdir
   expect(lstatSync(join(directory, "new", "base/1/1")).isFile()).toBe(true);
 });
 
-test("the files that login rules refer to belong to the host's configuration", () => {
+test("files that pg_hba.conf includes or names with @ count among the host's configuration files", () => {
   write("old/pg_hba.conf", 'host all clerk,@admins ::1/128 md5 # @unused\r\ninclude "rules/more"\r\n');
   write("old/rules/more", "host @databases all ::1/128 md5");
   for (const path of ["admins", "rules/databases", "unused"]) write(`old/${path}`);
@@ -73,7 +73,7 @@ function startedWith(...words: string[]): string[] {
   return operatorArguments({ dataDirectory: join(directory, "data") });
 }
 
-test("options that Patroni both passed and wrote to its files are dropped from the command line", () => {
+test("options that Patroni passed on the command line are dropped at the next start if postgresql.conf also sets them", () => {
   const passed = ["--max_connections=100", "--wal_level=replica", "--cluster_name=alpha"];
   write("data/postgresql.conf", "max_connections = '200'\nwal_level = 'replica'\n");
   expect(startedWith(...passed)).toHaveLength(6);

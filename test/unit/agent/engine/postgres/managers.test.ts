@@ -158,7 +158,7 @@ test("another server's Patroni, and a unit whose conditions fail, do not count a
 });
 
 // Spec: FOUND-13
-test("a failover manager that can act from any host, such as orchestrator, has an unknown state whether or not it runs here", async () => {
+test("the agent reports the state of MySQL's other failover manager as unknown, whether or not orchestrator runs on this host", async () => {
   const look = () => detectManager({ engine: "mysql", data_directory: directory }).manager;
   expect(look()).toMatchObject({ state: "unknown", name: "" });
   expect(await beside("orchestrator", "", look)).toMatchObject({ state: "unknown", name: "orchestrator" });

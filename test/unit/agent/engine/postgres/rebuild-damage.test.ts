@@ -21,7 +21,7 @@ afterEach(() => rmSync(directory, { recursive: true, force: true }));
 const found = () => unfinishedRewind(join(directory, "keep"), join(directory, "data"));
 
 // Spec: RECOVER-2
-test("the marker of an interrupted pg_rewind is found among other files, also behind a symlink", () => {
+test("the marker that an interrupted pg_rewind leaves is found among unrelated files, even behind a symlink", () => {
   writeFileSync(join(directory, "keep/a-list-of-what-is-kept"), "");
   symlinkSync("nowhere", join(directory, "keep/a-link-that-leads-nowhere"));
   expect(found()).toBeNull();

@@ -115,7 +115,7 @@ test("a backup's slot that retains WAL on a former primary is reported", async (
   ]);
 });
 
-test("each member gets a distinct valid slot name, and simple names keep their earlier form", () => {
+test("each member gets its own valid replication slot name, and a simple member name such as db-1 gives interrex_db_1", () => {
   const longest = `db1.${"a".repeat(59)}`;
   const names = ["db-1", "db1.example.com", "db1-example-com", "db1-example.com", longest, `${longest.slice(0, -1)}b`];
   const slots = names.map(memberSlotName);

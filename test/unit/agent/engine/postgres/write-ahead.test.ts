@@ -26,7 +26,7 @@ test.each([
   ["stays at a length that is acceptable for a stop", [2_000, 1_900], 2],
   ["takes too long each time", [8_000, 7_000], "checkpoint-too-long"],
 ])(
-  "before a planned stop, checkpoints are repeated only while that helps, when a checkpoint %s",
+  "before a planned stop, the agent repeats checkpoints only while they get usefully shorter; the case of a checkpoint that %s",
   async (_, tookMs, expected) => {
     expect(await prepare(tookMs)).toBe(expected);
   },

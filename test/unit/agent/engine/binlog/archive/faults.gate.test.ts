@@ -26,7 +26,7 @@ async function begin(engine: EngineName, options = {}) {
 }
 
 describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (engine) => {
-  test("an idle primary extends the recovery window without creating a file", async () => {
+  test("an idle primary extends the time range that can be recovered, without adding a file to the archive", async () => {
     const { world, a, backup } = await begin(engine);
     for (let round = 0; round < 5; round += 1) await a.round("primary");
     const toWallMs = world.tick() + 1_000;
@@ -70,7 +70,7 @@ describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (en
     await expectWhole();
   });
 
-  test("a member that is about to be rebuilt repairs a truncated archive file from its own log, before the primary has noticed it", async () => {
+  test("a truncated archive file is repaired from a replica's own binary log when the primary has purged its copy", async () => {
     const { world, a, b, expectWhole } = await begin(engine);
     world.follow(b, a);
     a.rotate();
@@ -93,7 +93,7 @@ describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (en
     expect((await a.settle("primary")).seen).toMatchObject({ gap: null, windows: [{}, {}] });
   });
 
-  test("a session's timestamp in the future neither ends a replay nor extends the recovery window", async () => {
+  test("a transaction dated in the future neither ends a replay early nor extends the time range that can be recovered", async () => {
     const { world, a, backup } = await begin(engine);
     a.append({ ...world.next(a), wallMs: (Math.floor(Date.now() / 1_000) + 3_600) * 1_000 });
     world.write(a);
@@ -132,7 +132,7 @@ describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (en
   }, 60_000);
 });
 
-test("MariaDB: skipped sequence numbers are archived from the primary's log, but not from a replica's", async () => {
+test("MariaDB: a transaction after a jump in the GTID sequence numbers is archived from the primary's log, but not from a replica's", async () => {
   const { world, a, b, backup, expectWhole } = await begin("mariadb");
   const next = world.next(a);
   a.append({ ...next, gtid: { ...next.gtid, number: 10 } });
