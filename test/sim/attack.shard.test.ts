@@ -29,7 +29,7 @@ function seedsWith(text: string, among = outcomes): number {
 }
 
 describe("the simulated runs", () => {
-  test("include failovers and lost writes, and most end with a primary", () => {
+  test("include failovers and lost writes, and most of the runs end with a working primary", () => {
     expect(outcomes.reduce((sum, { epochs }) => sum + epochs, 0)).toBeGreaterThan(300);
     expect(outcomes.filter(({ rest }) => rest.kind === "reigning").length).toBeGreaterThan(120);
     expect(outcomes.some(({ acknowledged, lost }) => acknowledged > 0 && lost > 0)).toBe(true);

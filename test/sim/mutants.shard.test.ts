@@ -97,7 +97,7 @@ const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
 };
 
 describe("state machines with one safety rule removed", () => {
-  test("each have an entry that says which invariants they should violate", () => {
+  test("are each listed with the invariants that the simulator should find violated", () => {
     expect(Object.keys(HUNTS)).toEqual(Object.keys(MUTANTS));
   });
 
@@ -110,16 +110,12 @@ describe("state machines with one safety rule removed", () => {
     });
   }
 
-  test(
-    "are compared with the unmodified machines, which violate no invariant in the same scenarios",
-    { timeout: 0 },
-    () => {
-      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
-      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
-    },
-  );
+  test("have a control: the unmodified machines violate no invariant in the same scenarios", { timeout: 0 }, () => {
+    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
+    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
+  });
 });
 
 describe("a simulation with one safeguard removed", () => {

@@ -18,7 +18,7 @@ test(
 
 // Spec: ALONE-8
 test(
-  "if promises do not grow longer in a coordinator outage, the simulator finds that a replica's absence harms clients",
+  "the simulator finds harm to clients in long coordinator outages if the replicas' promises are altered never to grow longer",
   { timeout: 0 },
   () => {
     const { member } = REAL_MACHINES;
@@ -30,7 +30,7 @@ test(
 );
 
 test(
-  "the simulator finds a split brain if a primary keeps relying on promises that it has given back to the replicas",
+  "the simulator finds a split brain if a primary is altered to keep writing on promises that it has already given up",
   { timeout: 0 },
   () => {
     const { member } = REAL_MACHINES;

@@ -179,7 +179,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
   });
 
   // Spec: ONE-1
-  test("after `down` and `up` the coordinator resumes as itself, while one started on a copy of its volume knows that it is a copy", async () => {
+  test("after `down` and `up` the coordinator continues without a takeover, but one on a copy of its volume reports TAKING-OVER", async () => {
     for (const line of commandsBelow("End it")) await project.type(line);
     await podman.type(`podman volume create copy
       podman volume export interrex_coordinator | podman volume import copy -
@@ -198,7 +198,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     await expectWhole("restart", MEMBERS);
   });
 
-  test("a member that has lost its volume rejoins with a new join line, and is provisioned", async () => {
+  test("a member that has lost its volume is replaced by the manual's steps, and the dataservice is healthy again", async () => {
     const [down = "", up = ""] = blocksBelow("Upgrade")[1]?.commands ?? [];
     await project.type(down);
     await podman.type("podman volume rm interrex_db3-data");
@@ -225,7 +225,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
 }
 
 export function production(): void {
-  test("the production files create a dataservice across five machines' addresses", async () => {
+  test("the production compose files create a working dataservice on five separate host addresses", async () => {
     const files = { mon1: "coordinator", db1: "member", db2: "member", db3: "member", app1: "router" };
     const hosts = Object.keys(files);
     const directoryOf = (host: string): string => join(podman.directory, host);

@@ -61,7 +61,7 @@ beforeAll(async () => {
 }, 900_000);
 afterAll(() => podman?.close());
 
-test("a database initialisation that is killed in a script is repeated, and a member that lost its volume creates no second database", async () => {
+test("a container repeats an interrupted database initialisation, but creates no new database after its volume is lost", async () => {
   await rex("create first --members one,two --primary one --join >first && chmod 600 first");
   const scripts = join(podman.directory, "scripts");
   mkdirSync(scripts);
@@ -83,7 +83,7 @@ test("a database initialisation that is killed in a script is repeated, and a me
   expect(await type("podman stop one >/dev/null && podman wait one")).toBe("0");
 });
 
-test("a volume of the base image is taken over once its container has stopped", async () => {
+test("a member's container takes over the volume of a plain PostgreSQL container, but only after that container has stopped", async () => {
   await rex("create second --members db1,db2 --primary db1 --join >second && chmod 600 second");
   await type(`podman run -d --name old --network none -v db1:/var/lib/postgresql/data ${BASE_VARIABLES} base`);
   await untilSays("podman exec old psql -h 127.0.0.1 -U app -c 'CREATE TABLE old AS SELECT 7 AS id'", "SELECT 1");
@@ -108,7 +108,7 @@ test("a killed agent is restarted, and its server keeps running", async () => {
   expect(await sql("db2", "SELECT pg_postmaster_start_time()")).toBe(started);
 });
 
-test("a new container starts the server with its own command, although postmaster.pid names a living process", async () => {
+test("a new container starts the server with the container's options, even if a stale postmaster.pid names a running process", async () => {
   await type(`podman rm -f -t 0 db2
     sed -i '1s/.*/1/' "$(podman volume inspect -f '{{.Mountpoint}}' db2)/server-data/postmaster.pid"`);
   await run("db2", "second", { command: "postgres -c max_connections=130" });
@@ -116,7 +116,7 @@ test("a new container starts the server with its own command, although postmaste
   expect(await sql("db2", "SHOW max_connections")).toBe("130");
 });
 
-test("the container's init process reaps a killed server whose agent had ended before it", async () => {
+test("a server that outlived its agent and is then killed leaves no zombie process in the container", async () => {
   await type(`podman exec db2 bash -c 'kill -9 $(cat ${STATE}/agent.lock)'`);
   await untilSays("podman logs db2", "startCount=4");
   const pid = await type("podman exec db2 head -1 /var/lib/interrex/server-data/postmaster.pid");
@@ -126,7 +126,7 @@ test("the container's init process reaps a killed server whose agent had ended b
   await untilHealthy("db2");
 });
 
-test("setup changes a running container, and restarts its agent", async () => {
+test("`rex agent setup` in a running container adds a connector, and restarts the agent", async () => {
   expect(await type("podman exec db1 rex agent setup --connector-port 6432 --apply")).toContain("restart the agent");
   const ask = "podman exec -e PGPASSWORD=secret db2 psql -h db1 -p 6432 -U app -Atc 'SELECT id + 700 FROM old'";
   await untilSays(ask, "707");

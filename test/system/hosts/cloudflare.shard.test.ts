@@ -44,7 +44,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two?.remove();
   });
 
-  test("are ready for production after 16 commands, with one restart", async () => {
+  test("are ready for production after the manual's 16 commands, and only one server restart is needed", async () => {
     await two.typePage("1.");
     expect(await two.typePage("2.", { only: "desk" })).toContain("--production --timing economy");
     const tasks = (await two.typePage("3.")).split("Left to you:\n")[1];
@@ -97,7 +97,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     await two.rex("set durability sync 1 degrade");
   });
 
-  test("keep accepting writes while the coordinator is down for an upgrade, and stop when the replica is cut off too", async () => {
+  test("keep accepting writes while the coordinator is down, until the replica is cut off from the primary as well", async () => {
     const before = await two.moves();
     const { db1, db2 } = two.at;
     expect(await two.typePage("Upgrade", { page })).toContain("Its secrets are unchanged");

@@ -8,7 +8,7 @@ onHosts(
   "joining with backups",
   "mariadb",
   (get) => {
-    test("joining with --backups leads to a verified backup, but is refused on a router or if the storage is missing", async () => {
+    test("`setup --join --backups` leads to a verified backup, but is refused on a connector-only host or without the storage directory", async () => {
       const company = get();
       const { mon1, db1, db2 } = company.at;
       await Promise.all([

@@ -39,7 +39,7 @@ onInstalledHosts("the examples for clients", (get) => {
     expect(await run(company, "verify-server", WHERE)).toContain(db1.address);
   }, 900_000);
 
-  test("a session keeps a computed setting through a switch", async () => {
+  test("a session keeps a setting through a switch, even if it computed the setting's name in set_config()", async () => {
     const company = get();
     const { app1, db2 } = company.at;
     for (const name of ["keep-sessions", "keep-settings", "connector-tls"]) await configure(company, name);
@@ -54,7 +54,7 @@ onInstalledHosts("the examples for clients", (get) => {
     await returnToDb1(company);
   });
 
-  test("a client verifies the connector's certificate: the dataservice's, its next one, and the company's", async () => {
+  test("a client can verify the connector's certificate with the dataservice's CA, with a rotated CA, and with the company's CA", async () => {
     const company = get();
     const { mon1, app1, db1 } = company.at;
     const expectLogin = async (ca: string) => {
@@ -88,7 +88,7 @@ onInstalledHosts("the examples for clients", (get) => {
       );
   });
 
-  test("Prometheus scrapes the coordinator and the agents, and has the alerts", async () => {
+  test("Prometheus, set up by the manual's steps, scrapes the coordinator and the agents, and loads the alert rules", async () => {
     const company = get();
     const { mon1, db1 } = company.at;
     await mon1.type("apt-get install prometheus curl");

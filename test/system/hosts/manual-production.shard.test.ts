@@ -12,7 +12,9 @@ const SLACK = "https://hooks.slack.com/services/...";
 onInstalledHosts(
   "the examples for production",
   (get) => {
-    test("following the production checklist leaves nothing missing", async ({ onTestFinished }) => {
+    test("after the manual's production checklist is followed, `validate --production` passes", async ({
+      onTestFinished,
+    }) => {
       const company = get();
       const { mon1, app1, db2 } = company.at;
 
@@ -60,7 +62,7 @@ onInstalledHosts(
       await returnToDb1(company);
     });
 
-    test("an operator gets a personal console, and that operator's commands are listed", async () => {
+    test("an operator can use `rex` with a personal token, and the event log names that operator", async () => {
       const company = get();
       const { mon1, app1 } = company.at;
       const save = (file: string) => `cat | install -D -m 600 -o anna /dev/stdin /home/anna/.config/${file}`;
@@ -81,7 +83,7 @@ onInstalledHosts(
         expect(Object.keys(JSON.parse(await mon1.type(`cat ${file}`))).length).toBeGreaterThan(3);
     });
 
-    test("a replacement host gets its pgBackRest stanza without being asked for it", async () => {
+    test("setup on a replacement host configures the pgBackRest stanza, even without the option --backups", async () => {
       const company = get();
       await company.at.db3.powerOff();
       const host = await company.hosts.replace("db3");

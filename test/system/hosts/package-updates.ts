@@ -93,7 +93,7 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
     });
 
     test.for(engine === "mysql" ? [engine] : [])(
-      "%s started by hand refuses even root, and keeps running",
+      "a %s server that is started by hand outside systemd is not killed, and refuses writes even from root",
       async () => {
         const { replica } = await pair.settled();
         const output = await replica.type(`systemctl stop mysql; install -d -o mysql /run/mysqld
@@ -116,7 +116,7 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
       });
     });
 
-    test("an ALTER USER that is forced on a replica counts as a divergence", async () => {
+    test("`ls` reports an errant transaction after an ALTER USER is run directly on a replica", async () => {
       const { replica } = await pair.settled();
       await pair.rex("set policy manual");
       const unlock = engine === "mysql" ? "SET GLOBAL super_read_only = 0; " : "";

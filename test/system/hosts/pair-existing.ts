@@ -68,7 +68,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect(output).not.toMatch(/--allow|Nothing was changed/);
     });
 
-    test("once the first server was restarted, the remaining steps need no join line, and make the pair ready for production", async () => {
+    test("after the first server's restart, the remaining steps make the pair ready for production without asking for a join line again", async () => {
       const output = await pair.typePage("4.");
       const restartedPid = await readPid();
       expect(output + (await pair.typePage("5."))).not.toContain("Left to you");
@@ -81,7 +81,7 @@ export function testExistingDatabase(engine: Engine): void {
         ).toBe("");
     });
 
-    test("`rex ls` without a token on a database host prints the coordinator's address, and commands that give it access", async () => {
+    test("`rex ls` on a database host without a token prints the coordinator's address, and working commands to get a token", async () => {
       const { db1, mon1 } = pair.at;
       const { output } = await db1.run("rex ls");
       expect(output).toContain(`https://${mon1.address}:8787`);
@@ -113,7 +113,7 @@ export function testExistingDatabase(engine: Engine): void {
       expect((await pair.settled()).replica.name).toBe("db1");
     });
 
-    test("a recovery from the bucket alone has all rows, from before and after the switch", async () => {
+    test("a server that is restored from the backup bucket has all rows, from before and after the switch", async () => {
       const { db2 } = pair.at;
       await pair.stopWriting();
       const select = `${engine === "postgres" ? "-d app -At -c" : "-D app -BN -e"} 'SELECT count(*) FROM t'`;

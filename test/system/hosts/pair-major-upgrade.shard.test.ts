@@ -22,7 +22,7 @@ function ignoreColumnOptions(program: string): void {
   writeFileSync(program, text, "latin1");
 }
 
-describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
+describe("a pair that is upgraded to the next PostgreSQL major version", { timeout: 900_000 }, () => {
   let pair: Pair;
 
   beforeEach(({ onTestFailed }) =>
@@ -41,7 +41,7 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
 
   afterAll(() => pair?.remove());
 
-  test("is refused while a host lacks the new version, and then keeps rows, settings and backups", async () => {
+  test("refuses the upgrade until both hosts have the new version, and keeps its rows, settings and backups through it", async () => {
     onTestFinished(startReceiver(pair));
     const { mon1, db1, db2 } = pair.at;
     await pair.typePage("1.");
@@ -69,7 +69,7 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
     await pair.shows(mon1, "rex validate --production", /alpha lacks nothing for production/, 300_000);
   });
 
-  test("is recovered to a time after it", async () => {
+  test("can be restored from its backups to a point in time after the upgrade", async () => {
     const { db1 } = pair.at;
     const time = (await psql(db1, "CREATE TABLE earlier (); SELECT clock_timestamp()")).trim();
     await psql(db1, "CREATE TABLE later (); SELECT pg_switch_wal()");
@@ -78,7 +78,7 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
     expect(await psql(db1, "SELECT to_regclass('earlier'), to_regclass('later')", options)).toBe("earlier|\n");
   });
 
-  test("fails over and survives a reboot once the old version is removed", async () => {
+  test("still fails over after the old version is removed, and the former primary returns after a reboot", async () => {
     const { mon1, db1, db2 } = pair.at;
     await pair.losesNothing("upgrade finish", async () => {
       await mon1.type(`${textOf("upgrade-finish").trim()} --yes`);
@@ -96,7 +96,7 @@ describe("a major upgrade of a pair", { timeout: 900_000 }, () => {
     });
   });
 
-  test("takes a new member", async () => {
+  test("can be joined by a new member after the upgrade", async () => {
     const { mon1, db3 } = pair.at;
     await db3.type(`apt-get install /share/interrex_*.deb nftables postgresql pgbackrest
       pg_dropcluster --stop 17 main; ${INSTALL}; pg_createcluster 18 main --start`);

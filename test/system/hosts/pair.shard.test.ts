@@ -35,7 +35,7 @@ describe("a pair, with the coordinator on a small host", { timeout: 900_000 }, (
     expect(await pair.typePage("Connect")).toContain(pair.at.db1.address);
   });
 
-  test("is unchanged by a second join, and refuses storage that is not mounted", async () => {
+  test("is unchanged if setup is run again with the same join line, and setup refuses a backup directory that does not exist", async () => {
     const { db1 } = pair.at;
     const join = (storage: string) =>
       db1.run(`rex agent setup --join --backups ${storage} --apply`, pair.findJoinLine("db1"));

@@ -151,7 +151,9 @@ beforeAll(async () => {
 afterAll(() => company?.remove());
 
 // Spec: FOUND-13, FOUND-14
-test("Interrex watches beside Patroni, takes over, and gives the servers back", async ({ onTestFailed }) => {
+test("Interrex watches servers that Patroni manages, takes them over, and hands them back to Patroni, without losing a write", async ({
+  onTestFailed,
+}) => {
   onTestFailed(async () => void process.stdout.write(`${await company.evidence()}\n${await company.journals()}`));
   for (const step of [watch, patroniFailsOver, takeOver, goBack]) await step();
   expect(await company.lostRows()).toEqual([]);

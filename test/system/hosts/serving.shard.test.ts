@@ -40,7 +40,7 @@ onInstalledHosts("PostgreSQL servers that serve already", (get) => {
 for (const [engine, { page, packages, tune, persist, session, expected, lacking, remedy }] of Object.entries(TUNED))
   onHosts(`a tuned primary of ${engine}`, engine as Engine, (get) => {
     // Spec: PEER-6
-    test("joining hosts get the primary's configuration, so that its application notices nothing in a switch", async () => {
+    test("joining hosts get the primary's server configuration, so that an application's session behaves the same after a switch", async () => {
       const company = get();
       const { db1, db2, db3, app1 } = company.at;
       const setup = "rex agent setup --join";

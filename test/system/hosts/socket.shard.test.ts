@@ -9,7 +9,7 @@ const ask = (port: number): string =>
   String.raw`timeout 30 bash -c 'exec 3<>/dev/tcp/127.0.0.1/${port}; printf "\0\0\0\20\0\3\0\0user\0a\0\0" >&3; cat <&3'`;
 
 onHosts("socket_activation", "postgres", (get) => {
-  test("with socket activation, the connector's port survives an agent restart, closes with a stop, follows agent.toml, and is removed", async () => {
+  test("with systemd socket activation, the connector's port stays open in an agent restart, and closes when the agent is stopped", async () => {
     const company = get();
     const { app1 } = company.at;
     await app1.type("dpkg -i --force-depends ./interrex_*.deb; umask 077; echo rex_agent_none > token");

@@ -75,7 +75,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
   const exe = `readlink /proc/$(pgrep -ox ${program})/exe`;
   onHosts(`${engine} on Debian 13`, engine, (get) => {
     // Spec: FOUND-11
-    test("is installed by three commands on the coordinator's host, and two on each other", async () => {
+    test("is installed by three commands on the coordinator's host, and two on every other host", async () => {
       const company = get();
       await company.follow("install/postgresql.md", "1.");
       const said = await company.follow(page, "2.");
@@ -120,7 +120,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
     });
 
     // Spec: SERVICE-3
-    test("systemctl restart, stop and start work on the server, with a switch first", async () => {
+    test("systemctl can restart, stop and start the database server, and restarting the primary causes a switch first", async () => {
       const company = get();
       const [{ primary }, before] = [await company.settled(), await company.moves()];
       const pid = await primary.type(`pgrep -ox ${program}`);
@@ -155,7 +155,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
     });
 
     // Spec: LEASE-11
-    test("an upgrade of Interrex restarts nothing, and the server is outside the agent's unit when that restarts", async () => {
+    test("an upgrade of Interrex on the primary's host restarts the agent, but not the database server, and causes no switch", async () => {
       const company = get();
       const { primary } = await company.settled();
       const pid = await primary.type(`pgrep -ox ${program}`);

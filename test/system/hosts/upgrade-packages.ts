@@ -112,7 +112,7 @@ export function testUpgrade(version: string, commit: string): void {
 
     test("after the upgrade, a crash of the primary causes a failover", () => expectFailover(get()));
 
-    test("the manual's remedy rolls back a replica whose agent state file the previous release rejects", async () => {
+    test("the manual's steps return a replica to the previous release, even if that release rejects the agent's state file", async () => {
       const company = get();
       const { mon1, app1, db1, db2, db3 } = company.at;
       const { primary, replica } = await company.settled();

@@ -62,7 +62,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
   const addWorker = (secrets: Record<string, string>, name = "interrex"): unknown =>
     api.workers.set(name, { secrets: { ...secrets }, uploads: 1, tag: "v2" });
 
-  test("creates the secrets on a free account, configures the console, and keeps the secrets in an upgrade", async () => {
+  test("on a free account creates the secrets and configures the console, and a second run leaves the secrets unchanged", async () => {
     expect(await deploy({ WRANGLER_LOG: "debug", WRANGLER_LOG_SANITIZE: "false" })).toEqual(
       succeeded("--timing economy"),
     );
@@ -88,7 +88,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(api.workers.get("interrex")).toMatchObject({ secrets: EXISTING, uploads: 3 });
   });
 
-  test("adds only the secret that is missing, and leaves the console of another coordinator alone", async () => {
+  test("adds only the missing secret, and does not overwrite a rex.toml that points to another coordinator", async () => {
     addWorker({ SECRET: EXISTING.SECRET });
     const [config, text] = [join(home, ".config/rex.toml"), 'url = "https://10.77.0.10:8787"\n'];
     mkdirSync(dirname(config));
@@ -122,7 +122,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect([getSecrets(), readStored()]).toEqual([EXISTING, null]);
   });
 
-  test("when run by Cloudflare's deploy button, keeps the secrets of the Worker named there, and creates none", async () => {
+  test("when run by Cloudflare's deploy button, uses the Worker name from the button, and neither changes nor creates a secret", async () => {
     const build = { WORKERS_CI: "1", WRANGLER_CI_OVERRIDE_NAME: "renamed", WRANGLER_CI_MATCH_TAG: "renamed" };
     addWorker({ ADMIN_TOKEN: EXISTING.ADMIN_TOKEN }, "renamed");
     const result = await deploy(build);
@@ -153,7 +153,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(api.pages).toEqual([]);
   });
 
-  test("gives up at its deadline, or at once on a bot challenge, and leaves the console configured", async () => {
+  test("fails if the new Worker does not answer in time or a bot challenge blocks it, but still configures the console", async () => {
     api.pages = Array.from({ length: 20 }, () => ({ status: 404, body: "error code: 1042" }));
     expect(await deploy({}, "--wait", "2s")).toEqual(failed("no-answer"));
     expect(resolveSettings({ config: join(home, ".config/rex.toml") }, {}).token).toBe(getSecrets()?.["ADMIN_TOKEN"]);
@@ -161,7 +161,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(await deploy()).toEqual({ ok: false, output: expect.stringContaining("turn off Bot Fight Mode") });
   });
 
-  test("refuses a short secret in a handwritten file, and uploads the secrets that the console reads from it", async () => {
+  test("refuses a too short secret in a handwritten interrex.env, and uploads a valid one exactly as the console reads it", async () => {
     const file = join(home, "interrex.env");
     const head = "\uFEFFexport ADMIN_TOKEN = a-handwritten#token # mine\r\n";
     writeFileSync(file, `${head}SECRET=2short\r\n`);
@@ -173,7 +173,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect(resolveSettings({ config: join(home, ".config/rex.toml") }, {}).token).toBe("a-handwritten#token");
   });
 
-  test("replaces the secret that the Worker cannot use, and keeps the other", async () => {
+  test("replaces a Worker's ADMIN_TOKEN that is too short, and keeps its valid SECRET", async () => {
     addWorker({ ...EXISTING, ADMIN_TOKEN: "2short" });
     expect(await deploy()).toEqual(succeeded("cannot use its ADMIN_TOKEN"));
     expect(readStored()).toEqual({ ADMIN_TOKEN: expect.stringMatching(/^[0-9a-f]{64}$/) });

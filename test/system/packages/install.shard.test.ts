@@ -217,7 +217,7 @@ describe.skipIf(NODES.size === 0).each(MAJORS)(
       expect(stdout).toBe("ready\n");
     });
 
-    test("a coordinator creates a dataservice, and an agent reports to it, with a guardian beside it", async () => {
+    test("a coordinator creates a dataservice, and an agent reports to that coordinator and starts its guardian", async () => {
       expect(await rex("--version")).toBe(`${manifest.version}\n`);
 
       const coordinator = start("coordinator", "--data", join(home, "data"), "--port", "0");

@@ -196,7 +196,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   }
 
   test.for(["rpm", "tar.gz"])(
-    "%s runs a coordinator and an agent, which survives an upgrade of its files",
+    "the %s package runs a coordinator and an agent, and the agent keeps running when its files are replaced",
     async (format, { onTestFinished }) => {
       const { home, own, start, log, coordinator } = installation(format);
       const tree = join(prefixOf(format), "lib/interrex");
@@ -318,7 +318,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect((await delivered)[0].url).toBe("/hook");
   });
 
-  test("an upgrade prints the next commands, and a removal is refused while a unit needs the package", async () => {
+  test("print the next commands when they are upgraded, and refuse removal while a systemd unit needs them", async () => {
     const units = join(scratch, "deb/etc/systemd/system");
     const [agent, coordinator] = ["interrex-agent.service", "interrex-coordinator.service"];
     const [wanted, rex] = [join(units, "multi-user.target.wants"), join(prefixOf("deb"), "bin/rex")];
@@ -346,7 +346,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(fs.existsSync(join(prefixOf("deb"), "lib/interrex"))).toBe(false);
   });
 
-  test("a Node past its end of life is refused, and so is one that needs other libraries", async () => {
+  test("cannot be built with a Node that is past its end of life, or that needs libraries which a host may lack", async () => {
     expect([20, 23, 24, 25, 26, 27].map(endOfLife)).toEqual([
       "2026-04-30",
       "2025-06-01",

@@ -257,7 +257,9 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       expect(await run("qemu-aarch64", [...qemu, "--eval", program], { cwd: tree })).toBe("arm64 ready\n");
     });
 
-    test("under qemu the coordinator serves the console, on the package's C library", async ({ onTestFinished }) => {
+    test("under qemu the coordinator runs on the package's C library, and `rex create` succeeds", async ({
+      onTestFinished,
+    }) => {
       // The kernel cannot start workerd itself.
       const folder = join(tree, "node_modules/@cloudflare/workerd-linux-arm64");
       const loader = `${folder}/glibc/ld.so --library-path ${folder}/glibc`;

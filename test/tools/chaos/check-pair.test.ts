@@ -195,7 +195,7 @@ test.each([
   ["cut-from-coordinators", /only the replica's uplink/],
   ["isolate", PASSES],
 ])(
-  "the chaos checker decides whether the fault %s on the replica excuses a fallback to asynchronous commits",
+  "the chaos checker correctly accepts or rejects a fallback to asynchronous commits during the fault %s on the replica",
   (name, verdict) => {
     expect(
       judge("harm", [writes("db1", 0), fault(name, "replica", 50, 120), page(100, "good", "", ["sync-degraded: "])]),
@@ -203,7 +203,7 @@ test.each([
   },
 );
 
-test("the chaos checker does not count a moved session's write to an unidentified server as a second writer", () => {
+test("the chaos checker does not report two writers for a write whose server is unknown because the connector moved its session", () => {
   const moved = [...writes(UNKNOWN_SERVER, 10, 10), ...writes(UNKNOWN_SERVER, 90, 90)];
   expect(judge("two-writers", [BEFORE, writes("db2", 70), moved])).toMatch(PASSES);
 });

@@ -112,7 +112,7 @@ describe("for the chaos checker, a read that misses a row", () => {
     expect(judged(start, entry, ids)).toEqual(expected);
   });
 
-  test("is reported with the server that was read and the one that acknowledged the row, and counts among all reads", () => {
+  test("is counted as a stale read, and the report names the server that was read and the server that acknowledged the row", () => {
     const reads = [50, 3].map((count): Entry => ({ kind: "reads", atMs: 9_000, count }));
     const report = reportOf(whole([...FAILOVER, miss("db1", 7, 7_040), miss("db1", 7, 7_140), ...reads]));
     expect(report).toMatchObject({ readsChecked: 53, staleReads: 2 });
@@ -125,7 +125,7 @@ describe("for the chaos checker, a read that misses a row", () => {
 test.each([
   ["other rows in a table", { db1: { t: "other" } }],
   ["a table that another member lacks", { db2: { made: "empty" } }],
-])("the chaos checker reports unequal members if one has %s", (_, checksums) => {
+])("the chaos checker reports that the members' data differs if one member has %s", (_, checksums) => {
   expect(failed(whole(FAILOVER, { checksums }))).toEqual(["unequal-members"]);
 });
 
@@ -143,7 +143,7 @@ test.each([
   expect(failed(whole([...FAILOVER, recovery], { rows: { db1: [1, 2, 7], db2: [1, 2, 7] } }))).toEqual(checks);
 });
 
-test("the chaos checker fails a run unless one window of point-in-time recovery covers all of it", () => {
+test("the chaos checker fails a run unless point-in-time recovery is possible for the whole run, without a gap", () => {
   const span = (fromWallMs: number, toWallMs: number) => ({ fromWallMs, toWallMs });
   const judged = (...shown: Span[]) =>
     failed(whole([...FAILOVER, { kind: "windows", atMs: 9_000, shown, wanted: span(1, 7) }]));
@@ -193,11 +193,16 @@ describe("for the chaos checker, an outage", () => {
     ["five", 5, 4],
     ["twelve", 12, 60],
     ["five, of which two are outside the window", 5, 1, 22],
-  ])("may last longer by the delay that repeated failovers cause, after %s", (_, changes, delay, last = changes) => {
-    const before = Array.from({ length: last + 1 }, (__, at) => write("db1", at, { life: `${Math.min(at, changes)}` }));
-    const endingAt = (at: number) => failed(whole([...before, write("db2", at)])).includes("outage");
-    expect([endingAt(last + 30 + delay), endingAt(last + 31 + delay)]).toEqual([false, true]);
-  });
+  ])(
+    "gets a longer time limit because repeated failovers are delayed (earlier changes of primary: %s)",
+    (_, changes, delay, last = changes) => {
+      const before = Array.from({ length: last + 1 }, (__, at) =>
+        write("db1", at, { life: `${Math.min(at, changes)}` }),
+      );
+      const endingAt = (at: number) => failed(whole([...before, write("db2", at)])).includes("outage");
+      expect([endingAt(last + 30 + delay), endingAt(last + 31 + delay)]).toEqual([false, true]);
+    },
+  );
 
   test("that never ends is a violation", () => {
     expect(failed(whole(FAILOVER, { endMs: 60_000 }))).toEqual(["outage"]);

@@ -13,7 +13,7 @@ function firstRound(seed: number, shape: Shape): Episode[] {
 }
 
 test.each(["pair", "three"] as const)(
-  "the seed determines the chaos plan for the cluster shape %s, and its first round has every sequence of faults",
+  "the same seed gives the same chaos plan for the cluster shape %s, and the plan's first round includes every fault sequence",
   (shape) => {
     const round = firstRound(7, shape);
     expect(round).toEqual(firstRound(7, shape));
@@ -37,7 +37,7 @@ test("every kind of fault occurs in the first round of some chaos plan", () => {
 });
 
 test.each(Object.keys(PLANTED) as Check[])(
-  "the bug that tests the chaos check %s can be planted in the source, and its faults last long enough to show it",
+  "the deliberate bug that the chaos check %s must catch can be planted in the source, and its faults last long enough",
   (check) => {
     expect(() => patched(check)).not.toThrow();
     const { members, only } = PLANTED[check];

@@ -25,7 +25,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     expect(cited.functions.filter((each) => !DECLARED.has(each))).toEqual([]);
   });
 
-  test("is model-checked without each of its safety rules, and for each state that it should reach", () => {
+  test("has a model check for the removal of each safety rule, and for each state that the model should reach", () => {
     const switches = [...readFileSync(path, "utf8").matchAll(/^bool (\w+)/gm)].map(([, each]) => each);
     expect(rules.map((rule) => rule.name)).toEqual(switches);
     const removed = searches.flatMap(({ needs = [], secondGuards = {} }) => [...needs, ...Object.keys(secondGuards)]);

@@ -36,13 +36,16 @@ describe("in the plan of a sweep over server settings", () => {
     expect(plan.unknown).toEqual(["newly_invented"]);
   });
 
-  test.each([1, 2, 3])("with seed %i each value is in one batch, and no batch has a setting twice", (seed) => {
-    const batches = batchesOf(plan, seed);
-    expect(batches).toHaveLength(3);
-    expect(batches.flat().map(shown).toSorted()).toEqual(values);
-    for (const batch of batches) expect(new Set(batch.map(({ name }) => name)).size).toBe(batch.length);
-    expect(batchesOf(plan, seed)).toEqual(batches);
-  });
+  test.each([1, 2, 3])(
+    "with seed %i each value to try is in exactly one batch, and no batch has two values of one setting",
+    (seed) => {
+      const batches = batchesOf(plan, seed);
+      expect(batches).toHaveLength(3);
+      expect(batches.flat().map(shown).toSorted()).toEqual(values);
+      for (const batch of batches) expect(new Set(batch.map(({ name }) => name)).size).toBe(batch.length);
+      expect(batchesOf(plan, seed)).toEqual(batches);
+    },
+  );
 
   test("a sample always includes the values that once broke the agent", () => {
     const sample = sampleOf("mariadb", plan, { seed: 1, count: 1 }).map(shown);
@@ -76,7 +79,7 @@ describe("in the search for the server setting that causes a failure", () => {
     expect((await search((some) => some.includes(7) && some.includes(70))).found).toEqual([70, 7]);
   });
 
-  test("a suspected setting is tried first, and is not blamed if it passes", async () => {
+  test("a suspected setting is tried first, and the real culprit is still found if the suspicion is wrong", async () => {
     expect(await search((some) => some.includes(7), 7)).toEqual({ found: [7], attempts: 1 });
     expect((await search((some) => some.includes(7), 8)).found).toEqual([7]);
   });

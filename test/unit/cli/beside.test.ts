@@ -76,7 +76,7 @@ describe("the list of problems", () => {
     ]);
   });
 
-  it("comes before the durability note, and escapes control characters", () => {
+  it("is printed above the line about durability, with control characters escaped", () => {
     const problems = [{ ...wrong, detail: "db1: \u001b[2J\nFATAL", remedy: "" }];
     expect(renderStatusNotes({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
       "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 must acknowledge every commit.\n",

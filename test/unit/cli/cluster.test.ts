@@ -64,7 +64,7 @@ test.each<[string, Status, RegExp]>([
   expect(said).not.toContain("COORDINATOR");
 });
 
-test("`cluster flush` refuses an older coordinator, whose positions may be stale", async () => {
+test("`cluster flush` fails with a coordinator of an earlier version, which may report stale log positions", async () => {
   const older = status({ primary: "db1", datasources: [datasource("db1", { role: "primary" })] });
   expect((await run("cluster flush", inTurn(older))).said).toMatch(/coordinator is of an earlier version/);
 });

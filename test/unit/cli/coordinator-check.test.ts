@@ -67,7 +67,7 @@ test("the remedy for slow polls is a named timing if one fits, and otherwise a c
   expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
 });
 
-test("the coordinator check reads a start time from the name of its own temporary dataservice, and from no other name", () => {
+test("the coordinator check can read its start time back from its temporary dataservice's name, and finds none in other names", () => {
   expect(parseCheckStartTime(buildCheckDataserviceName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
   expect(["alpha", "rex-check", "rex-check-2026"].map(parseCheckStartTime)).toEqual([
     Number.NaN,

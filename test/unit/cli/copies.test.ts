@@ -55,7 +55,7 @@ test.each([
   });
 });
 
-test("a new coordinator's empty folder takes the secrets of a backup, but another coordinator's secrets are not overwritten", () => {
+test("a backup's secrets are written into an empty coordinator folder, but never over the secrets of another coordinator", () => {
   const [empty, used] = [folder(), folder()];
   for (const id of [1, 2]) seedFolder(empty, { ...SECRETS, standby: { id, other: at("mon1") } }, "https://mon2");
   expect(loadSecrets(empty, {}).secret).toBe(SECRETS.secret);
@@ -100,7 +100,7 @@ test.each([
     { id: 7, isEnded: false },
   ],
 ] as const)(
-  "a standby determines whether it is still paired if the other coordinator %s",
+  "a standby coordinator correctly decides whether its pairing has ended if the other coordinator %s",
   (_, role, stored, expected) => {
     const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
     expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });

@@ -108,7 +108,7 @@ test("`coordinator backup` overwrites an empty file or an earlier backup, but no
   }
 });
 
-test("restoring a lost coordinator at its address is refused while its standby still has the dataservice", async () => {
+test("`coordinator restore` is refused without --force while the lost coordinator's standby still has the dataservice", async () => {
   const [here, standby] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, standby);
   const restore = (...more: string[]) => typed(here, "coordinator", "restore", backupAt(here, pair), ...more);
@@ -122,7 +122,7 @@ test("restoring a lost coordinator at its address is refused while its standby s
   expect(await restore()).toEqual(saying(0, "alpha is restored"));
 });
 
-test("`coordinator restore` says that a standby must be set up again, only if the backup had one and none is paired now", async () => {
+test("`coordinator restore` advises setting up a standby again only if the backup had a standby and none is paired now", async () => {
   const [here, gone] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, gone);
   const said = async (held?: StandbyPair) => (await typed(here, "coordinator", "restore", backupAt(here, held))).said;

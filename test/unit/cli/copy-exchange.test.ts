@@ -18,7 +18,7 @@ async function listRequests(kept: string): Promise<string[]> {
   return requests;
 }
 
-test("a standby that always needs the coordinator's full state waits for a change before it requests that state again", async () => {
+test("a standby coordinator that can only use full copies of the state waits for a change before it requests the next copy", async () => {
   expect(await listRequests("")).toEqual(["since '' within 3000", "since 'newest' within 3000"]);
   expect(await listRequests("newest")).toEqual(["since '' within 3000"]);
 });

@@ -93,7 +93,7 @@ describe("the section of one datasource in `ls`", () => {
     expect(headOf(statuses.datasource("db2", { state: "shunned", status: "shunned", reason }))[0]).toBe(head);
   });
 
-  it("prefers the newer field `cause` to `reason`, and omits an unknown cause", () => {
+  it("explains a failure by the status field `cause` in preference to the older `reason`, and omits a cause that it does not know", () => {
     const failed = { state: "failed", status: "critical" } as const;
     const removed = { ...failed, reason: { kind: "needs-provision" }, cause: "log-removed" } as const;
     expect(headOf(statuses.datasource("db2", removed))).toEqual([
@@ -123,7 +123,7 @@ describe("the section of one datasource in `ls`", () => {
     expect(renderDatasource(down, "alpha", PLAIN_LS)).toContain("|  DATASERVER(state=STOPPED) ");
   });
 
-  it("shows an offline datasource as WARN, and a holding connector as ON HOLD", () => {
+  it("shows an offline datasource as WARN, and a connector that makes its clients wait as ON HOLD", () => {
     const offline = statuses.datasource("db2", { state: "offline", status: "warn" });
     expect(headOf(offline)).toEqual(["db2(slave:OFFLINE)", "STATUS [WARN] [1970/01/01 12:00:00 AM UTC]"]);
     const holding = { ...statuses.router("app1", 7, 4), state: "on-hold" as const };

@@ -71,7 +71,7 @@ describe("ls", () => {
     expect(after.out.split("\n")).toHaveLength(2);
   });
 
-  it("for one member shows its problems and those of the dataservice", async () => {
+  it("with a member's name shows that member's problems and the dataservice-wide ones, but not those of other members", async () => {
     const wrong = { code: "(unknown)" as const, remedy: "" };
     api.status.problems = [
       { ...wrong, member: null, detail: "Of all." },
@@ -211,7 +211,7 @@ describe("the console's connection settings", () => {
 });
 
 describe("failover", () => {
-  it("sends the command and prints the transcript as it grows", async () => {
+  it("sends the command, and prints each new line of the operation's progress once", async () => {
     api.operation = [
       operation("running", ["SELECTED SLAVE: db3@alpha"]),
       operation("running", ["SELECTED SLAVE: db3@alpha"]),
@@ -349,10 +349,10 @@ describe("switch and recover", () => {
   });
 });
 
-describe("`set`", () => {
+describe("the command `set`", () => {
   const POLICY = operation("succeeded", [], { kind: "set-policy" });
 
-  it("policy accepts upper or lower case, and prints the new policy", async () => {
+  it("accepts a policy in upper or lower case, and prints the new policy", async () => {
     api.operation = [POLICY, POLICY];
     const done = { status: 0, out: "policy mode is now MAINTENANCE\n", err: "" };
     expect(await run(["set", "policy", "maintenance"])).toEqual(done);
@@ -363,7 +363,7 @@ describe("`set`", () => {
     expect(JSON.parse((await run(["set", "policy", "manual", "--json"])).out)).toEqual(POLICY);
   });
 
-  it("durability sends the number of acknowledgements, and prints the result", async () => {
+  it("with `durability` sends the number of acknowledgements, and prints the result", async () => {
     const DURABILITY = operation("succeeded", ["'alpha' IS ASYNCHRONOUS"], { kind: "set-durability" });
     api.operation = [DURABILITY, DURABILITY, DURABILITY];
     expect(await run(["set", "durability", "async"])).toEqual({
@@ -385,7 +385,7 @@ describe("`set`", () => {
     expect(api.requests).toHaveLength(sent);
   });
 
-  it("force lasts for the session, and is sent with the commands that accept it", async () => {
+  it("with `force true` adds force to the later commands that accept it, until `set force false`", async () => {
     const done = (kind: OperationStatus["kind"]) => operation("succeeded", [], { kind });
     api.operation = [done("datasource-welcome"), done("datasource-recover"), done("datasource-shun")];
     const script = [
@@ -400,14 +400,14 @@ describe("`set`", () => {
     ]);
   });
 
-  it("force makes even `switch` an expert-level command, which a script cannot run unconfirmed", async () => {
+  it("with `force true` makes a later `switch` need confirmation, so that a script stops there", async () => {
     const { status, out, err } = await run(["-e", "set force true; switch"]);
     expect([status, out]).toEqual([1, "FORCE: true\n"]);
     expect(err).toContain("'switch' is an expert-level command");
     expect(api.requests).toEqual([]);
   });
 
-  it("--force applies to one command, and needs confirmation", async () => {
+  it("can be replaced by the flag --force, which forces a single command and needs confirmation", async () => {
     expect((await run(["datasource", "db1", "shun", "--force"])).err).toContain("add --yes");
     expect(api.requests).toEqual([]);
     api.operation = [operation("succeeded", [], { kind: "failover" })];
@@ -586,7 +586,7 @@ describe("settings", () => {
     },
   );
 
-  it("recommends the new default timing to an older dataservice, and `set timing default` raises its timeouts", async () => {
+  it("recommends `set timing default` for a dataservice with the former default timing, and that command raises the timeouts", async () => {
     api.settings = MEDIUM_SETTINGS;
     const tolerance = evaluateTolerance(MEDIUM_SETTINGS, "async", []);
     api.override = (request) => (request.includes("/tolerance") ? { status: 200, body: tolerance } : undefined);
@@ -894,7 +894,7 @@ describe("connections and routers", () => {
     }
   }
 
-  it("`datasource connections` counts a member's sessions, with -l per connector", async () => {
+  it("`datasource connections` prints the number of a member's sessions, and with -l the number for each connector", async () => {
     serve(10);
     expect((await run(["datasource", "db2", "connections"])).out).toBe("10\n");
     expect((await run(["datasource", "db2", "connections", "-l"])).out).toBe("10\nconnector@app1[16305] (10)\n");

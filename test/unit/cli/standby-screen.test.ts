@@ -58,7 +58,7 @@ test("`ls` on a standby that waits to take over shows the members that poll it, 
   expect(screenAt(cluster)).not.toMatch(/ONLINE|FAILED|STOPPED/);
 });
 
-test("a removed standby coordinator reports only its removal, and no problem for agents that still poll it", () => {
+test("a removed standby coordinator lists its removal as its only problem, even if an agent still polls it", () => {
   const cluster = standby();
   send(cluster, { kind: "paired", pair: { ...mirrorPair(PAIR), id: 8, isEnded: true }, other: null });
   poll(cluster, "db2");
@@ -67,7 +67,7 @@ test("a removed standby coordinator reports only its removal, and no problem for
   ]);
 });
 
-test("`validate` does not promise a takeover while a host does not reach the standby", () => {
+test("`validate` does not say that the standby coordinator would take over while a host cannot reach that standby", () => {
   const ready = { ...evaluateReadiness(paired().state), findings: [], warnings: [] };
   const warning = { member: "db2", code: "host-check" as const, check: STANDBY_CHECK, detail: "refused", remedy: "" };
   expect(renderReadiness(ready, 80)).toContain("takes over.\nIf the coordinator fails");

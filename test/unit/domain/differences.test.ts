@@ -82,7 +82,7 @@ test.each([
   },
 );
 
-test("a member on another server version may differ in defaults and plugins, which is minor unless they were chosen or are needed", () => {
+test("different defaults and plugins on another server version count as minor, unless the setting was chosen or the plugin is needed", () => {
   const plugin = "plugin:mysql_native_password";
   const old = { values: { sql_mode: "A", removed: "1", [plugin]: "loaded" } };
   const upgraded = { version: "2", values: { sql_mode: "B", added: "1" } };
@@ -90,7 +90,7 @@ test("a member on another server version may differ in defaults and plugins, whi
   expect(effects("mysql", { ...old, chosen: ["sql_mode"], needed: [plugin] }, upgraded)).toBe("logins,results");
 });
 
-test("a member that lacks a line of pg_ident.conf counts as rejecting logins if a network rule uses that map", () => {
+test("a pg_ident.conf line that a member lacks is classed as breaking logins only if a pg_hba.conf rule uses that line's map", () => {
   const values = { "ident:people CN=anna app": "" };
   const rules = rulesOf("hostssl all all all cert map=people");
   expect([effects("postgres", { values, rules }, { rules }), effects("postgres", { values }, {})]).toEqual([

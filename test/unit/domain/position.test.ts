@@ -206,7 +206,7 @@ describe("a log that is counted in transactions (MariaDB, MySQL)", () => {
     expect(isNearlyCaughtUp(at(1, "0/3000000"), Number(parseLsn("0/3000000")) - 1_048_576)).toBe(true);
   });
 
-  test("has diverged after a write on the replica, but still counts as having reached the primary's position", () => {
+  test("counts as diverged after a direct write on a replica, although that replica still counts as caught up with the primary", () => {
     const written = log(200, { own: "0-3-201" });
     expect(comparePositions(written, log(200))).toBe("diverged");
     expect(comparePositions(log(150), written)).toBe("diverged");
@@ -215,7 +215,7 @@ describe("a log that is counted in transactions (MariaDB, MySQL)", () => {
     expect(hasReached(log(200), written)).toBe(true);
   });
 
-  test("is durable across a host crash only as far as it is applied", () => {
+  test("is assumed to survive a replica's host crash only up to the last applied transaction", () => {
     expect(syncedPosition(log(200), 200)).toEqual(log(200));
     expect(syncedPosition(log(200), 150)).toEqual(log(150));
     expect(syncedPosition(log(200), 100)).toBeNull();

@@ -33,7 +33,7 @@ function reign(epoch: number, member: string, parent: number, fork: Position | n
 const FORK = at(1, "0/3000000");
 const AFTER: [number, string][] = [[1, "0/3000000"]];
 
-describe("two promotions from one position", () => {
+describe("after two members were promoted, one after the other, from the same log position", () => {
   // db2 was promoted unseen in epoch 2; db3 in epoch 3, from the very same place, on a number of its own.
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK)];
   const position = at(2, "0/3000100", AFTER);
@@ -41,10 +41,10 @@ describe("two promotions from one position", () => {
   test("the current primary's log fits the cluster's history", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 3, position })).toBe(true);
   });
-  test("the log of the other promoted member does not fit the cluster's history, though its position looks the same", () => {
+  test("the log of the member that was promoted first does not fit the cluster's history, though its position looks the same", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position })).toBe(false);
   });
-  test("a replica that was never promoted fits the cluster's history or not according to its timeline and position", () => {
+  test("a replica that was never promoted fits the cluster's history only on the primary's timeline, or up to the fork point", () => {
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position })).toBe(false);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(3, "0/3000100", AFTER) })).toBe(true);
     expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000000") })).toBe(true);
@@ -52,7 +52,7 @@ describe("two promotions from one position", () => {
   });
 });
 
-test("a log with transactions written directly on its server fits the cluster's history only on that epoch's primary", () => {
+test("a log with transactions that were written directly on its server fits the cluster's history only if that server is the primary", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK)];
   const position: Position = { ...at(2, "0/3000100", AFTER), engine: "mariadb", own: "0-3-9" };
   expect(belongsToLineage(reigns, 2, { ownEpoch: 0, position })).toBe(false);
@@ -74,7 +74,7 @@ describe("a former primary", () => {
   test("of an unknown epoch does not fit the cluster's history", () => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
   });
-  test("fits the cluster's history if its successor was adopted without a promotion, so that no fork point is known", () => {
+  test("fits the cluster's history if no fork point is known, because its successor became primary without a promotion", () => {
     expect(
       belongsToLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK }),
     ).toBe(true);
@@ -98,16 +98,16 @@ describe("a server that was promoted by hand", () => {
     // It had left before the newest reign began.
     expect(belongsToLineage(second, 2, { ...own, position: at(3, "0/2000000", [[1, "0/2000000"]]) })).toBe(true);
   });
-  test("fits the cluster's history if it is the last primary", () => {
+  test("fits the cluster's history if it was already the cluster's most recent primary", () => {
     expect(belongsToLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
   });
-  test("fits the cluster's history if the primary is on the same timeline, but only if that forked at the same position", () => {
+  test("fits the cluster's history if the primary has the same timeline, forked at the same position, and not if the forks differ", () => {
     const position = at(2, "0/3000100", AFTER);
     expect(belongsToLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", [[1, "0/2FFFF00"]]))).toBe(false);
   });
-  test("fits the cluster's history if it follows a later epoch whose promotion was never reported", () => {
+  test("fits the cluster's history if its timeline belongs to a later epoch whose promotion was never reported", () => {
     const unseen = [...second, reign(3, "db3", 2, at(2, "0/4000000", AFTER), false)];
     const position = at(3, "0/4000100", [...AFTER, [2, "0/4000000"]]);
     expect(belongsToLineage(unseen, 2, { ...own, position })).toBe(true);
@@ -150,7 +150,7 @@ describe("the last epoch whose primary was seen writable", () => {
   ])("up to epoch %i is %i", (epoch, expected) => {
     expect(lastOpenedEpoch(reigns, epoch)).toBe(expected);
   });
-  test("is the bootstrap's epoch if not even its primary was seen writable", () => {
+  test("is the first epoch if no primary was ever seen writable", () => {
     expect(lastOpenedEpoch([reign(1, "db1", 0, null, false)], 1)).toBe(1);
   });
 });
@@ -164,7 +164,7 @@ describe("the list of an epoch's ancestors", () => {
   test("is empty before the first epoch", () => {
     expect(listAncestry(reigns, 0)).toEqual([]);
   });
-  test("ends at a missing epoch or a cycle", () => {
+  test("stops where an ancestor's record is missing, or where the ancestors form a cycle", () => {
     expect(listAncestry([reign(3, "db3", 2, FORK)], 3).map(({ epoch }) => epoch)).toEqual([3]);
     const circle = [reign(1, "db1", 2, null), reign(2, "db2", 1, FORK)];
     expect(listAncestry(circle, 2).map(({ epoch }) => epoch)).toEqual([2, 1]);
@@ -198,7 +198,7 @@ describe("the position at which a new primary's timeline forked", () => {
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, exactFork(at(1, "0/3000000"), primary))];
     expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position: follower })).toBe(true);
   });
-  test("stays the reported position while the new primary's timeline history is unknown", () => {
+  test("is the position reported at the election, as long as the new primary's timeline history is unknown", () => {
     expect(exactFork(FORK, at(2, "0/3000100"))).toEqual(FORK);
   });
 });
@@ -212,7 +212,7 @@ describe("the timeline number for the next promotion", () => {
   test("is above the elected member's own timeline", () => {
     expect(nextTimeline([], at(7, "0/3000000"))).toBe(8);
   });
-  test("is above the highest reported timeline, up to a plausibility limit", () => {
+  test("is above the highest timeline that any member reported, but an absurdly high report is capped", () => {
     expect(nextTimeline([], at(7, "0/3000000"), 9)).toBe(10);
     expect(nextTimeline([], at(7, "0/3000000"), 4_000_000_000)).toBe(7 + TIMELINE_LEEWAY + 1);
   });

@@ -32,7 +32,7 @@ describe("settings", () => {
     expect(problemsOf({ ttlMs: 3_001 })).toEqual([]);
   });
 
-  test("a lease may not exceed the longest promise, and the remedy names a valid maximum", () => {
+  test("a lease above the maximum length is refused, and the remedy names the longest valid lease", () => {
     const [problem] = checkSettings({ ...DEFAULT_SETTINGS, ttlMs: 3_600_000 });
     expect(problem).toMatchObject({ key: "ttlMs", value: 3_600_000 });
     const most = Number(/at most (\d+):/.exec(problem?.remedy ?? "")?.[1]);

@@ -81,7 +81,7 @@ test.each([
   expect(read(text)).toBe(instant);
 });
 
-test("a time of day that ends a period is read as the first such time after the period's start", () => {
+test("a time of day that is typed as the end of a period means its first occurrence after the period's start", () => {
   expect(read("23:50", "2026-03-14T23:40Z")).toBe("2026-03-14T23:50");
   expect(read("01:00", "2026-03-14T23:40Z")).toBe("2026-03-15T01:00");
 });

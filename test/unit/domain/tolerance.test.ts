@@ -19,7 +19,7 @@ test.each([
   ["medium", "async", 8, 0, "medium", ["default"]],
   ["fast", "sync", 1, 3_000, "default", ["default"]],
 ] as const)(
-  "with timing %s, durability %s and, over %i days, a longest host silence of %i ms, the timing that the hosts can afford is %s",
+  "with timing %s and durability %s, if the longest host silence in %i days was %i ms, the fastest suitable timing is %s",
   (timing, durability, days, ms, affordable, offered) => {
     const router = { ...member(0, 25_000), host: "app1", isMember: false };
     const commands = offered.map((name) => `set timing ${name}`);
@@ -30,7 +30,7 @@ test.each([
   },
 );
 
-test("the advice for a more tolerant timing names the silent host, the time, the period observed and the longer failover", () => {
+test("the advice to use longer timeouts says which host was silent, when and for how long, and how long a failover would then wait", () => {
   expect(evaluateTolerance(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
     detail:
       "The timing is medium: it tolerates a silence of 1.3 s. In the last 12 days, restarts and outages aside, the longest was 4.2 s, of db2 at 1970-01-01 00:00:00 UTC: 2.9 s too long.",
@@ -39,7 +39,7 @@ test("the advice for a more tolerant timing names the silent host, the time, the
   });
 });
 
-test("`set timing default` gives an old dataservice the current defaults, and lowers no other timeout", () => {
+test("`set timing default` raises a dataservice's old default timeouts to the current ones, and keeps a longer promote_ms", () => {
   expect({ ...MEDIUM_SETTINGS, ...computeTimingChange("default", MEDIUM_SETTINGS) }).toEqual(DEFAULT_SETTINGS);
   expect(computeTimingChange("default", { ...MEDIUM_SETTINGS, promoteMs: 60_000 })).not.toHaveProperty("promoteMs");
   expect(computeTimingChange("medium", MEDIUM_SETTINGS)).toEqual(TIMINGS.medium);

@@ -27,7 +27,7 @@ describe("the table of error codes", () => {
     expect(allowed).toContain(retryable);
   });
 
-  it("builds RFC 9457 problem details", () => {
+  it("is used to build an error response in the format of RFC 9457", () => {
     expect(problem("unknown-member", "member: 'db9' is no member")).toEqual({
       type: "urn:interrex:error:unknown-member",
       title: "No such member",

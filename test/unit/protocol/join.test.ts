@@ -19,7 +19,7 @@ test.each([LINE, `db1  ${LINE}\r\n`, `\uFEFF"${LINE}",`, `${LINE}\n${LINE}\n`])(
   },
 );
 
-test("a join line is one word, needs no fingerprint, and is masked like a token", () => {
+test("a join line is one word, may omit the certificate fingerprint, and is masked in output like a token", () => {
   const plain = { ...JOIN, coordinator: "http://10.0.0.1:8787", fingerprint: null };
   expect(parseJoin(formatJoinLine(plain))).toEqual(plain);
   expect(LINE).toMatch(/^rex_join_[\w-]+$/);

@@ -10,7 +10,7 @@ describe.each(RELEASED)("the released version %s", (version) => {
     for (const { poll } of exchanges) expect(zPoll.parse(poll)).toMatchObject(poll);
   });
 
-  test("its agents accept the recorded replies, and none with a field, a command or a policy they do not know", () => {
+  test("its agents accept the recorded replies, but reject a reply with an unknown field, command or policy", () => {
     const schema = replySchema(version);
     const accepts = (reply: unknown): boolean => schema.safeParse(reply).success;
     for (const { reply } of exchanges) expect(accepts(reply)).toBe(true);

@@ -172,7 +172,7 @@ describe("the transcript of a rolled-back switch", () => {
     expect(line).toContain("'db1@alpha'");
   });
 
-  it("says that the master is unchanged if it was never stopped", () => {
+  it("says that the old primary is still the primary if the switch never stopped it", () => {
     const events: LogEvent[] = [
       { kind: "switch-rolled-back", op: 2, member: "db1", step: "flushing", code: "flush-timed-out" },
       { kind: "operation-unlocked", op: 2, policy: "manual" },
@@ -184,7 +184,7 @@ describe("the transcript of a rolled-back switch", () => {
   });
 
   // Spec: SWITCH-9
-  it("does not name a master if none was seen serving after the switch failed", () => {
+  it("says that no primary was seen serving, if none was after the switch failed", () => {
     const failed: LogEvent = {
       kind: "switch-rolled-back",
       op: 2,
@@ -222,7 +222,7 @@ describe("the transcript of a rolled-back switch", () => {
     expect(told([{ kind: "switch-undone", op: 2, member: "db1", serving }])).toEqual([line]);
   });
 
-  it("does not say that the master serves if the master itself has failed", () => {
+  it("says that the primary has failed if that is why the switch was rolled back", () => {
     const lost: LogEvent = {
       kind: "switch-rolled-back",
       op: 2,
@@ -307,7 +307,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("names the awaited members that may have acknowledged the last writes, and warns if an operator promotes without them", () => {
+  it("names the missing members that may hold the last writes, and warns of a loss if an operator promotes without them", () => {
     const events: LogEvent[] = [
       { kind: "read-quorum-awaited", op: 2, sets: [4], missing: ["db3"] },
       { kind: "read-quorum-overridden", op: 2, member: "db2", missing: ["db3"] },
@@ -331,7 +331,7 @@ FAILOVER TO 'db3' WAS COMPLETED`),
     ]);
   });
 
-  it("reports a promotion or a reopening even without a completion event", () => {
+  it("says that the promoted or reopened primary is online, even if no event marks the failover as complete", () => {
     const opened: LogEvent = { kind: "primary-opened", epoch: 1, member: "db1", op: 1 };
     expect(told([opened])).toEqual(["PUT THE NEW MASTER 'db1@alpha' ONLINE"]);
     const restarted: LogEvent = {
@@ -389,7 +389,7 @@ REVERT POLICY: MAINTENANCE => AUTOMATIC`),
     );
   });
 
-  it("of a dataservice without a primary matches the reference text, apart from an added apostrophe", () => {
+  it("of a dataservice without a primary matches the reference text", () => {
     const events: LogEvent[] = [
       { kind: "service-recovering", op: 5 },
       { kind: "operation-locked", op: 5, policy: "automatic" },
@@ -445,7 +445,7 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
 describe("the transcript of a provision or restart", () => {
   const done: LogEvent = { kind: "recovery-completed", op: 5, member: "db4" };
 
-  it("names the source, and the writes that only the old data directory holds", () => {
+  it("names the member that is copied from, and reports diverged writes that remain only in the old data directory", () => {
     const own = { fork: { timeline: 1, lsn: "0/3000000" }, end: "0/3002000", bytes: 8_192 };
     const events: LogEvent[] = [
       { kind: "provision-started", op: 5, member: "db4", source: "db2", own },
@@ -486,7 +486,7 @@ describe("the transcript of a datasource command", () => {
     expect(told([{ kind: "datasource-set", op: 4, member, to }], { operation })).toEqual([line]);
   });
 
-  it("does not mention the fence when an operator fails the primary", () => {
+  it("does not mention fencing when an operator marks the primary as failed", () => {
     const events: LogEvent[] = [
       { kind: "datasource-set", op: 4, member: "db1", to: "failed" },
       { kind: "primary-fencing", op: 4, epoch: 1, member: "db1", cause: "operator-failed" },

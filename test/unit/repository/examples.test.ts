@@ -40,7 +40,7 @@ function isAccountedFor({ page, heading, marks }: Block): boolean {
   return heading.split(" ").some((_, last, words) => source.includes(`"${words.slice(0, last + 1).join(" ")}"`));
 }
 
-test("every code block of the manual is run by a test, unless it is sample output or gives a reason", () => {
+test("every code block of the manual is run by a test, unless it is marked as sample output or with a reason for not running it", () => {
   expect(BLOCKS.length).toBeGreaterThan(100);
   const others = BLOCKS.filter((block) => !isAccountedFor(block));
   expect(others.map(({ page, commands }) => `${page}: ${commands[0]}`)).toEqual([]);

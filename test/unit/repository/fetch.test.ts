@@ -45,7 +45,7 @@ test("a directory that others can write to is refused as the download cache", ()
   expect(cacheDirectory).toThrow(/cannot be the cache: .* INTERREX_CACHE/);
 });
 
-test("the download cache is in the user's directory, unless root's test servers could not read it there", () => {
+test("the download cache is in the user's cache directory, but for root in /var/cache if other accounts cannot read that directory", () => {
   vi.stubEnv("INTERREX_CACHE", "");
   vi.stubEnv("XDG_CACHE_HOME", directory);
   const own = join(directory, "interrex");

@@ -28,12 +28,12 @@ test("only programs.ts starts processes", () => {
   expect(filesWith((text) => text.includes('"node:child_process"'))).toEqual(["agent/os/programs.ts"]);
 });
 
-test("only wait.ts has a loop around a pause: use `until`, `repeat`, `retry` or `meanwhile`", () => {
+test("no agent module but wait.ts sleeps in a loop: use `until`, `repeat`, `retry` or `meanwhile`", () => {
   expect(filesWith(importsTimer)).toEqual(["agent/os/wait.ts"]);
   expect(filesWith(pausesInLoop)).toEqual(["agent/os/wait.ts"]);
 });
 
-test("in cli/ and selfhost/ only poll.ts has a loop around a pause: use `poll`", () => {
+test("in cli/ and selfhost/ no module but poll.ts sleeps in a loop: use `poll`", () => {
   expect(filesWith(importsTimer, CONSOLE)).toEqual(["cli/poll.ts"]);
   expect(filesWith(pausesInLoop, CONSOLE)).toEqual(["cli/poll.ts"]);
 });

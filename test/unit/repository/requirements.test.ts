@@ -84,7 +84,7 @@ test("each requirement's code is well-formed and unique in its group", () => {
 });
 
 test.each(["fail", "warning"] as const)(
-  "a requirement that is checked with the result %s maps to the same problems as the same check by a released agent",
+  "a requirement whose check ends with %s gets the same problem codes from the current agent as from an earlier release",
   (level) => {
     const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
     const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);

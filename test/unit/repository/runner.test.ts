@@ -16,7 +16,7 @@ import { RECORDED_SECONDS } from "../../support/runner/times.ts";
 const { short, gate, rest, all } = suites();
 
 describe("the test suites", () => {
-  test("contain every test file, and only files that need root run twice", () => {
+  test("together contain each test file once, and the files that need root a second time", () => {
     expect([...short, ...gate, ...rest].toSorted()).toEqual(
       [...matchTestFiles(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
     );
@@ -33,7 +33,7 @@ describe("the test suites", () => {
 describe("the shards of the long test suite", () => {
   const shards = buildShards(rest, SHARDS);
 
-  test("contain once each file that the quicker suites leave out, and take at most half an hour each", () => {
+  test("together contain every file that the quicker suites leave out, exactly once, and each takes at most half an hour", () => {
     expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
     expect(Math.max(...shards.map(({ seconds }) => seconds / 60))).toBeLessThanOrEqual(30);
   });
@@ -43,7 +43,7 @@ describe("the shards of the long test suite", () => {
     expect(Math.max(...minutes) - Math.min(...minutes)).toBeLessThan(2);
   });
 
-  test("keep their files when another file is added or removed", () => {
+  test("do not exchange files when a test file is added", () => {
     const recorded = buildShards(rest.slice(1), 3).map(({ files }) => files.toSorted());
     const now = buildShards(rest, 3, recorded).map(({ files }) => files.filter((file) => file !== rest[0]).toSorted());
     expect(now).toEqual(recorded);
@@ -84,7 +84,7 @@ describe("the test runner's queue", () => {
     },
   );
 
-  test("starts more jobs on an idle machine, but none beside a job that needs two cores or has the same lock", async () => {
+  test("starts extra jobs on an idle machine, but runs a two-core job alone, and never two jobs with the same lock together", async () => {
     const running = new Set<Job>();
     const moments: Job[][] = [];
     const run = async (job: Job) => {
@@ -100,7 +100,7 @@ describe("the test runner's queue", () => {
   });
 });
 
-test("the test runner remembers which files passed completely, until they run again", () => {
+test("the test runner records the files that passed without a failure or skip, and can forget a file that is to run again", () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const journal = () => new Journal(join(directory, "passed.json"));
@@ -145,7 +145,7 @@ describe("a test run", () => {
   });
 });
 
-test("a wait in a test that times out fails with the cluster's events and the agents' logs", async () => {
+test("when `until` times out in a test, its error includes the cluster's events and the agents' logs", async () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   mkdirSync(join(directory, "db1"));

@@ -65,7 +65,7 @@ test("the manual's table of tested server versions is up to date; `npm run docs`
 });
 
 describe("the PostgreSQL that an environment variable chooses for the tests", () => {
-  test("is the only one that runs", () => {
+  test("is the only one used, even if another version is on PATH", () => {
     expect([named(undefined), named("")]).toEqual([null, null]);
     const found = allPostgres({
       [POSTGRES_VARIABLE]: binaries("13.23"),
@@ -131,7 +131,7 @@ describe("a PostgreSQL data directory", () => {
 describe("a test run on other PostgreSQL versions", () => {
   const passed = { status: "passed", fullName: "log has an end" };
 
-  test("names what failed and what did not run", () => {
+  test("lists the failed and the skipped tests of each version in its summary", () => {
     const file = outcomeOfFile(13, "test/servers/postgres/tail.gate.test.ts", {
       testResults: [
         {

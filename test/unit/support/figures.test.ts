@@ -47,7 +47,7 @@ const errors = [
   { n: 3, openedAtMs: 200, atMs: 205, message: "refused" },
 ];
 
-test("the errors of connections that were opened in a period are selected by the opening time, not by the time of the error", () => {
+test("selecting connection errors by period uses the time at which the connection was opened, not the time of the error", () => {
   expect(errorsOpened(errors, { sinceMs: 100 }).map(({ n }) => n)).toEqual([2, 3]);
   expect(errorsOpened(errors, { sinceMs: 100, untilMs: 199 }).map(({ n }) => n)).toEqual([2]);
 });
@@ -56,7 +56,7 @@ test("the count of connection errors since a moment goes by the time of the erro
   expect(countErrorsSince(errors, 102)).toBe(2);
 });
 
-test("a late write on a replaced primary is also detected by its port and timeline", () => {
+test("a late write on a replaced primary is detected as a split brain when servers are identified by port and timeline", () => {
   const late = { ...ack(3, 1, 310), timeline: 1 };
   const writes = [{ ...ack(1, 1, 1), timeline: 1 }, { ...ack(2, 2, 300), timeline: 2 }, late];
   expect(dualWrites(byServer(writes))).toEqual(byServer([late]));

@@ -10,6 +10,6 @@ it.each(["alpha", "shop-1", "shop.example.com"])(
   },
 );
 
-it("the status page treats text that is no dataservice's token as the admin token", () => {
+it("at sign-in, the status page treats any text that is not in the format of a dataservice's token as the admin token", () => {
   expect(parseAccess("0123abcd")).toEqual({ token: "0123abcd", kind: "administrator", dataservice: null });
 });

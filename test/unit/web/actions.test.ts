@@ -127,10 +127,13 @@ describe("the status page's summary of lost writes", () => {
       "warn",
       "Writes may have been lost on db1: an unknown amount",
     ],
-  ])("is one line, also in the overview and after a harmless incident: %j", (facts, tone, text) => {
-    expect(lossLines(withLoss(facts), incident("none", null))).toEqual([{ tone, text }]);
-    expect(summarize(withLoss(facts))).toMatchObject({ tone, headline: `Clients can write to db1. ${text}` });
-  });
+  ])(
+    "is one line, which also appears in the overview and remains after a later incident without loss: %j",
+    (facts, tone, text) => {
+      expect(lossLines(withLoss(facts), incident("none", null))).toEqual([{ tone, text }]);
+      expect(summarize(withLoss(facts))).toMatchObject({ tone, headline: `Clients can write to db1. ${text}` });
+    },
+  );
 
   it("does not attribute an earlier loss to the current outage", () => {
     const outage = { ...incident("unknown", null), oldPrimary: "db3" };
@@ -147,7 +150,7 @@ describe("the status page's summary of lost writes", () => {
     expect(lossLines({ ...HEALTHY, wallMs: 1_000, ...given }, incident("none", 0))).toEqual([]);
   });
 
-  it("says for one day whether the last incident lost writes, if no loss is listed as a problem", () => {
+  it("says whether the last incident lost writes, until a day after it, if no loss is listed as a problem", () => {
     const now = { ...HEALTHY, wallMs: 100_000_000 };
     expect(lossLines(now, incident("none", 99_820_000))).toEqual([
       { tone: "good", text: "Nothing was lost in the incident 3 min ago" },

@@ -120,13 +120,13 @@ describe("the HTTP header Idempotency-Key", () => {
     expect(await make(token)).not.toBe(await make());
   });
 
-  it("lets a creation be repeated after its response was lost", async () => {
+  it("returns the original response when the creation of a dataservice is repeated", async () => {
     const create = async (): Promise<unknown> => (await ask("/v1/dataservices", { body: CREATE, headers })).json();
     expect(await create()).toEqual(await create());
     await refusedWith(await ask("/v1/dataservices", { body: CREATE }), "dataservice-exists");
   });
 
-  it("does not make a request fail if its response cannot be stored for a repetition", async () => {
+  it("does not make a request fail if the coordinator cannot store the response for later retries", async () => {
     await createService();
     await runInDurableObject(stub(), (_, { storage }) =>
       storage.sql.exec(

@@ -179,7 +179,7 @@ describe("the API's routes", () => {
   });
 
   // Spec: PROVISION-1
-  it("accept `provision` only if the member's agent supports it, and report it as a recovery, which older consoles know", async ({
+  it("refuse `provision` if the member's agent is too old, and report an accepted one as a recovery, for the sake of older consoles", async ({
     service,
   }) => {
     const order = () => ask(`${ALPHA}/commands`, { body: { command: "datasource-provision", member: "db3" } });
@@ -524,7 +524,7 @@ it("every request is refused with a remedy while a secret is missing", async () 
   }
 });
 
-it("the state summary (voucher) in a poll's reply is signed with a per-dataservice key, and is not kept in storage", async ({
+it("a poll's reply carries a signature of the coordinator's epoch and state version that is valid for one dataservice, and not stored", async ({
   service,
 }) => {
   const { reply } = service.members.db1;

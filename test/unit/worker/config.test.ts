@@ -7,7 +7,7 @@ import { ask, foundedService, refusedWith } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 
-it("a viewer can read the server settings, and a change is refused from a viewer, if unsafe or invalid, or with old agents", async () => {
+it("a change of server settings is refused if a viewer sends it, if it is unsafe or invalid, or if the agents are too old", async () => {
   await foundedService();
   const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>();
   const change = (settings: object, as = {}) =>

@@ -81,7 +81,7 @@ describe("a standby coordinator", () => {
     expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
   });
 
-  it("is told when a configuration change ends, even if a later operation has been copied to it before", async () => {
+  it("receives the end of a configuration change, even if it has already copied an operation that started later", async () => {
     const service = await foundedService();
     for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
     await round(service);
@@ -182,7 +182,7 @@ describe("the alerts of a standby coordinator", { timeout: 120_000 }, () => {
   }
 
   it.for(["returns", "is given up"])(
-    "open one PagerDuty incident while it waits to take over, and resolve it when the other coordinator %s",
+    "open one PagerDuty incident while the standby waits to take over, and resolve it when the other coordinator %s",
     async (end) => {
       const scene = await standby();
       await wait(scene.service, 25);
@@ -219,7 +219,7 @@ describe("the alerts of a standby coordinator", { timeout: 120_000 }, () => {
     expect(second?.headers["webhook-id"]).toBe(first?.headers["webhook-id"]);
   });
 
-  it("resolve a problem that it raised while it was active, and that the coordinator that replaced it never knew", async () => {
+  it("resolve a PagerDuty incident from the standby's time as the active coordinator, which its successor never knew of", async () => {
     const scene = await active();
     await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
     const [successor, successorsCopy] = [await (await pair()).json<object>(), await give()];
@@ -263,7 +263,7 @@ describe("a coordinator backup", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("with an older schema is migrated when restored, loses its standby, and waits for the members", async () => {
+  it("with an older schema is migrated when restored, and the restored coordinator starts as taking over, without a standby", async () => {
     await foundedService();
     await pair();
     const whole = await give();
@@ -327,7 +327,7 @@ describe("an exported copy of a dataservice's state", () => {
     expect(await refusedWith(await ask(COPY), "payload-too-large")).toContain("webhook ls");
   });
 
-  it("is restored with the requested location hint, from the first request on", async () => {
+  it("is restored with the requested Cloudflare location hint, which every request of the restore passes to the Durable Object", async () => {
     await foundedService();
     const body = JSON.stringify(await give());
     await forget();

@@ -11,7 +11,7 @@ const metrics = async () => (await ask("/metrics")).text();
 const viewer = async () =>
   (await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>()).token;
 
-it("sites are stored and exported as metrics, and a viewer cannot set them", async () => {
+it("the hosts' sites (locations) are stored and exported as metrics, and a viewer cannot set them", async () => {
   const service = await foundedService();
   expect(await metrics()).not.toMatch(/^interrex_(site|backup)/m);
   const change = { method: "PATCH", body: { site: "east", hosts: ["db1", "db2"] } };

@@ -143,7 +143,7 @@ describe("a stream of events", () => {
   });
 
   // Spec: TOKEN-1
-  it("sends the status every 2 s on request, until its token is revoked", async () => {
+  it("includes the status every 2 s if the client asks for it, and ends when the client's token is revoked", async () => {
     await createService();
     const { id, token } = await createToken();
     vi.useFakeTimers({ toFake: ["Date", "setTimeout", "clearTimeout"] });

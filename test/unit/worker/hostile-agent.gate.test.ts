@@ -104,9 +104,7 @@ describe("a replica's agent that lies", () => {
     expect(service.members.db1.obeyed.map(({ kind }) => kind)).not.toContain("fence");
   });
 
-  it("about a later epoch, without the coordinator's signature for it, cannot block a failover", async ({
-    service,
-  }) => {
+  it("by claiming a later epoch without a valid coordinator signature cannot block a failover", async ({ service }) => {
     pass(20);
     const lie = lieOf(service, { version: 1_000_000, epochSeen: 99, opSeen: 99, mac: "f".repeat(64) });
     expect((await send(lie, tokenOf(service))).status).toBe(200);
@@ -126,7 +124,9 @@ describe("a replica's agent that lies", () => {
     }
   });
 
-  it("about a fence time above one minute is refused, because it could block every failover", async ({ service }) => {
+  it("by claiming that its fence takes over a minute has its poll refused, because that could block every failover", async ({
+    service,
+  }) => {
     const detail = await refusedWith(
       await send(lieOf(service, { fenceMs: 60_001 }), tokenOf(service)),
       "invalid-request",

@@ -23,7 +23,7 @@ function remove(path: string): Promise<Response> {
 
 // Spec: HOSTS-1
 describe("a member", () => {
-  it("is added with a new token, joins with it, and loses it when removed", async () => {
+  it("gets a token when it is added, comes online with that token, and has the token refused after its removal", async () => {
     const service = await foundedService();
     const { host, token } = await add({ name: "db4", priority: 50 });
     expect(host).toBe("db4");
@@ -49,7 +49,7 @@ describe("a member", () => {
   });
 
   // Spec: HOSTS-3
-  it("that is replaced has its old token refused with the reason, and the new host gets the old one's settings", async () => {
+  it("whose host is replaced has its old token refused as `host-replaced`, and the new host is given the old host's agent settings", async () => {
     const { members } = await foundedService();
     const old = members["db3"];
     const keys = { "monitoring.port": 9187 };
@@ -63,7 +63,7 @@ describe("a member", () => {
     });
   });
 
-  it("gets a tag that sets its replication stream apart, only if another host has had its name before", async () => {
+  it("gets a distinguishing tag for its replication stream only if it reuses the name of a removed member", async () => {
     await foundedService();
     const viewOf = async (name: string) => (await ask(`${ALPHA}/hosts/${name}`, await add({ name }))).json();
     expect((await remove("members/db3")).status).toBe(200);
@@ -84,7 +84,7 @@ describe("a member", () => {
     expect(hosts.routers).toEqual(["app1"]);
   });
 
-  it("that cannot be added leaves no token", async () => {
+  it("whose addition is refused gets no token", async () => {
     await foundedService();
     const tokens = async () => (await ask(`${ALPHA}/tokens`)).text();
     const before = await tokens();

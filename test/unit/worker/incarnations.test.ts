@@ -257,7 +257,7 @@ it("the coordinator recognises that its storage was restored to an earlier state
 });
 
 // Spec: ID-12
-it("a coordinator that lost its storage takes over the running dataservice when that is created again as restored", async ({
+it("a coordinator that lost its storage takes over the running members once the dataservice is created again with `restored`", async ({
   service,
 }) => {
   killPrimary(service);

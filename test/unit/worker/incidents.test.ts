@@ -53,7 +53,7 @@ it("neither the bootstrap nor a late agent is an incident", async ({ service }) 
   await refusedWith(await ask(`${ALPHA}/incidents/1`), "not-found");
 });
 
-it("with a long poll interval, the incident list says up to what length pauses in writes can be missing from it", async ({
+it("with a long poll interval, the incident list warns that short pauses in writes can be missing, and gives their maximum length", async ({
   service,
 }) => {
   await rest(service, 3);
@@ -144,7 +144,7 @@ it("after the old primary's host is replaced, the incident report no longer expe
   expect((await report(1)).loss).toMatchObject({ verdict: "possible", text: expect.stringMatching(/not known\.$/) });
 });
 
-it("an old primary that returns with part of its log missing leaves the incident's loss of writes reported as possible", async ({
+it("the incident report still says that writes may be lost if the old primary returns with part of its log missing", async ({
   service,
 }) => {
   await rest(service, 2);
@@ -197,7 +197,7 @@ it("a pause in steady writes is an incident only if a host is disturbed too, and
   );
 });
 
-it("a late poll during a pause in writes is no incident if the applications often pause for as long", async ({
+it("a pause in writes with a late poll is not an incident if the applications have paused for that long before", async ({
   service,
 }) => {
   await write(service, 5);
@@ -238,7 +238,9 @@ it("an outage that began while the coordinator was away is counted from the last
   expect(Math.abs(found.fromWallMs - lostMs)).toBeLessThan(200);
 });
 
-it("a primary that refuses all writes is an incident for as long as it does", async ({ service }) => {
+it("an incident is opened when the primary refuses all writes, and ends when it accepts them again", async ({
+  service,
+}) => {
   await rest(service, 2);
   const { server } = service.members.db1;
   const troubles = [{ code: "wraparound" as const, detail: "database app", names: ["transaction"] }];
@@ -254,7 +256,7 @@ it("a primary that refuses all writes is an incident for as long as it does", as
   expect((await list()).incidents).toMatchObject([{ kind: "interruption", toWallMs: expect.any(Number) }]);
 });
 
-it("an incident's possible loss is withdrawn when the old primary returns with nothing lost, even if it has an earlier loss", async ({
+it("an incident report changes to 'nothing was lost' when the old primary returns intact, even if it lost writes in the past", async ({
   service,
 }) => {
   await rest(service, 2);

@@ -61,7 +61,7 @@ function reboot(member: ScriptedMember): void {
   member.poll = { ...member.poll, startCount, seq: 0, nonce: null, nonceClocks: null, place: `boot-${startCount}` };
 }
 
-it("a power failure of all hosts is counted as downtime in full, even if the coordinator returns by a takeover", async () => {
+it("a power failure of all hosts counts as downtime for its whole length, even if the coordinator then restarts with a takeover", async () => {
   const pair = await foundPair();
   const cutMs = Date.now();
   Object.values(pair.members).forEach(reboot);

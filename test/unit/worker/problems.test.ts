@@ -67,7 +67,7 @@ async function command(body: object): Promise<void> {
 
 // Spec: PROBLEM-3, PROBLEM-4
 describe("when all hosts fall silent", { timeout: 120_000 }, () => {
-  it("a critical problem is raised within a minute, no member is failed, and their return resolves it", async ({
+  it("a critical problem is raised within a minute and resolved when the hosts return, and no member is marked as failed", async ({
     service,
   }) => {
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
@@ -101,7 +101,7 @@ describe("when all hosts fall silent", { timeout: 120_000 }, () => {
 
 // Spec: PROBLEM-1, PROBLEM-2, PROBLEM-4
 describe("a problem", { timeout: 120_000 }, () => {
-  it("is raised once and resolved once, although the coordinator restarts, and a warning pages nobody", async ({
+  it("that is only a warning is raised and resolved once each, across a coordinator restart, and is not sent to PagerDuty", async ({
     service,
   }) => {
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
@@ -119,7 +119,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual([]);
   });
 
-  it("about a former primary is announced once, however long its recovery takes, and so is the member's return", async ({
+  it("about a former primary is announced once, however long its recovery takes, and one message announces the member's return", async ({
     service,
   }) => {
     const slack = await subscribe({ template: "slack" });

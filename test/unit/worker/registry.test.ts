@@ -56,7 +56,7 @@ describe("the list of dataservices", () => {
     expect(await listed()).toEqual(before);
   });
 
-  it("regains a missing dataservice when somebody tries to create it again", async () => {
+  it("adds an existing dataservice that it lacks when somebody tries to create that dataservice again", async () => {
     await createService();
     await env.REGISTRY.getByName("registry").remove("alpha", null);
     expect((await listed()).dataservices).toEqual([]);
@@ -167,7 +167,7 @@ describe("the deletion of a dataservice", () => {
     expect((await remove()).status).toBe(200);
   });
 
-  it("that was done already is refused, and clears a name that was left in the list", async () => {
+  it("that no longer exists is refused, but removes its leftover name from the list of dataservices", async () => {
     await env.REGISTRY.getByName("registry").add("alpha");
     await refusedWith(await remove(), "unknown-dataservice");
     expect((await listed()).dataservices).toEqual([]);

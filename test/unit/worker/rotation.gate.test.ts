@@ -75,7 +75,7 @@ async function reach(stage: string, agents: Agent[]): Promise<void> {
 
 // Spec: TOKEN-7
 describe("a rotation of secrets", () => {
-  it("replaces tokens and keys across a coordinator restart, and a host's unused second token cannot fetch the new ones", async ({
+  it("replaces tokens and keys even if the coordinator restarts midway, and gives no new secret to a host's unused spare token", async ({
     service,
   }) => {
     const agents = await agentsOf(service);
@@ -117,7 +117,9 @@ describe("a rotation of secrets", () => {
     expect((await db3.speak()).status).toBe(200);
   });
 
-  it("is repeated with fresh secrets if a host is revoked after it has received the new ones", async ({ service }) => {
+  it("creates fresh secrets when it is restarted after revoking a host that had already received the new ones", async ({
+    service,
+  }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const listed = db3.token;
     await rotation(ALL);
@@ -132,7 +134,9 @@ describe("a rotation of secrets", () => {
     for (const secret of [peerKey, replicationPassword]) expect(db3.heard).not.toContain(secret);
   });
 
-  it("gives the others a new peer key when a host is removed, also if one is away", async ({ service }) => {
+  it("gives the remaining agents a new key for their peer channel when a host's token is revoked, even if another host never polls", async ({
+    service,
+  }) => {
     const [db1, db2, db3] = await agentsOf(service);
     await ask(`${ALPHA}/routers`, { body: { name: "app2" } });
     await revoke(db3.token);
@@ -140,7 +144,9 @@ describe("a rotation of secrets", () => {
     expect([...db1.peerKeys, ...db2.peerKeys]).not.toContain(db3.peerKeys[0]);
   });
 
-  it("keeps the old peer key valid while the primary runs on its peers' promises", async ({ service }) => {
+  it("keeps the old key of the peer channel while the primary cannot reach the coordinator and relies on the replicas' promises", async ({
+    service,
+  }) => {
     const [db1, db2, db3] = await agentsOf(service);
     await rounds([db1, db2, db3], 1);
     const promises = [{ holder: "db1", epoch: 1, remainingMs: 5_000 }];
@@ -228,7 +234,7 @@ describe("a join line's token", () => {
     await refusedWith(await joining("db2"), "unauthorized");
   });
 
-  it("does not, once expired, keep the other agents from being told to refuse a host whose last valid token is revoked", async ({
+  it("that has expired does not count as valid: when the host's other token is revoked, the agents are told to refuse that host", async ({
     service,
   }) => {
     const [db1, db2, db3] = await agentsOf(service);

@@ -67,7 +67,9 @@ it("chart samples cannot be read with an agent's token", async ({ service }) => 
   await refusedWith(await ask(SAMPLES, { token: service.tokens["db1"] ?? "" }), "forbidden");
 });
 
-it("the weekly history keeps the worst lag of each five minutes, and no more rows than that", async ({ service }) => {
+it("the charts' weekly history has one row per five minutes, with the worst lag in that time, and older rows are deleted", async ({
+  service,
+}) => {
   await round(service);
   const [seen, count] = [await status(), 8 * 8_640];
   const rows = await runInDurableObject(stub(), (_, { storage: { sql } }) => {

@@ -63,7 +63,7 @@ describe("settings", () => {
     expect(await (await ask("/v1/dataservices/alpha/operations")).json()).toEqual(before);
   });
 
-  it("are reported as changed once the hosts have confirmed them, and the response names a host that has long been silent", async () => {
+  it("are changed even if a host has long been silent, and the response names that host as not having confirmed the change", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
@@ -74,7 +74,7 @@ describe("settings", () => {
   });
 
   it(
-    "that are being changed wait longer for the hosts' confirmation, if the client asks for that with `Prefer: wait`",
+    "can be changed with the header `Prefer: wait`, which makes the response wait longer for the hosts to confirm",
     { timeout: 60_000 },
     async () => {
       const service = await foundedService();
@@ -88,7 +88,7 @@ describe("settings", () => {
     },
   );
 
-  it("that are changed by a repeated request wait for the same hosts to confirm, even after a coordinator restart", async () => {
+  it("are changed only once by a repeated request, and each response names the hosts that have not confirmed, even after a restart", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);

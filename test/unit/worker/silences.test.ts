@@ -83,7 +83,7 @@ describe("a host's silence is recorded", () => {
     expect(await kept()).toEqual(["db1 6", "db2 6", "db3 6"]);
   });
 
-  it("only if it is the day's longest, is kept for 30 days, and is dropped when the host is replaced", async ({
+  it("only if it is that host's longest of the day, and the record is deleted after 30 days or when the host is replaced", async ({
     service,
   }) => {
     pass(DAY_MS - (Date.now() % DAY_MS));
@@ -120,7 +120,7 @@ describe("no silence of a host is recorded for", () => {
     expect(await kept()).toEqual([]);
   });
 
-  it("a step of the coordinator's clock", async ({ service }) => {
+  it("a forward jump of the coordinator's clock", async ({ service }) => {
     const live = await atRest(service);
     pass(8_000);
     // The members share that clock, and must not see this time pass.

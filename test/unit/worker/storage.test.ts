@@ -48,7 +48,7 @@ describe("the rows that the coordinator writes to its storage", () => {
     expect(after.rows - before.rows).toBeLessThanOrEqual(extensions + 2);
   });
 
-  it("are one per lease renewal by Cloudflare's own count", async () => {
+  it("are one per update of the lease, as measured by Cloudflare's counter rowsWritten", async () => {
     await foundedService();
     const written = await runInDurableObject(
       stub(),
@@ -77,7 +77,7 @@ describe("the rows that the coordinator writes to its storage", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("are counted by the tests with one row for each setting of the alarm", async () => {
+  it("include one row for each time the alarm is set, as the tests' row counter measures them", async () => {
     await createService();
     const before = await rowsChanged();
     await runInDurableObject(stub(), (_, { storage }) => storage.setAlarm(Date.now() + 100_000));
@@ -85,7 +85,9 @@ describe("the rows that the coordinator writes to its storage", () => {
   });
 
   // Spec: PROBLEM-3
-  it("are few for the alarm, which is rarely moved and never fires while agents poll", async ({ service }) => {
+  it("stay few while agents poll, because the alarm is reset at most twice a minute and never becomes due", async ({
+    service,
+  }) => {
     const times = new Set<number | null>();
     for (let second = 0; second < 60; second += 1) {
       await rest(service, 1);
@@ -128,7 +130,9 @@ describe("the cached tokens and keyring", () => {
 
 // Spec: POLL-4
 describe("a reply that carries a lease, a command or the end of a lease", () => {
-  it("is sent only after a storage write of its own, which other replies do not need", async ({ service }) => {
+  it("is sent only after a confirming write to storage, while a reply that changes nothing needs no write", async ({
+    service,
+  }) => {
     const seen = { authoritative: 0, other: 0 };
     const speakAndCompare = async (member: (typeof service.members)["db1"]): Promise<void> => {
       pass(250);
@@ -239,7 +243,7 @@ describe("migrations", () => {
     });
   });
 
-  it("of a newer Worker are refused by an older one", async () => {
+  it("that a newer Worker has applied make an older Worker refuse the storage", async () => {
     await runInDurableObject(scratch(), (_, { storage }) => {
       migrate(storage.sql, [...MIGRATIONS, next], 1);
       expect(() => migrate(storage.sql, MIGRATIONS, 2)).toThrow(/deploy the newer Worker/);
@@ -328,7 +332,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("gets the switch's target added to a pending command to block sessions, or loses that command if the switch is gone", () => {
+  it("has its pending command to block sessions completed with the switch's target, or dropped if that switch is over", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };
     const plan = { kind: "switch", op: 7, primary: "db1", target: "db2", step: { kind: "draining" } };
     const old = (patch: object) =>

@@ -60,7 +60,9 @@ describe("a token", () => {
     await refusedWith(await revoke(own.id), "unknown-token");
   });
 
-  it("of an agent can be rotated with two valid at once, and a third is refused", async ({ service: { members } }) => {
+  it("can be created as an agent's second one, so that both are valid during a rotation, but a third is refused", async ({
+    service: { members },
+  }) => {
     const first = (await list()).find(({ host }) => host === "db3")!;
     const second = await make({ kind: "agent", host: "db3" });
     const detail = await refusedWith(await ask(TOKENS, { body: { kind: "agent", host: "db3" } }), "too-many-tokens");
@@ -96,7 +98,7 @@ describe("a token", () => {
     await refusedWith(await revoke("nonsense"), "invalid-request");
   });
 
-  it("for a viewer or an operator is refused beyond a hundred", async () => {
+  it("cannot be created for a viewer or an operator once a hundred such tokens exist", async () => {
     await createService();
     for (let count = 0; count < 100; count += 1) await make({ kind: "viewer" });
     await refusedWith(await ask(TOKENS, { body: { kind: "operator" } }), "too-many-tokens");

@@ -5,7 +5,7 @@ import { createService, eventsOf, pass, stub } from "./service.ts";
 import { alarm, causeEvent, deliveries, isTried, received, setTries, subscribe, until } from "./subscriber.ts";
 
 // Spec: HOOK-2
-it("a webhook's retry that wakes the coordinator does not queue another coordinator-started message for that webhook", async () => {
+it("waking the coordinator only to retry a webhook does not queue a `coordinator-started` message each time", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500] });
   // No agent polls: between two tries the platform gives the object up, and the alarm starts it again.
@@ -23,7 +23,7 @@ it("a webhook's retry that wakes the coordinator does not queue another coordina
 });
 
 // Spec: HOOK-2
-it("a webhook whose next try is an hour away wakes the Durable Object then, and not before", async () => {
+it("the Durable Object sets its alarm to a webhook's next retry, and not earlier, even if that is about an hour away", async () => {
   await createService();
   const webhook = await subscribe({ answers: [500], events: ["token-created"] });
   await causeEvent("one");

@@ -240,7 +240,7 @@ describe("PagerDuty", () => {
     });
   });
 
-  it("needs a routing key, which no error repeats, and options that do not fit the template are refused", async () => {
+  it("webhooks are refused without a valid routing key, which the error never quotes, and so are options of another template", async () => {
     await createService();
     const url = "http://127.0.0.1:9/";
     const refusal = async (spec: object): Promise<string> =>

@@ -185,7 +185,7 @@ describe("a webhook receiver that fails", () => {
     expect((await received(webhook, 2)).letters).toHaveLength(2);
   });
 
-  it("is given up after three days: the message is marked dead, the next is sent, and it can be retried by hand", async () => {
+  it("has its message marked dead after three days, then gets the next message, and an operator can retry the dead one", async () => {
     await createService();
     const webhook = await subscribe({ answers: [500, 500, 204], events: ["token-created"] });
     await causeEvent("one");
@@ -210,7 +210,7 @@ describe("a webhook receiver that fails", () => {
   });
 
   // Spec: HOOK-3
-  it("by answering with a redirect has that recorded as its error, and the redirect is not followed", async () => {
+  it("by answering with a redirect gets a delivery error recorded, and the redirect is not followed", async () => {
     await createService();
     const webhook = await subscribe({ answers: [307], events: ["token-created"] });
     await causeEvent("one");
@@ -249,7 +249,7 @@ describe("a webhook receiver that hangs", () => {
     },
   );
 
-  it("occupies one of four delivery slots, which is freed when its webhook is deleted", async () => {
+  it("occupies one of four delivery slots, and deleting its webhook frees that slot for another webhook", async () => {
     await createService();
     const webhooks: Made[] = [];
     for (let count = 0; count < 6; count += 1) {
@@ -378,7 +378,7 @@ describe("between storing an event and delivering it to a webhook", () => {
 
 describe("while idle", () => {
   // Spec: HOOK-2
-  it("a webhook adds no writes to the one row per lease renewal", async ({ service }) => {
+  it("a webhook causes no storage writes beyond the one row per lease renewal", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
     // By then the problems of the bootstrap are cleared, and the alarm has been moved far ahead.

@@ -128,7 +128,7 @@ export function testHistories(database: Database, own: Histories, seeds: number)
   });
 
   // Spec: DOOR-5
-  test("in a switch, a session that is ready to move is kept beyond hold_timeout_ms while other sessions still become ready", async () => {
+  test("in a switch, the connector holds an idle session beyond hold_timeout_ms as long as other sessions keep finishing transactions", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
     onTestFinished(() => void vi.useRealTimers());
     const rig = await Rig.start({ database, server: subject.server, passwords: ["*:*:*:plain:"] });
@@ -156,7 +156,7 @@ export function testHistories(database: Database, own: Histories, seeds: number)
   });
 
   test(
-    `${seeds} generated sessions that the connector moves get the same answers as direct ones, unless they are cut`,
+    `${seeds} random sessions get the same answers when the connector moves them as on a direct connection, unless they are cut`,
     { timeout: 300_000 },
     async () => {
       const { tally, differences } = await sample(subject, seeds);
