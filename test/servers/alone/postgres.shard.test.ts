@@ -9,7 +9,7 @@ testAlone(POSTGRES);
 
 // Spec: ALONE-12
 test(
-  "a primary forced to continue from an old disk image gets no commit acknowledged by a replica that has more WAL",
+  "a primary forced to run from an old disk image acknowledges no commit, even when its replica, which has more WAL, returns",
   TIMEOUT,
   async () => {
     const alone = await Alone.start(POSTGRES, 2, "block");

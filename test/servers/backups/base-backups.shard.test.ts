@@ -125,7 +125,7 @@ test("a replica's backup by a custom command can be restored on another member, 
   expect(await restore(await open())).toMatchObject({ ok: true, detail: expect.stringContaining(label) });
 });
 
-test("a member starts read-only and with its sync set, even when started by hand", async () => {
+test("a member's server starts read-only and keeps its synchronous_standby_names, even when started by hand", async () => {
   await cluster.kill(primary);
   await launchServer(primary.member, cluster);
   expect(await shown(primary, "transaction_read_only")).toBe("on");

@@ -103,7 +103,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("the archive lacks no row after a former primary catches up across a binary log rotation and becomes the primary again", async () => {
+  test("the archive has every row after two switches, there and back, with a binary log rotation in between", async () => {
     await write(10);
     await story.rex("switch to db2");
     await story.untilWhole();
@@ -144,7 +144,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
     },
   );
 
-  test("a truncated archive file is rewritten by the last member that has its transactions, before that member is rebuilt", async () => {
+  test("before a member is rebuilt, a truncated archive file is rewritten from its binary log, the last copy of those transactions", async () => {
     const primary = await story.untilWhole();
     const [keeper = "", other = ""] = ["db1", "db2", "db3"].filter((name) => name !== primary);
     for (const name of [primary, other]) await purge(name);

@@ -155,7 +155,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await type(restored.advice.stop);
   });
 
-  test("a recovery on a spare host replays unusual transactions, and its server writes nothing outside its own directory", async () => {
+  test("a recovery on a spare host replays XA and other unusual transactions, and writes nothing outside its own directory", async () => {
     // On one machine both members would have the same DATA DIRECTORY.
     await story.cluster.host("db2").endAgent();
     await database.stop(story.member("db2"), "immediate");

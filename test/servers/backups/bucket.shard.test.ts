@@ -55,7 +55,7 @@ async function restore(backups: BackupDirectory): Promise<string> {
   return readFileSync(join(directory, "table"), "utf8");
 }
 
-test("an unfinished upload does not count as a backup, and retention deletes it but keeps the verified and the newest backup", async () => {
+test("an unfinished upload is never restored, and expiry deletes it while keeping the verified backup and the newest one", async () => {
   const backups = openBackups("s3:backups/kept", "db1", home);
   expect([await backups.list(job), await backups.newest(job)]).toEqual([[], null]);
   const verified = await backUp(backups, "first");
@@ -108,7 +108,7 @@ function openArchive(systemId: string): ArchiveStore {
   return openStore("s3:backups/log", { format: {} as BinlogFormat, systemId, unlogged: "", onProgress: () => {} });
 }
 
-test("an archived file keeps its name as it grows, survives a failed upload, and can be read under an earlier name", async () => {
+test("a growing log file in the bucket survives a failed upload, and stays readable under its earlier name after a rename", async () => {
   const [writer, reader] = [openArchive("1"), openArchive("1")];
   expect(await reader.list()).toEqual([]);
   const first = await writer.write({ partial: "" }, chunks("one "), SEGMENT);

@@ -15,14 +15,14 @@ const verifyOn = ({ config }: typeof copies.source) =>
 
 const NO_VERDICT = { code: "invalid-configuration", message: expect.stringContaining("the master key of 'db1'") };
 
-test("only the member that made an encrypted backup can verify it, and other members give no verdict", async () => {
+test("an encrypted backup is verified on the member that made it; on another member it is judged neither good nor bad", async () => {
   await copies.fill("secret", "ENCRYPTION = 'Y'");
   await copies.backUp();
   await expect(verifyOn(copies.target)).rejects.toMatchObject(NO_VERDICT);
   expect(await verifyOn(copies.source)).toMatchObject({ tables: expect.any(Number) });
 });
 
-test("a member without the key gives no verdict on an encrypted backup, even if the restored server starts without that key", async () => {
+test("a member without the key judges an encrypted backup neither good nor bad, even if the restored server starts", async () => {
   await copies.source.engine.fence({ ...KILL, fastMs: STEP_MS, killMs: STEP_MS, deadlineMs: STEP_MS });
   await copies.source.engine.start(STEP_MS);
   expect(await sql(copies.source, "SELECT 1 FROM app.secret LIMIT 1")).toHaveLength(1);

@@ -228,41 +228,45 @@ export function testMistakes(tool: Tool, wanted = MISTAKES): void {
     await single.rex("backup");
   }, ROUND_MS);
 
-  test.each(mistakes)(`%s is undone (seed ${SEED})`, { timeout: ROUND_MS }, async (mistake) => {
-    const database = databaseOf(mistake);
-    await fill(database);
-    const [kept, copied] = [kinds().filter(({ isLost }) => !isLost), kinds().filter(({ refusal }) => !refusal)];
-    const [before, time] = [await checksums(database, kept), await single.moment()];
-    if (mistake === "DROP DATABASE") await administer(`DROP DATABASE ${database}`);
-    else {
-      const victims = random.shuffled(kinds()).filter(({ resists }) => !resists?.includes(mistake));
-      const cascade = isPostgres() && mistake === "DROP TABLE" ? " CASCADE" : "";
-      await run(
-        database,
-        victims.map(({ name }) => ON_TABLES[mistake](name) + cascade),
-      );
-    }
-    await single.untilArchived();
-
-    await single.restore(["--to", time], async (restored) => {
-      expect(await checksums(database, kept, restored.advice.connect[0])).toEqual(before);
-      if (mistake === "TRUNCATE") await copyRows(restored, database);
-      await administer(`DROP DATABASE IF EXISTS ${database}`);
-      await createDatabase(database);
-      for (const kind of kinds()) {
-        const outcome = await copyBack(restored, database, kind).then(
-          (text) => ({ hasFailed: false, text }),
-          (error: Error) => ({ hasFailed: true, text: error.message }),
+  test.each(mistakes)(
+    `tables are restored from the backup and archive after an accidental %s (seed ${SEED})`,
+    { timeout: ROUND_MS },
+    async (mistake) => {
+      const database = databaseOf(mistake);
+      await fill(database);
+      const [kept, copied] = [kinds().filter(({ isLost }) => !isLost), kinds().filter(({ refusal }) => !refusal)];
+      const [before, time] = [await checksums(database, kept), await single.moment()];
+      if (mistake === "DROP DATABASE") await administer(`DROP DATABASE ${database}`);
+      else {
+        const victims = random.shuffled(kinds()).filter(({ resists }) => !resists?.includes(mistake));
+        const cascade = isPostgres() && mistake === "DROP TABLE" ? " CASCADE" : "";
+        await run(
+          database,
+          victims.map(({ name }) => ON_TABLES[mistake](name) + cascade),
         );
-        const { name, refusal, notice = /^$/ } = kind;
-        const text = expect.stringMatching(refusal ?? notice);
-        expect({ name, ...outcome }).toEqual({ name, hasFailed: refusal !== undefined, text });
       }
-      await expect(copyBack(restored, database, table("absent"))).rejects.toThrow("absent");
-    });
-    // The recovery's directory is gone by now.
-    if (!isPostgres()) await administer("FLUSH LOCAL TABLES");
-    const after = await checksums(database, copied);
-    expect(after).toEqual(Object.fromEntries(Object.keys(after).map((source) => [source, before[source]])));
-  });
+      await single.untilArchived();
+
+      await single.restore(["--to", time], async (restored) => {
+        expect(await checksums(database, kept, restored.advice.connect[0])).toEqual(before);
+        if (mistake === "TRUNCATE") await copyRows(restored, database);
+        await administer(`DROP DATABASE IF EXISTS ${database}`);
+        await createDatabase(database);
+        for (const kind of kinds()) {
+          const outcome = await copyBack(restored, database, kind).then(
+            (text) => ({ hasFailed: false, text }),
+            (error: Error) => ({ hasFailed: true, text: error.message }),
+          );
+          const { name, refusal, notice = /^$/ } = kind;
+          const text = expect.stringMatching(refusal ?? notice);
+          expect({ name, ...outcome }).toEqual({ name, hasFailed: refusal !== undefined, text });
+        }
+        await expect(copyBack(restored, database, table("absent"))).rejects.toThrow("absent");
+      });
+      // The recovery's directory is gone by now.
+      if (!isPostgres()) await administer("FLUSH LOCAL TABLES");
+      const after = await checksums(database, copied);
+      expect(after).toEqual(Object.fromEntries(Object.keys(after).map((source) => [source, before[source]])));
+    },
+  );
 }

@@ -112,7 +112,7 @@ test("a failing repository is reported, and the other repository still gets its 
   stanza.configure(usual);
 });
 
-test("a tablespace created after the last backup requires a new backup", async () => {
+test("a restore is refused if a tablespace was created after the last backup, and succeeds after a new backup", async () => {
   const { cluster, replica } = stanza;
   // On one host the replica would replay the statement into the primary's directory.
   mustBeOk(await cluster.fence(replica));

@@ -283,7 +283,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
   );
 
   test.each(isListed ? [] : [100])(
-    "a gap of %i segments fails the recovery, even if the archive cannot be listed",
+    "a gap of %i segments fails the recovery, even if the archive's files cannot be listed",
     async (gap) => {
       const last = await archive();
       const later = Array.from({ length: 30 }, (_, index) => {

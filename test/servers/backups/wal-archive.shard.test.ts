@@ -202,7 +202,7 @@ test("a former primary archives its remaining WAL segments, but none that it wro
 });
 
 // Spec: SLOT-2
-test("WAL that pgBackRest has dropped, or that one repository has lost, is archived again", async () => {
+test("a WAL segment is archived again if pgBackRest dropped it, or if one repository lost it", async () => {
   const primary = await story.untilWhole();
   const config = configOf(story.member(primary));
   const sound = readFileSync(config, "utf8");
@@ -239,7 +239,7 @@ test("a segment whose file is empty is archived again", async () => {
 
 // Spec: SLOT-2
 test.for(["recover", "provision"])(
-  "`%s` of a former primary first archives the WAL segments that the archive lacks and only its old data directory has",
+  "before `%s` replaces a former primary's data, it archives the WAL segments that exist nowhere else",
   async (how) => {
     const former = await story.untilWhole();
     const successor = otherThan(former);
@@ -270,7 +270,7 @@ test.for(["recover", "provision"])(
   },
 );
 
-test("a gap in the archive ends the recovery window at the last commit before it, and a new backup starts the next window", async () => {
+test("a gap in the archive ends the recoverable period at the last commit before the gap, and a new backup starts another period", async () => {
   const clock = async () =>
     Number((await story.sql("SELECT extract(epoch FROM clock_timestamp()) * 1000 AS ms"))[0]?.["ms"]);
   const beforeMs = Math.floor(await clock());

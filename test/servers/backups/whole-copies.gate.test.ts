@@ -74,7 +74,7 @@ test.each([
   expect([pair.directories, await pair.rowsOfReplica()]).toEqual([before, 500]);
 });
 
-test("a backup with damaged pages fails, and restoring such a backup made without checksum verification fails too", async () => {
+test("a backup fails on damaged pages; if it was made without checksum verification, its restore fails instead", async () => {
   for (const more of ["", "; true"]) await expect(pair.backUp(command(more))).rejects.toThrow(DAMAGED);
   const keys = command('--no-verify-checksums; cd "$INTERREX_TARGET_DIRECTORY/pg_tblspc"; ln -sfn ../../data.space *');
   await pair.backUp(keys);

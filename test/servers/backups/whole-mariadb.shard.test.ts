@@ -99,7 +99,7 @@ test.each([
   ["its own", () => copies.place("later")],
   ["another", onAnotherDisk],
 ])(
-  "a restore rebuilds tables with a DATA DIRECTORY, and recreates those that the member had on %s disk",
+  "a restore handles tables with a DATA DIRECTORY, and the member's old tables on %s disk can be created again afterwards",
   async (_, place) => {
     const outside = place();
     const creations = ["InnoDB", "MyISAM"].map(

@@ -31,7 +31,7 @@ test("tables of engines other than InnoDB are reported by --check, and make Inte
   expect(await lineOf("tables without transactions")).toMatch(/Backups and copies are refused.*app.of_myisam/);
 });
 
-test("a version 0.3 backup that lacks the rows of non-InnoDB tables fails provisioning and verification, but is recovered with a warning", async () => {
+test("a version 0.3 backup without the rows of non-InnoDB tables fails provisioning and verification; `restore` only warns", async () => {
   await asReleased(copies, (data) => sql(copies.source, `CLONE LOCAL DATA DIRECTORY = '${data}'`));
   expect(await copies.refusal(() => copies.restore())).toContain(NAMED);
   const server = copies.source.config.server!;

@@ -27,7 +27,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   const insert = () => `INSERT INTO app.kept VALUES (${(lastId += 1)})`;
   const asOutsider = () => (kind === "mysql" ? `SET gtid_next = '${OUTSIDE}:${lastId + 1}'` : "SET server_id = 7");
 
-  test("transactions that the primary logs under another server's id count as its own history, also just before a failover", async () => {
+  test("transactions that the primary logs under a foreign server id advance the position as usual, also just before a failover", async () => {
     let before = await positionOf(db1);
     for (const isOutsider of [true, false, true]) {
       await db1.sql(...(isOutsider ? [asOutsider()] : []), insert());
@@ -61,7 +61,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: CHOOSE-6
   test.each([kind].filter((one) => one === "mysql"))(
-    "a replica is reported to lack the transactions of a loaded dump, until it is provisioned again",
+    "a replica is reported to lack transactions after the primary loads a dump that sets gtid_purged, until it is provisioned again",
     async () => {
       await db2.sql("SET sql_log_bin = 0", `SET GLOBAL gtid_purged = '+${DUMPED}:1-50'`, insert());
       await untilSeen(db1, "it lacks them", ({ health }) => health.unlogged === 50);
@@ -94,7 +94,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     },
   );
 
-  test("a transaction under another server's id on a replica is errant, also after a restart without the primary", async () => {
+  test("a transaction written on a replica under a foreign server id is reported as errant, also after a restart while the primary is down", async () => {
     await db1.sql(asOutsider(), ...(kind === "mysql" ? ["BEGIN", "COMMIT"] : [insert()]));
     const { position } = await untilSeen(db1, "it is errant", (seen) => seen.position?.own !== undefined);
     for (const { engine } of [db2, db1]) expect(await engine.fence(KILL)).toEqual(OK);

@@ -99,7 +99,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: RECOVER-1
-  test("a crashed primary's lost transactions are listed without values and saved, and its scheduled events run on its successor", async () => {
+  test("a crashed primary's lost transactions are saved and listed without row values, and its scheduled events run on the new primary", async () => {
     const inUtc = `CONVERT_TZ(last_altered, ${kind === "mysql" ? "@@time_zone" : "time_zone"}, '+00:00')`;
     const every = "ON SCHEDULE EVERY 1 SECOND";
     const run = (name: string) =>
@@ -225,7 +225,7 @@ describe("a MariaDB replica that applies transactions in parallel", () => {
   }
 
   // Spec: RECOVER-1
-  test("reports a local write although the primary's later transaction is logged after it, and never skips a transaction", async () => {
+  test("reports a write made directly on it, even if a replicated transaction is logged after that write, and skips no transaction", async () => {
     await db1.sql("INSERT INTO app.kept VALUES (1), (2), (3)");
     await untilLevel(db2, db1);
     const [first, second] = [await lockRow(1), await lockRow(2)];

@@ -49,16 +49,19 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     "FLUSH BINARY LOGS",
     "FLUSH TABLES WITH READ LOCK",
     ...(kind === "mysql" ? ["LOCK INSTANCE FOR BACKUP"] : ["BACKUP STAGE START", "GRANT SELECT ON app.kept TO app"]),
-  ])("%s on the primary does not keep the replica from reconnecting while a commit waits for it", async (statement) => {
-    expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
-    const written = db1.sql(insert());
-    await untilShown(db1, "state LIKE 'Waiting for semi-sync ACK%'");
-    const session = await sessionOn(db1);
-    const locked = session.query(statement);
-    await Promise.race([locked, untilShown(db1, `id = ${session.threadId} AND (time > 0 OR command = 'Sleep')`)]);
-    expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toEqual(OK);
-    await Promise.all([written, locked]);
-  });
+  ])(
+    "%s on the primary does not keep the replica from reconnecting while a commit waits for its acknowledgement",
+    async (statement) => {
+      expect(await db2.engine.freeze(STEP_MS)).toEqual(OK);
+      const written = db1.sql(insert());
+      await untilShown(db1, "state LIKE 'Waiting for semi-sync ACK%'");
+      const session = await sessionOn(db1);
+      const locked = session.query(statement);
+      await Promise.race([locked, untilShown(db1, `id = ${session.threadId} AND (time > 0 OR command = 'Sleep')`)]);
+      expect(await db2.engine.follow(db1.engine.endpoint, STEP_MS)).toEqual(OK);
+      await Promise.all([written, locked]);
+    },
+  );
 
   // Spec: SYNC-12
   test("a backup's lock on the replica is ended when commits wait for that replica", async () => {

@@ -168,7 +168,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: FREEZE-2
-  test("a named replication connection that appears later is reported, and receives nothing from a former primary", async () => {
+  test("a named replication connection added to a running replica is reported, and is stopped when the replica is frozen", async () => {
     await replicateAs(NAME);
     const { position, health } = await db2.engine.observe();
     expect(position).toBeNull();
@@ -191,7 +191,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: CHOOSE-10
   test.each([kind].filter((one) => one === "mysql"))(
-    "a replica whose only replication channel is a named one can be frozen, fetch the dead primary's last log, and be promoted",
+    "a replica with only a named replication channel can be frozen, fetch the rest of a dead primary's log, and be promoted",
     async () => {
       await replicateAs("main");
       await follow(db2, db1);
@@ -284,7 +284,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   });
 
   // Spec: LOGIN-2
-  test("a password file that was written for version 0.2 continues working", async () => {
+  test("a password file written for Interrex 0.2, with an unquoted # in the password, still works", async () => {
     await setPassword("se#cret");
     writeFileSync(db2.passwordFile, "[replicator]\npassword = se#cret\n");
     await follow(db2, db1);

@@ -134,7 +134,7 @@ test.each(CASES)("the printed remedy fixes the finding '%s'", async (name, provo
   expect(await lineOf(name)).toMatchObject({ name, level: "ok" });
 });
 
-test("the remedies for incomplete binary logging work, from `ls` and from --check on a host without data", async () => {
+test("the remedies for disabled binary logging work: the one in `ls`, and the one that --check prints on a host without data", async () => {
   const untilSeen = (isLogging: boolean) =>
     until("the agent's report", POLL_LIMITS, async () => {
       const seen = await engine.observe();
@@ -180,7 +180,7 @@ test("the remedy in `ls` fixes a primary that refuses writes although read_only 
   await untilTrouble("storage-read-only", false);
 });
 
-test("the remedies for all restrictive settings work with a single restart", async () => {
+test("--check reports each setting that restricts the agent's sessions, and the remedies fix them all with one restart", async () => {
   const broken = {
     skip_networking: "ON",
     innodb_read_only: "ON",

@@ -532,7 +532,7 @@ async function untilStreamsAgain(): Promise<void> {
 }
 
 // Spec: FOUND-10
-test("a password that is changed in ~/.pgpass wins over the agent's copy of the old one", async () => {
+test("a replica uses a new password from ~/.pgpass instead of the old one that the agent has saved", async () => {
   change({ passwordFile: null });
   await renewEngine(db2);
   const words = `host=127.0.0.1 port=${db1.member.port} user=replicator password=${PASSWORD}`;

@@ -72,7 +72,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test(
-  "writes lost in an asynchronous failover are reported with the path of the saved data, even by a restored coordinator",
+  "a report of writes lost in a failover names where they are saved, also after the coordinator is restored from a backup",
   { timeout: 400_000 },
   async () => {
     const stage = await Stage.open(() => {}, POSTGRES);

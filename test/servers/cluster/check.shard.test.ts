@@ -39,7 +39,7 @@ test("--check passes on a host without a server, and each check in its JSON has 
     expect(Object.keys(line)).toEqual(expect.arrayContaining(["code", "name", "ok", "detail"]));
 });
 
-test("the JSON of --check still has each check name that earlier releases printed", async () => {
+test("the JSON of --check still lists a renamed check under its earlier name too", async () => {
   const { checks } = JSON.parse((await check("db1", "--json")).stdout) as { checks: { code: string; name: string }[] };
   const namesOf = (wanted: string) => checks.filter(({ code }) => code === wanted).map(({ name }) => name);
   expect(namesOf("fsync-off")).toEqual(["fsync", "fsync-off"]);

@@ -174,20 +174,24 @@ test.for([MARIADB, MYSQL])(
   },
 );
 
-test("MariaDB: `ls` shows what the next primary still has to apply", LONG, async () => {
-  const { cluster, run } = await clusterOf(MARIADB, 2);
-  // The statement sleeps on read-only servers, like a large change to a table without a key.
-  await run("db1", ...slowTransaction(25_000));
-  await until("a replica at work", POLL_LIMITS, async () => {
-    const { datasources } = await cluster.status();
-    const isBusy = datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) >= 2_000);
-    return isBusy || notYet(JSON.stringify(datasources));
-  });
-  const { epoch } = await cluster.status();
-  await cluster.host("db1").stopServer("immediate");
-  await untilProblem(cluster, null, /db2 still has to apply 1 transaction, and is \d+ s behind/);
-  expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ primary: "db2" });
-});
+test(
+  "MariaDB: during a failover, `ls` shows how many transactions the elected replica still has to apply",
+  LONG,
+  async () => {
+    const { cluster, run } = await clusterOf(MARIADB, 2);
+    // The statement sleeps on read-only servers, like a large change to a table without a key.
+    await run("db1", ...slowTransaction(25_000));
+    await until("a replica at work", POLL_LIMITS, async () => {
+      const { datasources } = await cluster.status();
+      const isBusy = datasources.some(({ member, latencyMs }) => member === "db2" && (latencyMs ?? 0) >= 2_000);
+      return isBusy || notYet(JSON.stringify(datasources));
+    });
+    const { epoch } = await cluster.status();
+    await cluster.host("db1").stopServer("immediate");
+    await untilProblem(cluster, null, /db2 still has to apply 1 transaction, and is \d+ s behind/);
+    expect(await cluster.untilPrimary({ afterEpoch: epoch })).toMatchObject({ primary: "db2" });
+  },
+);
 
 test(
   "PostgreSQL: a replica with an older package of an installed extension is refused in a switch, and passed over in a failover",

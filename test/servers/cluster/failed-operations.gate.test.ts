@@ -69,7 +69,7 @@ async function linkHolding(text: string) {
 }
 
 // Spec: SWITCH-9
-test("if a switch's target dies while the order to block sessions is in transit, the switch ends only once the primary allows them again", async () => {
+test("a switch whose target dies is not reported as rolled back until the primary accepts sessions again, even if its orders arrive late", async () => {
   const link = await linkHolding('"kind":"shut"');
   const starts = async () => (await eventsOf("agent-started")).length;
   const before = await starts();
@@ -96,7 +96,7 @@ test("if a switch's target dies while the order to block sessions is in transit,
 });
 
 // Spec: DOOR-7
-test("connectors send no writer to the primary's server if it comes back read-only from a crash before its agent does", async () => {
+test("if a crashed primary's server restarts read-only before its agent is back, connectors send it no writing client", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const host = cluster.host(primary ?? "");
   const roleOf = async () => (await sql("select pg_is_in_recovery() as standby")).rows;
@@ -137,7 +137,7 @@ test("a primary whose postmaster is suspended is reported while old sessions sti
 });
 
 // Spec: SWITCH-9
-test("a switch in which every promotion fails says that no primary serves, not that the old one serves as before", async () => {
+test("if every promotion in a switch fails, the console says that there is no primary, not that the old one still serves", async () => {
   await cluster.untilOnline(({ datasources }) =>
     datasources.flatMap((one) => (one.state === "shunned" ? one.member : [])),
   );

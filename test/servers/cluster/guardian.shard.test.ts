@@ -80,7 +80,7 @@ test("an agent restart within the lease leaves the server running, and the guard
 });
 
 // Spec: GUARD-4
-test("a starting agent whose server is writable renews the lease without waiting for the guardian", async () => {
+test("a restarted primary's agent renews its lease even while the guardian hangs", async () => {
   const { host, epoch } = await primary();
   const { guardianPid } = host;
   if (guardianPid === null) throw new Error("no guardian");

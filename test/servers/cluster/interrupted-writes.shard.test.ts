@@ -36,7 +36,7 @@ async function expectNoDivergence(): Promise<void> {
 }
 
 // Spec: SWITCH-4
-test("a switch is finished although the pages of an unlogged table cannot be written in time", async () => {
+test("a switch succeeds even if the old primary's shutdown checkpoint stalls on an unlogged table", async () => {
   const { primary } = await roles();
   await stallCheckpoint(primary);
   await query(primary, "SET synchronous_commit = off; CREATE TABLE kept AS SELECT 1 AS n");
@@ -50,7 +50,7 @@ test("a switch is finished although the pages of an unlogged table cannot be wri
 
 // Spec: CHOOSE-9
 for (const [unit, bytes] of Object.entries({ pages: 100_000, segments: 17_000_000 })) {
-  test(`a replica whose WAL ends inside a record of several ${unit} follows the new primary`, async () => {
+  test(`a replica that received only part of a WAL record of several ${unit} follows the new primary after a failover`, async () => {
     const { primary, replicas, epoch } = await roles();
     await sendPartialRecord(primary, replicas, bytes);
     killServer(primary.dataDirectory);

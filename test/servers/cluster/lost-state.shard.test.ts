@@ -37,7 +37,7 @@ test("if the agent loses its state, the guardian stops the server when the lease
 });
 
 test(
-  "without its earlier guardian, an agent that lost its state stops the server once a new primary accepts writes",
+  "if the old primary's guardian is dead and its agent has lost its state, that agent stops the server after the failover",
   { skip: !hasNft },
   async ({ ownStage }) => {
     const cluster = await ownStage.cluster(OPTIONS);

@@ -92,7 +92,9 @@ test("if a coordinator and a copy of it both run, only one stays in control, and
 
 // Spec: UPSTREAM-1, KERNEL-4
 describe.skipIf(process.getuid?.() !== 0)("behind a lease firewall (needs root)", () => {
-  test("a coordinator clone that cannot detect that it is a copy promotes no second primary", async ({ ownStage }) => {
+  test("no second primary is promoted while an undetectable clone of the coordinator runs beside the original", async ({
+    ownStage,
+  }) => {
     const cluster = await ownStage.cluster({ leaseFirewall: "require" });
     const { epoch } = await cluster.untilOnline();
     await cluster.coordinator.end();

@@ -166,7 +166,7 @@ test(
 );
 
 test(
-  "the only running member is not promoted if it was reverted to older data, until another member returns",
+  "a member reverted to older data is not promoted while the other members are down, and one of them wins when they return",
   { timeout: TEST_MS },
   async () => {
     const names = await replicaNames();

@@ -77,7 +77,7 @@ test("with `degrade`, commits continue although the WAL senders hang", async () 
 });
 
 // Spec: CHOOSE-10, STATE-4
-test("a primary that was shut down after its replicas' streams had ended rejoins automatically", async () => {
+test("a cleanly stopped primary rejoins automatically, although no replica was streaming when it shut down", async () => {
   const primary = cluster.member("db1");
   const { epoch } = await cluster.untilSettled();
   const events = await watchEvents();

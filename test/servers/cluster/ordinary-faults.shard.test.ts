@@ -190,7 +190,7 @@ describe("`recover`", () => {
   afterAll(() => cluster?.end());
 
   // Spec: ID-10, ID-13, RECOVER-3
-  test("with force, rebuilds a primary whose machine was cloned; until then `ls` reports the clone", async ({
+  test("rebuilds a primary whose machine was cloned, but only with --force; until then `ls` reports the clone", async ({
     stage,
   }) => {
     const db1 = cluster.host("db1");

@@ -35,7 +35,7 @@ async function eventsOf(cluster: RealCluster, kind: string) {
 
 describe.each(ALL_DATABASES)("a pair of $title", (database) => {
   // Spec: SYNC-13, SYNC-14
-  test("keeps commits synchronous while only the replica's agent is down, and stops waiting when the replica's server hangs", async () => {
+  test("keeps commits synchronous if only the replica's agent is down, but lets them continue without the replica if its server hangs", async () => {
     const { cluster, writer } = await startPair(database);
     const replica = cluster.host("db2");
     const before = (await eventsOf(cluster, "sync-degraded")).length;
@@ -64,7 +64,7 @@ describe.each(ALL_DATABASES)("a pair of $title", (database) => {
   });
 
   // Spec: CHOOSE-13
-  test("loses no commit if the replica and then the primary crash, and the replica's server is back first", async () => {
+  test("loses no commit if the replica crashes, the primary writes on alone and crashes too, and the replica returns first", async () => {
     const { cluster, writer } = await startPair(database);
     const [primary, replica] = [cluster.host("db1"), cluster.host("db2")];
     await replica.kill();

@@ -170,7 +170,7 @@ test("WAL padding from `pg_switch_wal` does not count towards the loss limit, so
 });
 
 // Spec: LOSS-1, LOSS-2
-test("`ls` shows the rows lost in the failover, with their table, after `recover` and until `acknowledge`", async () => {
+test("after `recover`, `ls` names the commits lost in a failover and their table, until the operator runs `acknowledge`", async () => {
   expect((await typed("ls")).screen).toContain("db1 had writes that the primary lacks");
   await cluster.host(FIRST_PRIMARY).startAgent();
   await untilStatus("its agent", (status) => memberIn(status, FIRST_PRIMARY)?.manager.state === "online");

@@ -38,7 +38,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a replaced server that keeps streaming without its agent cannot acknowledge commits for the new host",
+  "$title: after `member replace`, the old host's server cannot acknowledge commits in the member's name",
   { timeout: 300_000 },
   async (database) => {
     const stage = await Stage.open(() => {}, database);

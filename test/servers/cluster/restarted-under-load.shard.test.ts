@@ -102,7 +102,7 @@ test("killing and restarting the agent on a busy host cuts no session, fences no
 });
 
 // Spec: LEASE-11
-test("after setup announces an agent restart, a synchronous primary keeps writing for longer than a lease without its agent", async ({
+test("if setup announces an agent restart, a synchronous primary keeps writing although its agent is away for longer than a lease", async ({
   ownStage,
 }) => {
   const { actors, cluster, quiet, host } = await startWriting(ownStage, { durability: "sync" });

@@ -164,7 +164,7 @@ test.for([POSTGRES, MARIADB, MYSQL])(
 
 // Spec: TOKEN-7
 test(
-  "MariaDB: after `rotate replication`, the agent sets the new password again on a replica that has logged the change but lost it",
+  "MariaDB: after `rotate replication`, the agent sets the new password again on a replica where a crash has undone the change",
   { timeout: 200_000 },
   async () => {
     const stage = await Stage.open(() => {}, MARIADB);

@@ -58,7 +58,7 @@ test("a replica with a wrong address in agent.toml is reported, and refused as t
 });
 
 // Spec: TOKEN-5, REACH-2
-test("a primary survives the rotation of its token, and is replaced by a reachable member when its last token is revoked", async () => {
+test("a primary stays primary when its agent's token is replaced, but a failover follows when its last token is revoked", async () => {
   const { token } = await cluster.client.createToken(DATASERVICE, { kind: "agent", host: "db1" });
   await revokeOldest("db1");
   // Too early: the agent still has the old one, and lives on promises.
@@ -79,7 +79,7 @@ test("a primary survives the rotation of its token, and is replaced by a reachab
 });
 
 // Spec: TOKEN-5
-test("a removed router refuses connections", async () => {
+test("a connector refuses connections after its host is removed from the dataservice", async () => {
   await restartAgent(ROUTER, "agent.toml", (text) => text.replace(/hold_timeout_ms = \d+/, "hold_timeout_ms = 1000"));
   await expect.poll(writesOn, { timeout: POLL_LIMITS.deadlineMs }).toBe("db3");
   await cluster.client.removeRouter(DATASERVICE, ROUTER);

@@ -34,7 +34,7 @@ const acknowledgedBy = (cluster: RealCluster, names: string) =>
   );
 
 test.for([POSTGRES, MARIADB])(
-  "$title: a site is lost and comes back, and no write is lost",
+  "$title: no acknowledged write is lost when the primary's site goes down, the operator fails over, and the site returns",
   { timeout: 600_000 },
   async (database) => {
     const stage = await stageForTest(database);

@@ -68,9 +68,7 @@ describe("with synchronous replication to two replicas, no acknowledged write is
     await cluster.untilOnline(() => ["db1"]);
   });
 
-  test("when the primary and a replica are killed together, and the failover waits until enough replicas have reported", async ({
-    stage,
-  }) => {
+  test("when the primary's server and one replica's server are killed at the same time", async ({ stage }) => {
     const cluster = await loaded(stage, { durability: "sync" });
     await Promise.all([cluster.host("db1").kill(), cluster.host("db3").kill()]);
     const { primary } = await cluster.untilPrimary({ afterEpoch: 1, deadlineMs: 60_000 });
@@ -79,7 +77,7 @@ describe("with synchronous replication to two replicas, no acknowledged write is
   });
 });
 
-test("with `sync 2`, no acknowledged write is lost when the primary and a replica are killed, and the other takes over at once", async ({
+test("with `sync 2`, the remaining replica takes over with every acknowledged write when the primary and a replica are killed", async ({
   stage,
 }) => {
   const cluster = await loaded(stage, { durability: "sync", sync: { k: 2, onLoss: "degrade" } });

@@ -45,7 +45,7 @@ test.each([
   { database: MARIADB, needs: MARIADB_NEEDS, executed: "gtid_binlog_state" },
   { database: MYSQL, needs: MYSQL_NEEDS, executed: "gtid_executed" },
 ])(
-  "the version check finds out which statements $needs.engine lacks without executing any of them",
+  "the version check detects statements that $needs.engine does not support, and changes nothing on the server",
   async ({ database, needs, executed }) => {
     const cluster = await (await stageForTest(database)).cluster();
     const { primary } = await cluster.untilOnline();

@@ -48,7 +48,7 @@ function newDirectory({ dataDirectory }: RealMember, suffix = "new"): string {
 
 // Spec: UPGRADE-1
 test(
-  "a dataservice continues after its primary was upgraded with pg_upgrade",
+  "a dataservice keeps its data and can fail over after an operator has upgraded its primary with pg_upgrade",
   { timeout: 300_000 },
   async ({ stage }) => {
     vi.stubEnv(POSTGRES_VARIABLE, OLD);

@@ -88,7 +88,7 @@ test("`validate` reports a primary whose agent cannot reach its server, until th
   expect((await validate()).failures).toEqual([]);
 });
 
-test("`validate` reports a wrong token that the agent's next start would use, with a command that creates the right one", async () => {
+test("`validate` reports a token file that holds another host's token, and prints a command that creates the right token", async () => {
   const path = join(cluster.host("app1").plan.directory, "token");
   writeFileSync(path, cluster.host("db2").plan.token);
   const { failures } = await validate();

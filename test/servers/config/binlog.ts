@@ -91,7 +91,7 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
   );
 
   test(
-    "applied values are read back, a pending restart is reported, and a reset restores the host's own value",
+    "applied settings take effect or are reported as needing a restart, and removing them restores the host's own values",
     slow,
     async () => {
       const settings = {
@@ -179,7 +179,7 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
   );
 
   test(
-    "a setting that overrides a managed value is reported, and removing Interrex leaves the values as plain options",
+    "a local override of a managed setting is reported, and removing Interrex leaves the managed settings in an ordinary option file",
     slow,
     async () => {
       const document = documentOf({

@@ -93,7 +93,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   test(
-    "applied values are read back, a pending restart is reported, and a reset restores the host's own value",
+    "applied settings take effect or are reported as needing a restart, and removing them restores the host's own values",
     { timeout: STEP_MS },
     async () => {
       const settings = {
@@ -122,23 +122,27 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     },
   );
 
-  test("a logical slot needs wal_level = logical before version 19", { timeout: STEP_MS }, async () => {
-    const own = await createEngines(POSTGRES, {
-      count: 1,
-      binDirectory: server.binDirectory,
-      settings: ["wal_level = logical"],
-    });
-    onTestFinished(() => own.close());
-    const [node] = own.nodes as [Node];
-    await replicate(own);
-    await query(node.member, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')");
-    const outcome = await tryOn(node.engine, documentOf({ wal_level: "replica" }));
-    const refusal = { detail: expect.stringContaining("slots cdc") };
-    expect(outcome).toMatchObject(server.major >= 19 ? { ok: true } : refusal);
-  });
+  test(
+    "before version 19, lowering wal_level to replica is refused while a logical slot exists",
+    { timeout: STEP_MS },
+    async () => {
+      const own = await createEngines(POSTGRES, {
+        count: 1,
+        binDirectory: server.binDirectory,
+        settings: ["wal_level = logical"],
+      });
+      onTestFinished(() => own.close());
+      const [node] = own.nodes as [Node];
+      await replicate(own);
+      await query(node.member, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')");
+      const outcome = await tryOn(node.engine, documentOf({ wal_level: "replica" }));
+      const refusal = { detail: expect.stringContaining("slots cdc") };
+      expect(outcome).toMatchObject(server.major >= 19 ? { ok: true } : refusal);
+    },
+  );
 
   test(
-    "a setting that overrides a managed value is reported, unless it has the same value",
+    "a local override of a managed setting is reported, unless both have the same value",
     { timeout: STEP_MS },
     async () => {
       await query(primary.member, "ALTER SYSTEM SET work_mem = '6MB'");
@@ -253,7 +257,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     },
   );
 
-  test("TLS is turned on together with a rule that needs it", { timeout: STEP_MS }, async () => {
+  test("one configuration change can both turn on ssl and add a hostssl rule", { timeout: STEP_MS }, async () => {
     giveCertificate(primary.member, stage.account);
     const document = documentOf({ ssl: "on" }, ["hostssl all app 127.0.0.1/32 scram-sha-256"]);
     expect(await tryOn(primary.engine, document)).toEqual(IN_FORCE);
@@ -304,7 +308,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
 });
 
 test.skipIf(!hasPackages)(
-  "with Debian's layout the files are written beside postgresql.conf, and remain as plain settings after a removal",
+  "on Debian, managed settings are written beside postgresql.conf, and move into that file when Interrex is removed",
   { timeout: STEP_MS },
   async () => {
     const server = await PackagedServer.make();

@@ -14,7 +14,7 @@ const TIMEOUT_MS = 600_000;
 
 // Spec: LOGIN-1, FOUND-5
 test.for([POSTGRES, MARIADB, MYSQL])(
-  "$title: a dataservice works with a sample of server settings, or --check reports them",
+  "$title: each of a sample of server settings either leaves the dataservice working, or is reported by --check",
   { timeout: TIMEOUT_MS },
   async (database) => {
     const stage = await stageForTest(database);

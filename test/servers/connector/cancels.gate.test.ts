@@ -105,7 +105,7 @@ describe("PostgreSQL", () => {
     "set client_min_messages = error",
   ];
 
-  test("without the connector a cancelled commit reports success", async () => {
+  test("on a direct connection, a commit that is cancelled while it waits for a replica reports success", async () => {
     const written = outcome((await connect(server.port)).query(INSERT));
     await untilWaiting("SyncRep");
     await admin.query(`select pg_cancel_backend${OF_WAITING}`);
@@ -128,20 +128,23 @@ describe("PostgreSQL", () => {
     ["a parameter", QUIET, INSERT],
     ["a literal", QUIET, INSERT],
     ["an expression", QUIET, INSERT],
-  ])("a commit whose wait is ended by %s does not report success: %s, %s", async (way, before, sql) => {
-    const victim = await connect();
-    await victim.query(before);
-    expect(await (before.includes("begin") ? MOVED : rig.move())).toEqual(MOVED);
-    const written = outcome(victim.query(sql, sql === BOUND ? [1] : []));
-    await untilWaiting("SyncRep");
-    await WAYS[way]?.(victim);
-    expect(await written).toMatchObject({ code: "08007", severity: "FATAL", hint: UNKNOWN });
-    await expect(victim.query("select 1")).rejects.toThrow(/not queryable|terminated/);
-  });
+  ])(
+    "a commit whose wait for a replica is interrupted (by %s) does not report success: %s, %s",
+    async (way, before, sql) => {
+      const victim = await connect();
+      await victim.query(before);
+      expect(await (before.includes("begin") ? MOVED : rig.move())).toEqual(MOVED);
+      const written = outcome(victim.query(sql, sql === BOUND ? [1] : []));
+      await untilWaiting("SyncRep");
+      await WAYS[way]?.(victim);
+      expect(await written).toMatchObject({ code: "08007", severity: "FATAL", hint: UNKNOWN });
+      await expect(victim.query("select 1")).rejects.toThrow(/not queryable|terminated/);
+    },
+  );
 
   // Spec: COMMIT-1, SIGNAL-1
   test.each(["a cancel request", "a parameter", "a literal"])(
-    "a statement that is not waiting for a replica is cancelled as usual by %s, also after its session has moved",
+    "an ordinary statement can be cancelled (by %s), also after the connector has moved its session",
     async (way) => {
       const victim = await connect();
       await victim.query(QUIET);
@@ -156,7 +159,7 @@ describe("PostgreSQL", () => {
     },
   );
 
-  test("a statement that succeeds despite a cancel returns its result, if the server would have warned of an interrupted commit", async () => {
+  test("a statement that ignores a cancel and succeeds returns its result, as long as the session does not suppress warnings", async () => {
     const victim = await connect();
     const answer = victim.query("select stubborn() + $1 as n", [1]);
     await untilWaiting("PgSleep");
@@ -167,7 +170,7 @@ describe("PostgreSQL", () => {
   });
 
   // Spec: SIGNAL-1
-  test("a prepared pg_cancel_backend still reaches a moved session, and the same text in a string is not rewritten", async () => {
+  test("a prepared pg_cancel_backend with a session's original pid works after the session has moved; string literals are not rewritten", async () => {
     const [victim, killer] = [await connect(), await connect()];
     const text = `select pg_cancel_backend(${keyOf(victim).processID})`;
     for (let moves = 0; moves < 3; moves += 1) {
@@ -296,7 +299,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   // Spec: COMMIT-1, SIGNAL-1
   test.each(["a number", "a parameter", "one of two statements"])(
-    "a statement is cancelled as usual by %s, also after the session has moved",
+    "an ordinary statement can be cancelled by KILL QUERY (given as %s), also after the connector has moved its session",
     async (way) => {
       const [victim, killer] = [await connect(), await connect()];
       expect(await rig.move()).toEqual(MOVED);
@@ -311,7 +314,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   // Spec: DOOR-8
-  test("in a failover an idle session gets an error, while a killed session and a waiting commit lose their connections", async () => {
+  test("an idle session gets a shutdown error in a failover; a waiting commit, like a session ended by KILL, only loses its connection", async () => {
     const [killed, idle, writer] = [await connect(), await connect(), await connect()];
     const told = [killed, idle].map((client) => once(client, "error"));
     await admin.query(`kill ${killed.threadId}`);
@@ -324,7 +327,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: COMMIT-1
-  test.each(ON_MYSQL)("on %s a commit goes on waiting after KILL QUERY", async () => {
+  test.each(ON_MYSQL)("on %s, KILL QUERY does not make a commit that waits for a replica report success", async () => {
     const [victim, killer] = [await connect(), await connect()];
     const written = outcome(victim.query(INSERT));
     await untilState(WAITING);
@@ -334,7 +337,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe.each(ON_MARIADB)("behaviour specific to %s", () => {
-    test("without the connector a commit reports success after KILL QUERY", async () => {
+    test("on a direct connection, a commit that waits for a replica reports success after KILL QUERY", async () => {
       const victim = await connect(server.port);
       const written = outcome(victim.query(INSERT));
       await untilState(WAITING);
@@ -353,18 +356,21 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       ["one of two statements", "do 1", INSERT],
       ["the query's id", "do 1", INSERT],
       ["the account", "do 1", INSERT],
-    ])("a commit that is killed by %s reports no success: %s, %s", async (way, before, sql) => {
-      const [victim, killer] = [await connect(), await connect()];
-      expect(await rig.move()).toEqual(MOVED);
-      await victim.query(before);
-      const ended = once(victim, "error");
-      const written = outcome(way === "a parameter" ? victim.execute(sql) : victim.query(sql));
-      await untilState(WAITING);
-      await WAYS[way]?.(killer, victim);
-      expect(await written).toMatchObject({ errno: 1_927, sqlState: "08007", message: UNKNOWN });
-      await ended;
-      await expect(victim.query("select 1")).rejects.toThrow(/closed|ECONNRESET|EPIPE/);
-    });
+    ])(
+      "a commit whose wait for a replica is ended by KILL QUERY (given as %s) does not report success: %s, %s",
+      async (way, before, sql) => {
+        const [victim, killer] = [await connect(), await connect()];
+        expect(await rig.move()).toEqual(MOVED);
+        await victim.query(before);
+        const ended = once(victim, "error");
+        const written = outcome(way === "a parameter" ? victim.execute(sql) : victim.query(sql));
+        await untilState(WAITING);
+        await WAYS[way]?.(killer, victim);
+        expect(await written).toMatchObject({ errno: 1_927, sqlState: "08007", message: UNKNOWN });
+        await ended;
+        await expect(victim.query("select 1")).rejects.toThrow(/closed|ECONNRESET|EPIPE/);
+      },
+    );
 
     test("a killed query whose function has written gets an error, and its session stays usable", async () => {
       const [victim, killer] = [await connect(), await connect()];
@@ -375,7 +381,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       expect(await rows(victim, "select 1 as n")).toEqual([{ n: 1 }]);
     });
 
-    test("without semi-synchronous replication, a success after KILL QUERY reaches the client", async () => {
+    test("without semi-synchronous replication, a statement that succeeds despite KILL QUERY is reported to the client as successful", async () => {
       await admin.query(`set global ${ENABLED} = 0`);
       const [victim, killer] = [await connect(), await connect()];
       const slept = outcome(victim.query("do sleep(600)"));

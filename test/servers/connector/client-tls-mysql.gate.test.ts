@@ -99,7 +99,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await rig.untilEmpty();
   }
 
-  test("server_tls also applies to sessions that are not kept", async () => {
+  test("server_tls also encrypts sessions that the connector does not keep across switches", async () => {
     const rig = await start({ server_tls: "verify-full", server_ca_file: join(stage.tempdir, "ca.pem") }, []);
     const user = await account();
     for (const more of [{ allowPublicKeyRetrieval: true }, { compress: true }])
@@ -111,7 +111,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   test.each(["passthrough", "terminate"] as const)(
-    "%s: a reader on the primary has TLS, and cannot write",
+    "TLS mode %s: a read-only session that falls back to the primary is encrypted, and cannot write",
     async (mode) => {
       const peers = new Peers();
       onTestFinished(() => peers.close());
@@ -131,7 +131,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   test.each(["prefer", "disable"])(
-    "with server_tls %s, a TLS client's session is kept without a password file",
+    "with server_tls %s, a TLS client's session survives a switch without a password file",
     async (mode) => {
       const rig = await start({ ...terminate, server_tls: mode });
       const methods = isMysql ? ["caching_sha2_password", "mysql_native_password", "sha256_password"] : [""];
@@ -149,7 +149,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test("a session without TLS is kept in a switch if the connector can get its password or needs none; if not, it can still log in", async () => {
+  test("a client without TLS can always log in, and its session survives a switch if the connector knows its password or needs none", async () => {
     const [user, listed] = [await account(), await account()];
     const rig = await start(terminate, [`*:*:*:${listed}:${PASSWORD}`, `*:*:*:${await account()}:outdated`]);
     await expectKept(rig, await connect(rig, listed));
@@ -168,7 +168,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   test.each([
     ["the server", false, { allowPublicKeyRetrieval: true }],
     ["the client", true, TLS],
-  ])("a change of user works where only %s has TLS", async (_side, endsTls, given) => {
+  ])("a session can change its user when only %s uses TLS with the connector", async (_side, endsTls, given) => {
     const [user, other] = [await account(), await account()];
     const rig = await start(endsTls ? { ...terminate, server_tls: "disable" } : {}, []);
     const client = await connect(rig, user, given);
@@ -177,7 +177,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
   });
 
-  test("after a password change, one login with the new password lets the connector move that account's older sessions in a switch", async () => {
+  test("after a password change, an account's older sessions survive a switch if a client has logged in with the new password", async () => {
     const [rig, user] = [await start(terminate), await account()];
     const older = await connect(rig, user, TLS);
     await admin.query(`alter user ${user} identified by 'new'`);
@@ -210,7 +210,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   // From 11.4 on MariaDB's verifies the certificate, unless the host is 127.0.0.1.
   const program = isMysql ? ORACLES_CLIENT : "mariadb";
   test.skipIf(!isOnPath(program) && !existsSync(program))(
-    "sessions of the server's command-line client are kept without extra options",
+    "a session of the database's own command-line client survives a switch, without extra client options",
     async () => {
       const rig = await start({ ...terminate, client_tls: "require" });
       const options = file("client.cnf", `[client]\nuser = ${await account()}\npassword = ${PASSWORD}\n`, 0o600);

@@ -49,46 +49,52 @@ async function startPgbouncer(directory: string, rig: Rig, settings: string[]): 
   return port;
 }
 
-describe.skipIf(!existsSync(PGBOUNCER)).each(CASES)("$method from $source, TLS $tls, a line: $hasLine", (each) => {
-  test("PgBouncer logs in and its session moves, and the server refuses a wrong hash", async ({ stage, server }) => {
-    const user = `app${CASES.indexOf(each)}`;
-    const administer = (sql: string) =>
-      withSession({ port: server.port, deadlineMs: DEADLINE_MS }, (client) => client.query<{ passwd: string }>(sql));
-    const encrypt = `set password_encryption = '${each.method}'`;
-    await administer(`${encrypt}; create role ${user} login password '${PASSWORD}'`);
-    const { rows } = await administer(`select passwd from pg_shadow where usename = '${user}'`);
-    const hash = rows[0]?.passwd ?? "";
+describe.skipIf(!existsSync(PGBOUNCER)).each(CASES)(
+  "$method password from $source, TLS $tls, listed in the password file: $hasLine",
+  (each) => {
+    test("PgBouncer logs in through the connector and its session survives a switch, while a wrong password hash is refused", async ({
+      stage,
+      server,
+    }) => {
+      const user = `app${CASES.indexOf(each)}`;
+      const administer = (sql: string) =>
+        withSession({ port: server.port, deadlineMs: DEADLINE_MS }, (client) => client.query<{ passwd: string }>(sql));
+      const encrypt = `set password_encryption = '${each.method}'`;
+      await administer(`${encrypt}; create role ${user} login password '${PASSWORD}'`);
+      const { rows } = await administer(`select passwd from pg_shadow where usename = '${user}'`);
+      const hash = rows[0]?.passwd ?? "";
 
-    const directory = mkdtempSync(join(stage.tempdir, "pgbouncer-"));
-    chmodSync(directory, 0o755);
-    const file = (name: string, text: string): string => {
-      writeFileSync(join(directory, name), text);
-      return join(directory, name);
-    };
-    const certificate = { tls_cert_file: file("own.crt", GOOD.cert), tls_key_file: file("own.key", GOOD.key) };
-    const keys = { client_tls: "terminate", server_tls: "disable", ...certificate };
-    const passwords = each.hasLine ? [`*:*:*:${user}:${PASSWORD}`] : [];
-    const rig = await Rig.start({ database: POSTGRES, server, keys, passwords });
-    onTestFinished(() => rig.close());
-    const port = await startPgbouncer(directory, rig, [
-      `auth_type = ${each.method}`,
-      `auth_file = ${file("users", each.source === "auth_file" ? `"${user}" "${hash}"\n` : '"postgres" ""\n')}`,
-      "auth_user = postgres",
-      `server_tls_sslmode = ${each.tls}`,
-    ]);
+      const directory = mkdtempSync(join(stage.tempdir, "pgbouncer-"));
+      chmodSync(directory, 0o755);
+      const file = (name: string, text: string): string => {
+        writeFileSync(join(directory, name), text);
+        return join(directory, name);
+      };
+      const certificate = { tls_cert_file: file("own.crt", GOOD.cert), tls_key_file: file("own.key", GOOD.key) };
+      const keys = { client_tls: "terminate", server_tls: "disable", ...certificate };
+      const passwords = each.hasLine ? [`*:*:*:${user}:${PASSWORD}`] : [];
+      const rig = await Rig.start({ database: POSTGRES, server, keys, passwords });
+      onTestFinished(() => rig.close());
+      const port = await startPgbouncer(directory, rig, [
+        `auth_type = ${each.method}`,
+        `auth_file = ${file("users", each.source === "auth_file" ? `"${user}" "${hash}"\n` : '"postgres" ""\n')}`,
+        "auth_user = postgres",
+        `server_tls_sslmode = ${each.tls}`,
+      ]);
 
-    const login = { user, password: PASSWORD, database: "postgres" };
-    await withSession({ port, login, deadlineMs: DEADLINE_MS }, async (client) => {
-      await client.query("set work_mem = '7MB'");
-      expect(await rig.move()).toEqual({ kind: "moved" });
-      expect((await client.query("show work_mem")).rows).toEqual([{ work_mem: "7MB" }]);
-      // Unlike an MD5 hash, a SCRAM secret alone logs nobody in.
-      const wrong = { ...login, password: each.method === "md5" ? `md5${"0".repeat(32)}` : hash };
-      const direct = withSession({ port: rig.port, login: wrong, deadlineMs: DEADLINE_MS }, (other) =>
-        other.query("select"),
-      );
-      await expect(direct).rejects.toThrow("password authentication failed");
+      const login = { user, password: PASSWORD, database: "postgres" };
+      await withSession({ port, login, deadlineMs: DEADLINE_MS }, async (client) => {
+        await client.query("set work_mem = '7MB'");
+        expect(await rig.move()).toEqual({ kind: "moved" });
+        expect((await client.query("show work_mem")).rows).toEqual([{ work_mem: "7MB" }]);
+        // Unlike an MD5 hash, a SCRAM secret alone logs nobody in.
+        const wrong = { ...login, password: each.method === "md5" ? `md5${"0".repeat(32)}` : hash };
+        const direct = withSession({ port: rig.port, login: wrong, deadlineMs: DEADLINE_MS }, (other) =>
+          other.query("select"),
+        );
+        await expect(direct).rejects.toThrow("password authentication failed");
+      });
+      expect(rig.warnings.join(",")).not.toContain(hash);
     });
-    expect(rig.warnings.join(",")).not.toContain(hash);
-  });
-});
+  },
+);

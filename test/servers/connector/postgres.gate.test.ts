@@ -67,7 +67,7 @@ test("a statement can be cancelled while new connections are held", async () => 
 test.each([
   ["a missing database", { database: "missing" }, "3D000"],
   ["a missing user", { user: "nobody" }, "28000"],
-])("%s does not count as a failure of the server", async (_name, options, code) => {
+])("a login refused for %s is not logged by the connector as a failure of the server", async (_name, options, code) => {
   const { connector, port } = await stage.connector();
   connector.setRoute(route(1, member.port), 1_000);
   await expect(inTime(clientOf(port, options).connect(), "the refusal")).rejects.toMatchObject({ code });

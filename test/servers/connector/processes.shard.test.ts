@@ -87,7 +87,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   });
 
   // Spec: SIGNAL-1, COMMIT-1
-  test("a cancel through a new connector process reaches a session of the old process, whose commit then reports no success", async () => {
+  test("a cancel sent through a new connector process reaches a waiting commit in the old process, and the commit reports no success", async () => {
     const isPostgres = database === POSTGRES;
     const victim = await clientAt(database, cluster.connectorPort);
     const { rows } = await victim.query(`SELECT ${isPostgres ? "pg_backend_pid()" : "CONNECTION_ID()"} AS id`);
@@ -135,7 +135,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
     await until("the exit of the old one", () => !pids().includes(routers[0]?.pid ?? 0));
   });
 
-  test("an old connector process cuts its sessions when its time limit is reached", async () => {
+  test("after an upgrade, the old connector process cuts its remaining sessions and exits at its time limit", async () => {
     const client = await clientAt(database, cluster.connectorPort);
     await upgrade(1_000);
     await until("its exit", () => pids().length === 1);

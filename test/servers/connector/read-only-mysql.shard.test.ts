@@ -81,7 +81,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     },
   );
 
-  test("commands that are sent with the login, without waiting, get their own answers and write nothing", async () => {
+  test("commands sent right behind the login packet are answered in order, and the writes among them are refused", async () => {
     const client = await stage.client(ports.port);
     const answers = (count: number) =>
       until(`${count} packets`, () => {

@@ -58,7 +58,7 @@ test.each(["switch failover", "switch failover switch"])(
   },
 );
 
-test("the timeout of sessions that are waiting to be moved restarts with the next switch", async () => {
+test("each further switch restarts the timeout of sessions that are still waiting to be moved", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const names = await namesAfter(async (rig) => {

@@ -76,7 +76,7 @@ test.skipIf(!hasNft).each([
   ["drops the replicas' packets", "drop"],
   ["refuses the replicas", "reject with tcp reset"],
 ])(
-  "a session cut off together with a primary that %s gets no stale read once the new primary has committed",
+  "a session on an isolated primary that %s gets no stale read once the new primary has committed",
   async (_, verdict) => {
     const cluster = await startCluster(POSTGRES);
     const lines = await Promise.all([FIRST_PRIMARY, ROUTER].map((name) => pollThroughLine(cluster, name)));
@@ -135,7 +135,7 @@ test("a connector that was paused during a failover passes no read to the old pr
 
 // Spec: G9, READ-5
 test.each([POSTGRES, MARIADB])(
-  "$title: a connector that has missed the primary's crash sends no new session to that server once it is recovered",
+  "$title: a connector that was paused during a failover sends no new session to the old primary after its recovery",
   async (database) => {
     const cluster = await startCluster(database);
     const { epoch } = await cluster.status();
@@ -156,7 +156,7 @@ test.each([POSTGRES, MARIADB])(
 );
 
 // Spec: READ-5
-test("`ls` names the connector that a switch waits for, and does not advise to start the old primary", async () => {
+test("while a switch waits for a silent connector, `ls` names that connector and warns against starting the old primary", async () => {
   const cluster = await startCluster(POSTGRES);
   const agent = await freezeAll("pausing the agent", () => [cluster.host(ROUTER).agentPid ?? []].flat());
   const switched = cluster.rex(["switch"]);
@@ -170,7 +170,7 @@ test("`ls` names the connector that a switch waits for, and does not advise to s
 });
 
 // Spec: READ-4
-test("set durability sync warns if the timing allows stale reads", async () => {
+test("`set durability sync` warns that reads can be stale with the timing `medium`", async () => {
   const cluster = await startCluster(POSTGRES, { create: { durability: "async" } });
   await cluster.rex(["set", "timing", "medium"]);
   expect((await cluster.rex(["set", "durability", "sync", "1"])).stderr).toContain("can then be stale for up to 3 s");

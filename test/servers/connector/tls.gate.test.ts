@@ -103,7 +103,7 @@ function refusalsOf({ logFile }: RealMember, user: string): number {
 }
 
 // Spec: TLS-1
-test("server_tls also applies to sessions that are not kept", async ({ server }) => {
+test("server_tls also applies to sessions that the connector does not keep across switches", async ({ server }) => {
   const rig = await start(server, { server_tls: "verify-full" }, ["*:*:*:listed:x"]);
   for (const words of ["user=app", "user=legacy", "user=app replication=database"])
     expect(await moving(rig, `sslmode=disable ${words}`)).toBe("t ended t");
@@ -182,7 +182,7 @@ test("sessions move without a password file, whichever authentication method the
 });
 
 // Spec: TLS-3
-test("channel binding works with an entry in the password file, and an outdated entry locks no client out", async ({
+test("channel binding works for a user in the password file, and an outdated password there does not block the current one", async ({
   server,
 }) => {
   const rig = await start(server, { client_tls: "terminate" }, [

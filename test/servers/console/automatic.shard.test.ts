@@ -65,7 +65,7 @@ describe("no primary is left", () => {
     await story.cluster.untilOnline();
   });
 
-  it("shows the primary SHUNNED by force as the only master, and promotes nobody", async () => {
+  it("after the primary is shunned by force, `ls` shows it as SHUNNED, and no replica is promoted", async () => {
     const { epoch } = await story.cluster.status();
     expect(await story.play("shun-primary-by-force")).toBe(0);
     await story.untilPage("primary-shunned");

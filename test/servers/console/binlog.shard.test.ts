@@ -51,7 +51,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       await story.untilPage("db3-master");
     });
 
-    it("without a primary `recover` fails, and a forced `welcome` brings all ONLINE", async () => {
+    it("without a primary `recover` fails, and a forced `welcome` of one member brings all members ONLINE", async () => {
       expect(await story.play("shun-primary-by-force")).toBe(0);
       await story.untilPage("primary-shunned");
       expect(await story.play("no-active-primary")).toBe(1);
@@ -93,7 +93,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   describe("a failover to a named replica, as with Slony's FAILOVER", () => {
     // Spec: CHOOSE-5, REPLICATOR-2
-    it("the named replica first catches up from one that is ahead, which then follows it, and the failed primary can be removed", async () => {
+    it("the named replica first catches up from a replica that is ahead, and is then promoted; the failed primary can be removed", async () => {
       await story.calm();
       expect((await story.type("set policy manual", "replicator db2 offline")).status).toBe(0);
       await story.sql("insert into story values (601)");

@@ -63,7 +63,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     );
   }
 
-  it("a switch names a long transaction, spares it with --no-kill or cancel, and waits for its commit while others write", async () => {
+  it("a switch waits for a long transaction and names it; --no-kill and `cancel` end the switch and spare the transaction", async () => {
     const job = await beginJob(0);
     await story.type("set transaction_wait 200ms");
     const refused = await story.type("switch --no-kill");
@@ -100,7 +100,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(Number(await job.count())).toBe(0);
   });
 
-  it("while a switch drains sessions, --no-kill spares a long transaction, and a plain switch terminates and names it", async () => {
+  it("a transaction that outlasts the drain rolls back a switch with --no-kill, and is terminated and named by a plain switch", async () => {
     const job = await beginJob(2);
     await story.type("set transaction_wait_ms 0 drain 300ms flush 2s");
     expect((await story.type("switch --no-kill")).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");

@@ -76,7 +76,7 @@ describe.each(ENGINES)("$title", (database) => {
     });
 
     // Spec: SWITCH-2
-    it("switches without an error on connections opened meanwhile, and cuts the long-lived connection once", async () => {
+    it("a switch gives no error to an application that connects for each write, and one error to an application that stays connected", async () => {
       const sinceMs = performance.now();
       const { screen, status } = await story.type("switch to db2");
       expect(screen).toMatch(/^SWITCH TO 'db2@alpha' WAS SUCCESSFUL$/m);

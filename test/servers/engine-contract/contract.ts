@@ -172,7 +172,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: UPSTREAM-1
-    test("asks another server whether it accepts writes", async () => {
+    test("finds out whether another server is writable, read-only or not answering", async () => {
       const { engine } = node(1);
       expect(await engine.probeUpstream(node(0).engine.endpoint, STEP_MS)).toMatchObject({
         ok: true,
@@ -317,7 +317,7 @@ export function describeContract(name: string, lab: Lab): void {
       },
     );
 
-    test("reports why a delayed replica does not follow at once, and keeps its delay", async () => {
+    test("reports the delay as the reason why a delayed replica does not follow at once, and does not apply its log early", async () => {
       const [primary, replica] = [node(0), node(2)];
       await lab.setDelay(replica.member, DELAY_S);
       await write(primary);
@@ -403,7 +403,7 @@ export function describeContract(name: string, lab: Lab): void {
     });
 
     // Spec: SWITCH-4
-    test("reports where the log of a cleanly stopped server ends, and the successor has all of it", async () => {
+    test("reports where a cleanly stopped primary's log ends, and promotes a replica that has all of that log", async () => {
       await untilCaughtUp(node(0), node(1));
       expect(await node(1).engine.prepareStop(STEP_MS)).toEqual({ ok: true });
       expect(await node(1).engine.fence({ fastMs: 15_000, killMs: 18_000, deadlineMs: 20_000 })).toEqual({ ok: true });

@@ -144,7 +144,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     await pause(Math.max(0, wakesMs + 5 - Date.now()));
   }
 
-  test("hold packets back in the lease's last second, and an extension resumes the session", async () => {
+  test("hold packets back in the lease's last second, and deliver them if the lease is extended", async () => {
     const { client, host } = await converse();
     const spare = new SpareNft();
     spare.prepare();
@@ -164,17 +164,20 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     ["answers at length", "127.0.0.1", (host: Socket) => host.write(Buffer.alloc(1 << 20))],
     ["ends", "127.0.0.1", (host: Socket) => host.destroy()],
     ...(HAS_IPV6 ? [["answers", "::1", (host: Socket) => host.write("acknowledged")] as const] : []),
-  ])("once closed, reset a waiting client whose server %s, at %s", async (_, address, act) => {
-    await once(server.close().listen(port, address), "listening");
-    const { client, host } = await converse(address);
-    await isPassing({ client, host });
-    await wake(SECOND_MS);
-    act(host);
-    expect(await heardBy(client)).toBe("ECONNRESET");
-  });
+  ])(
+    "after the lease expires, reset a waiting client's connection when its server %s (address %s)",
+    async (_, address, act) => {
+      await once(server.close().listen(port, address), "listening");
+      const { client, host } = await converse(address);
+      await isPassing({ client, host });
+      await wake(SECOND_MS);
+      act(host);
+      expect(await heardBy(client)).toBe("ECONNRESET");
+    },
+  );
 
   // Spec: KERNEL-2
-  test("reset a client's connection at its next send after the lease expires, where the kernel cannot rewrite packets", async () => {
+  test("reset a client's connection at its next send after the lease expires, on a kernel that cannot rewrite packets", async () => {
     const line = await converse();
     await wake(SECOND_MS, false);
     await isKeptIn(line);
@@ -183,7 +186,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
   });
 
   // Spec: KERNEL-2
-  test("never deliver, in the next epoch, packets that they held back after the host was suspended", async () => {
+  test("do not deliver an old epoch's held-back packets when a host wakes from suspension and gets a lease for a new epoch", async () => {
     let sleptMs = 0;
     firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
     const { client, host } = await converse();
@@ -272,7 +275,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
       expect(await listed()).toContain("timeout 30s");
     });
 
-    test("are not changed late by a hanging nft process, which is killed", async () => {
+    test("stay unchanged if the nft process hangs during an extension, and that process is killed", async () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGSTOP");
       const script = refreshScript({ table, port }, passageOf(90_000));
@@ -281,7 +284,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
       expect(await listed()).toContain("timeout 1m ");
     });
 
-    test("replace that nft process after many extensions, before its command history grows large", async () => {
+    test("get a fresh nft process after many extensions, so that no process accumulates a large command history", async () => {
       const pid = await untilItStays();
       for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
       await untilItStays();
@@ -384,7 +387,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     }
   });
 
-  test("are not opened by an nft transaction that was prepared during a lease and runs after it", async () => {
+  test("stay closed if a command to open them is delayed until after its lease has expired", async () => {
     const line = await converse();
     const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
@@ -394,7 +397,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     await isKeptIn(line);
   });
 
-  test("cannot be extended by a plain refresh once they have expired", async () => {
+  test("cannot be reopened by an extension once they have expired", async () => {
     const passage = { kind: "timed", forMs: 1, untilWallMs: Date.now() + 60_000 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
     expect(await nft(installScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({
@@ -404,7 +407,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     expect(await nft(renewed, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: false, code: "nft-refused" });
   });
 
-  test("are not created by an old agent's late transaction once a new agent has started", async () => {
+  test("are not created by a former agent's delayed nft command once a new agent has started", async () => {
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
     // The later agent wants none.
     expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });
@@ -422,7 +425,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     expect(await listFirewalls()).toContain(table);
   });
 
-  test("replace an expired nftables table that somebody has restored since they were removed", async () => {
+  test("open for a new lease even if somebody has restored an old, expired copy of their nftables table", async () => {
     await firewall.set({ kind: "none" });
     const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
     const script = claimScript({ table, port }, "agent_1") + installScript({ table, port }, "agent_1", over);

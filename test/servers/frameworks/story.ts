@@ -81,22 +81,25 @@ export function describeStacks(database: Database, rows: Row[]): void {
 
     for (const row of rows) {
       const { stack, usesTls } = row;
-      test.skipIf(!installed.includes(row))(`${stack.name} keeps its session`, () => {
-        const { answers, ...seen } = running.get(row)!;
-        expect({ ...seen, answers }).toEqual({
-          errors: [],
-          connections: 1,
-          usesTls,
-          answers: ports.map((port, round) => ({
-            port,
-            isServerEncrypted: true,
-            tenant: userOf(row),
-            settings: answers[0]?.settings,
-            orders: (round + 1) * ORDERS_PER_ROUND,
-            columns: stack.heals ? COLUMNS[round] : undefined,
-          })),
-        });
-      });
+      test.skipIf(!installed.includes(row))(
+        `${stack.name} keeps its connection and settings through the switches, without an error`,
+        () => {
+          const { answers, ...seen } = running.get(row)!;
+          expect({ ...seen, answers }).toEqual({
+            errors: [],
+            connections: 1,
+            usesTls,
+            answers: ports.map((port, round) => ({
+              port,
+              isServerEncrypted: true,
+              tenant: userOf(row),
+              settings: answers[0]?.settings,
+              orders: (round + 1) * ORDERS_PER_ROUND,
+              columns: stack.heals ? COLUMNS[round] : undefined,
+            })),
+          });
+        },
+      );
     }
 
     test("both switches move all sessions, and cut none", () => {

@@ -23,7 +23,7 @@ async function start(database: Database) {
 }
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: the incident of a killed server shows no loss, and that of a switch is marked as planned",
+  "$title: the incident report shows no loss after a killed server, and marks a switch as planned",
   async (database) => {
     const { cluster, last, printed } = await start(database);
     const { figures } = await runScenario("kill-primary", cluster);
@@ -39,7 +39,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   },
 );
 
-test("the incident of a crash names the signal, but not the statement", async () => {
+test("the incident report of a crash names the signal, but not the statement", async () => {
   const { cluster, printed } = await start(POSTGRES);
   const crash = "COPY (SELECT 'a secret') TO PROGRAM 'kill -SEGV $PPID'";
   await expect(queryAsAdmin(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
@@ -49,7 +49,7 @@ test("the incident of a crash names the signal, but not the statement", async ()
   expect(await printed()).not.toContain("secret");
 });
 
-test("a write lost with its host lies within the reported loss window", async () => {
+test("when a write is lost with the primary's host, the incident report gives a period of loss that includes the write's time", async () => {
   const { cluster, last } = await start(POSTGRES);
   const ask = (sql: string) => queryAsAdmin(POSTGRES, cluster.member("db1"), sql);
   for (const { pid } of await ask("SELECT pid FROM pg_stat_replication")) process.kill(Number(pid), "SIGSTOP");
@@ -67,7 +67,7 @@ test("a write lost with its host lies within the reported loss window", async ()
   expect((await last()).loss.text).toMatch(/db1 was rebuilt by .*1 commit.* is kept in .* acknowledged by admin\.$/);
 });
 
-test("an incident does not report the primary's writes as having stopped early merely because its replication streams hung", async () => {
+test("if replication hung before the primary crashed, the incident report does not date the outage from the hang", async () => {
   const { cluster, last } = await start(POSTGRES);
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
   onTestFinished(() => clients.abandon());
@@ -87,7 +87,7 @@ test("an incident does not report the primary's writes as having stopped early m
   expect((await rexAt(cluster.coordinator, "incidents", "last")).stdout).toMatch(/cut: [1-9]\d* through connectors/);
 });
 
-test("an incident with writes in doubt is corrected to no loss when the lost host returns without unreplicated writes", async () => {
+test("an incident report changes from 'writes in doubt' to 'no loss' when the lost host returns without unreplicated writes", async () => {
   const { cluster, last, printed } = await start(MARIADB);
   await cluster.host("db1").crash();
   await cluster.untilPrimary({ afterEpoch: 1 });

@@ -108,7 +108,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
   });
 
-  test("on a phone, explains what to do about a dead primary in MAINTENANCE, and both options work", async ({
+  test("on a phone, offers to recover a dead primary in MAINTENANCE or to mark it as failed, and both choices work", async ({
     cluster,
   }) => {
     const phone = { viewport: { width: 390, height: 664 }, timezoneId: "Asia/Tokyo" };
@@ -210,7 +210,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
     expect(await visitor.page.evaluate("sessionStorage.length")).toBe(0);
   });
 
-  test("links to the standby coordinator when the active one is lost, and after that one returns as standby", async ({
+  test("links to the standby coordinator when the active one is lost, and still does when the lost one returns as a standby", async ({
     cluster,
   }) => {
     const { coordinator: first } = cluster;

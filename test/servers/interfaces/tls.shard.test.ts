@@ -67,7 +67,7 @@ function joinIn(text: string): Join {
 const shownBy = async (url: string) =>
   (await inspectCertificates(createHttpTarget(url), AbortSignal.timeout(60_000))).chain;
 
-test("a host joins a coordinator with its own CA through a proxy, and a coordinator started from a copied folder has the same CA", async () => {
+test("a host joins a coordinator through a proxy and trusts its private CA, which stays the same when the coordinator's folder is moved", async () => {
   const { url, rex, said } = await coordinator("own", "--tls-name", "rex.test,fd00::7");
   const trusting = ["--ca-file", at("own", "ca.pem")];
   expect(await rex("--service", "alpha", "ls")).toMatchObject({

@@ -217,7 +217,7 @@ test("a rolling restart applies a changed setting on all servers, and loses no w
 });
 
 // Spec: RECOVER-1
-test("a replica that somebody has written on is named, and rebuilt when an operator recovers it", async () => {
+test("a replica that somebody has written to is FAILED and named by `validate`, and `recover` brings it back", async () => {
   const { primary } = await cluster.status();
   const replica = primary === "db3" ? "db2" : "db3";
   const member = cluster.member(replica);

@@ -95,7 +95,7 @@ test.each([
   await primary.untilTroubles();
 });
 
-test("a commit whose wait was ended by KILL QUERY is reported until a replica has it", async () => {
+test("a commit whose wait for a replica was ended by KILL QUERY is reported as a problem until a replica has the commit", async () => {
   await freeze();
   const written = await write();
   // The agent may add a commit of its own, so the count of waiting sessions does not tell.
@@ -163,7 +163,7 @@ test("settings that the operator owns are reported, also by `--check`, and each 
 });
 
 // Spec: SYNC-1
-test("a server copied from a replica acknowledges no commits by default, and is reported when it is configured to", async () => {
+test("an unmanaged copy of a replica acknowledges no commits by default, and is reported if somebody enables its acknowledgements", async () => {
   const [copy] = stage.spares as [RealMember];
   const { orders } = replica;
   replica.orders = null;

@@ -29,7 +29,7 @@ afterAll(async () => {
   if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
 });
 
-test("`provision` needs a password for replicas and nothing else, and the primary keeps its epoch", async () => {
+test("`provision` works with only the replication password in the password file, and the primary keeps its epoch", async () => {
   const passwords = join(stage.tempdir, "passwords");
   writeFileSync(passwords, "", { mode: 0o600 });
   cluster = await stage.cluster({ server: { rebuild: "refuse", password_file: passwords } });
@@ -51,7 +51,7 @@ function untilProblem(code: string, text: RegExp) {
   });
 }
 
-test("`ls` names a replica's harmless errant transaction, and its remedy needs no clone, so it works with rebuilds disabled", async () => {
+test("`ls` reports a replica's harmless errant transaction, and the remedy repairs the replica without a clone", async () => {
   await runAsAgent(cluster.member("db3"), "FLUSH STATUS");
   await untilProblem("diverged", /./);
   const { facts, commands = [] } = await untilProblem("errant-transactions", /without a clone/);

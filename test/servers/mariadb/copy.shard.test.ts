@@ -129,7 +129,7 @@ const copiesOf = ({ member }: Host) =>
   readdirSync(dirname(member.dataDirectory)).filter((name) => /\.clone-/.test(name));
 
 test.each(["", "a guess"])(
-  "an agent refuses a clone of its server to a caller with the peer key and the password '%s'",
+  "an agent refuses to send a clone to a caller that has the agents' key but a wrong replication password ('%s')",
   async (password) => {
     await expect(ask(password)).rejects.toThrow("gives no copy: the replication account's password differs");
   },

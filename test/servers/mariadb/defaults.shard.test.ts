@@ -41,7 +41,7 @@ async function ask(sql: string, user = AGENT): Promise<Record<string, unknown>[]
 }
 
 // Spec: LOGIN-1
-test("with autocommit = 0 the agent leaves no transaction open, and can still change the sync set and follow", async () => {
+test("with autocommit = 0, the agent can configure replication and leaves no transaction open", async () => {
   await engine.observe();
   expect(await engine.sync({ version: 1, k: 1, members: ["db2"] }, STEP_MS)).toMatchObject({ ok: true });
   expect(await engine.follow(engine.endpoint, STEP_MS)).toMatchObject({ ok: true });

@@ -328,27 +328,30 @@ test.each([
     before: async () => (await connect(1)).query("FLUSH TABLES WITH READ LOCK"),
     applyMs: 0,
   },
-])("an unreplicated write is fetched from the dead primary after $what", async ({ before, applyMs }) => {
-  await before();
-  await writeSlow(applyMs);
-  await untilReceived(1);
-  expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
-  await write(0, 1);
-  const [end, acknowledged] = [await positionOf(0), await countOn(0)];
-  expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
-  const isLate = (await engineOf(1).observe()).latencyMs !== 0;
-  const fetch = (range: TailRange) => engineOf(0).readTail(range);
-  expect([isLate, await engineOf(1).takeTail(end, fetch, OUTLASTED_MS)]).toMatchObject([true, { ok: true }]);
-  await promote(1);
-  expect(await countOn(1)).toBe(acknowledged);
-  await sql(1, `DROP TABLE ${CLIENT}.slow`);
-  await comeBack(0);
-  await failOver(1);
-  await comeBack(1);
-});
+])(
+  "a replica fetches an unreplicated write from the dead primary, although it is still applying $what",
+  async ({ before, applyMs }) => {
+    await before();
+    await writeSlow(applyMs);
+    await untilReceived(1);
+    expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
+    await write(0, 1);
+    const [end, acknowledged] = [await positionOf(0), await countOn(0)];
+    expect(await engineOf(0).fence(KILL)).toEqual({ ok: true });
+    const isLate = (await engineOf(1).observe()).latencyMs !== 0;
+    const fetch = (range: TailRange) => engineOf(0).readTail(range);
+    expect([isLate, await engineOf(1).takeTail(end, fetch, OUTLASTED_MS)]).toMatchObject([true, { ok: true }]);
+    await promote(1);
+    expect(await countOn(1)).toBe(acknowledged);
+    await sql(1, `DROP TABLE ${CLIENT}.slow`);
+    await comeBack(0);
+    await failOver(1);
+    await comeBack(1);
+  },
+);
 
 // Spec: CHOOSE-10
-test("fetching a dead primary's log, or following, can be cancelled behind a long transaction, and is not blocked by a backup's locks", async () => {
+test("a replica's fetch of a dead primary's log can be cancelled during a long transaction, and is not blocked by a backup's lock", async () => {
   await writeLarge(300_000);
   await write(0, 1);
   await untilReceived(1);
@@ -410,7 +413,7 @@ test("an administrator's scheduled event runs only on the primary, and is report
   await sql(1, `DROP EVENT ${CLIENT}.e`);
 });
 
-test("a promotion starts the event scheduler if the option files enable it, and the process that reads them is not mistaken for the server", async () => {
+test("a promotion starts the event scheduler if the option files enable it, and no second server process is detected meanwhile", async () => {
   const member = members[0] as RealMember;
   const options = readFileSync(optionFilePath(member));
   appendFileSync(optionFilePath(member), "event_scheduler = ON\n");
@@ -430,7 +433,7 @@ test("a promotion starts the event scheduler if the option files enable it, and 
   await comeBack(0);
 });
 
-test("a trigger with another account's rights runs once for each row, whichever server is the primary", async () => {
+test("a trigger with another account as its definer runs once for each row, before and after a failover", async () => {
   await sql(1, `CREATE TABLE ${CLIENT}.seen (id INT)`);
   const what = `AFTER INSERT ON ${CLIENT}.kept FOR EACH ROW INSERT INTO ${CLIENT}.seen VALUES (NEW.id)`;
   await sql(1, `CREATE DEFINER = ${CLIENT}@'%' TRIGGER ${CLIENT}.notes ${what}`);
@@ -592,7 +595,7 @@ test("a replica with a local write that needs purged log is rebuilt from the pri
   expect((await positionOf(0)).own).toBeUndefined();
 });
 
-test("a member that is restored from an older backup of its own receives its own writes again", async () => {
+test("a former primary restored from an older backup gets its own later writes back from the new primary", async () => {
   // Under the id of the option file, as an adopted primary writes.
   const member = members[0] as RealMember;
   const backup = `${member.dataDirectory}.backup`;
@@ -673,7 +676,7 @@ test("a rebuild that fails leaves the server as it was", async () => {
 });
 
 // Spec: FOUND-2
-test("a former primary that was restarted and made writable by hand is reported, and its replica follows it after a promotion", async () => {
+test("a server restarted and made writable by hand is reported, and after a proper promotion its replica is at the same position", async () => {
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   await launchMariadb(members[1] as RealMember, { binDirectory: mariadbDirectory(), account: await demoAccount() });
   await sql(1, "SET GLOBAL read_only = 0");
@@ -699,7 +702,7 @@ async function stopLog(index: number): Promise<void> {
   chmodSync(logs, 0o700);
 }
 
-test("a replica whose binary logging had stopped does not count what it applied meanwhile in its position", async () => {
+test("a replica's position excludes transactions that it applied while its binary logging was stopped", async () => {
   const { report } = await engineOf(0).observe();
   const [primary, replica] = report.state === "running" && report.writable ? [0, 1] : [1, 0];
   await sql(primary, `INSERT INTO ${CLIENT}.kept (id, said) VALUES (-1, 'before')`);

@@ -260,7 +260,7 @@ test.for([
   { k: 1, epoch: 5 },
   { k: 0, epoch: 6 },
 ])(
-  "a privileged write blocked by a demoted primary's lock fails when that server is then stopped ($k acknowledgements required)",
+  "a privileged write that is blocked on a demoted primary fails when the server stops ($k acknowledgements required)",
   async ({ k, epoch }) => {
     const [engine] = engines;
     await sync(engine, k === 0 ? [] : membersBut(0), k);
@@ -347,7 +347,7 @@ test("writes that wait because binary logging has stopped complete once no ackno
   expect(await written.end).toBe("acknowledged");
 });
 
-test("semi-synchronous replication that an operator enabled does not make writes wait after binary logging has stopped", async () => {
+test("with binary logging stopped, writes do not wait if only an operator, not Interrex, has enabled semi-synchronous replication", async () => {
   await runAsAgent(members[0] as RealMember, "SET GLOBAL rpl_semi_sync_master_enabled = 1");
   await engines[0].observe();
   await pause(WAIT_MS);

@@ -108,7 +108,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
     expect(await find()).toMatchObject({ ok: true });
   });
 
-  test("the old primary, which never had TLS options, uses them to follow the new primary", async () => {
+  test("the old primary follows the new primary over verified TLS, although it never had TLS replication options itself", async () => {
     expect(await engine(0).fence(FENCE)).toEqual({ ok: true });
     expect(await engine(1).promote(2, STEP_MS)).toEqual({ ok: true });
     expect(await engine(0).start(STEP_MS)).toEqual({ ok: true });

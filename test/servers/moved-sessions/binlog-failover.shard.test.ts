@@ -93,7 +93,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe.each(Object.entries(FAILOVERS))(
-    "a session's outcome in a failover is: %s, in the case:",
+    "in a failover, a session has the outcome %s in this case:",
     (outcome, histories) => {
       test.each(Object.entries(histories))("%s", async (_, history) => {
         expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
@@ -119,7 +119,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     ["sets it up otherwise", [RESET, "set names utf8mb4"], false],
     ["has used another database", ["use other", RESET, "set names latin1"], false],
   ])(
-    "decides whether the last snapshot is still valid for a session that its pool resets and that %s",
+    "a failover keeps a pooled session only if its state matches the connector's last snapshot: the session is reset and %s",
     async (title, later, survives) => {
       const { rig } = subject;
       const session = await subject.open(rig.port, []);
@@ -132,7 +132,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     },
   );
 
-  test("a session that was killed on the server is closed by the connector as soon as the server is known to be running", async () => {
+  test("a session that was killed on the server is closed, not held for a failover, once the connector learns that the server is running", async () => {
     const { rig } = subject;
     const open = (port: number) => Client.open({ host: "127.0.0.1", port }, "plain");
     const [session, killer] = [await open(rig.port), await open(subject.server.port)];

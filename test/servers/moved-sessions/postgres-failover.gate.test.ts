@@ -166,7 +166,7 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
 };
 
 describe.each(Object.entries(FAILOVERS))(
-  "a session's outcome in a failover is: %s, in the case:",
+  "in a failover, a session has the outcome %s in this case:",
   (outcome, histories) => {
     test.each(Object.entries(histories))("%s", async (_, history) => {
       expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
@@ -188,7 +188,7 @@ test.each<[string, Step[]]>([
   expect(await describeOutcome(subject, history, ONLY_SNAPSHOTS)).toBe("same");
 });
 
-test("a session-state snapshot waits only once for a locked table, however many statements use it", async () => {
+test("the connector's snapshot of session state waits only once for a locked table, however many prepared statements use it", async () => {
   const countWaits = () => readFileSync(subject.server.logFile, "utf8").split("due to lock timeout").length;
   const statements = Array.from({ length: 100 }, (_, index) => ({ parse: "table own.t", as: `p${index}` }));
   const history = [{ ...send(...statements), before: TABLE, other: "begin; lock own.t" }, { other: "commit" }];
@@ -208,7 +208,7 @@ test("in a failover, a session in a transaction is cut", async () => {
   expect(await rig.losePrimary()).toEqual({ kind: "ended", reason: "busy" });
 });
 
-test("a failover does not wait for a catalog that was being read from the old primary", async () => {
+test("a session moves in a failover even while the connector's catalog query on the old primary is blocked", async () => {
   const { rig } = subject;
   const session = await subject.open(rig.port, []);
   onTestFinished(() => session.end().then(() => rig.untilEmpty()));

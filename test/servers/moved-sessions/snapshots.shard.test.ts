@@ -54,7 +54,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
         ];
 
   test.each(limited)(
-    "the failover forecast explains why a session would be cut while its account has %s",
+    "the connector reports that a failover would cut a session because no login is possible, while its account has %s",
     async (_, history) => {
       // A new connector has read no catalog yet.
       const rig = await subject.rig.startAnother();

@@ -56,7 +56,7 @@ test("a rolling restart right after a switch under load succeeds, and loses no w
 });
 
 // Spec: SYNC-1, SYNC-5, SYNC-8
-test("with `sync 2` a restart, a switch and the loss of the primary's host lose nothing, and `degrade` lets writers continue", async () => {
+test("with `sync 2 degrade`, writes continue and none is lost through a rolling restart, a switch and the loss of the primary's host", async () => {
   expect(await cluster.rex(["set", "durability", "sync", "2", "degrade"])).toMatchObject({ status: 0 });
   await untilWritten();
   expect(await cluster.rex(["restart", "--rolling"])).toMatchObject({ status: 0 });

@@ -132,7 +132,7 @@ test("a commit waits for the members of the sync set even if other replicas have
   expect(await behind.end).toBe("acknowledged");
 });
 
-test("with `sync 2` one acknowledgement is not enough, and is not counted together with one from a member added to the sync set later", async () => {
+test("with `sync 2`, a commit with one acknowledgement keeps waiting, and adding a new member to the sync set is refused meanwhile", async () => {
   await sync(db1, ["db2", DB3, "db4"]);
   await follow(db3);
   await sync(db1, ["db2", DB3, "db4"], 2);
@@ -189,7 +189,7 @@ test("changed semi-sync settings are restored, and too few acknowledgements or t
   await db1.untilTroubles();
 });
 
-test("a member's replication account gets the password of the shared account", async () => {
+test("a member's own replication account takes over a changed password of the shared replication account", async () => {
   const own = `SELECT HEX(authentication_string) FROM mysql.user WHERE user = '${REPLICATOR}.db2'`;
   await db1.run("SET sql_log_bin = 0", `ALTER USER ${REPLICATOR} IDENTIFIED BY 'it''s new'`);
   await sync(db1, ["db2"]);
@@ -199,7 +199,7 @@ test("a member's replication account gets the password of the shared account", a
 });
 
 // Spec: SYNC-11
-test("an account change that waits for a replica fails instead of blocking that replica's login", async () => {
+test("a CREATE USER that waits for a replica's acknowledgement is ended with an error, so that the replica can still log in", async () => {
   await freeze(db2);
   const before = positionNumber((await db1.engine.observe()).position!);
   const changed = db1.run("CREATE USER blocking").then(

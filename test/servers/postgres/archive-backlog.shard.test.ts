@@ -119,7 +119,7 @@ describe("with the older segments already archived,", () => {
 
   afterEach(() => cluster.remove());
 
-  test("a new primary that has already deleted those segments still archives the dead primary's newer ones", async () => {
+  test("a new primary archives the dead primary's newer segments, although it has already deleted the older ones", async () => {
     await cluster.sql(primary, "CHECKPOINT");
     await cluster.untilSame(primary, successor);
     await cluster.sql(successor, "CHECKPOINT");
@@ -130,7 +130,7 @@ describe("with the older segments already archived,", () => {
   });
 
   // Spec: OPEN-10
-  test("a standby starts although it has the history of a timeline that does not continue its WAL", async () => {
+  test("a standby starts and streams although pg_wal holds the history file of an unrelated newer timeline", async () => {
     await cluster.sql(primary, "CHECKPOINT");
     await cluster.untilSame(primary, successor);
     mustBeOk(await cluster.fence(successor));

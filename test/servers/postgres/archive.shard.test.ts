@@ -36,7 +36,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   afterAll(() => stage.close());
 
   // Spec: FREEZE-1
-  test("a standby reports no final position until it has tried its archive", async () => {
+  test("a standby that has lost its stream first fetches newer WAL from the archive, and only then reports its position as final", async () => {
     // Its stream ends and does not come back, and the primary writes on.
     setLogins(primary.member, ["local all all trust", "host all all 127.0.0.1/32 trust"]);
     reload(primary.member);

@@ -223,7 +223,7 @@ test("the agent restores a replica's application_name and slot after they were c
 });
 
 // Spec: SYNC-10
-test("a member's hanging WAL sender is mistaken for a foreign stream only briefly, and commits continue", async () => {
+test("if a replica's WAL sender hangs, commits continue, and the report of an unknown stream clears by itself", async () => {
   const slotted = await query(primary.member, "SELECT pg_create_physical_replication_slot('interrex_db2', true)");
   expect(slotted).toHaveLength(1);
   await type(replica, `ALTER SYSTEM SET primary_slot_name = 'interrex_db2'; ${RELOAD}`);

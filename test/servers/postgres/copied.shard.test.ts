@@ -11,7 +11,7 @@ import { until } from "../../support/harness/until.ts";
 
 const COPY_MS = 60_000;
 
-describe("a data directory", () => {
+describe("provisioning and restarts", () => {
   let cluster: Replicated;
   let primary: Node;
   let replica: Node;
@@ -42,7 +42,7 @@ describe("a data directory", () => {
   }
 
   // Spec: PROVISION-1, PROVISION-2
-  test("of a running replica is replaced by a clone of another member, and the host's configuration is kept", async () => {
+  test("a running replica's data directory is replaced by a clone of another member, and the host's configuration is kept", async () => {
     const { detail, reports } = await provisionThird();
     const { copiedBytes = 0, totalBytes } = reports.at(-1) ?? {};
     expect(copiedBytes).toBeGreaterThan(10_000_000);
@@ -53,7 +53,7 @@ describe("a data directory", () => {
     expect(await cluster.sql(third, "SHOW work_mem")).toEqual([{ work_mem: "7MB" }]);
   });
 
-  test("that is empty is filled by provisioning, which leaves no other directory beside it", async () => {
+  test("an empty data directory is filled by provisioning, which leaves no other directory beside it", async () => {
     const { dataDirectory } = third.member;
     const before = readdirSync(dirname(dataDirectory));
     mustBeOk(await cluster.fence(third));

@@ -37,11 +37,11 @@ const untilWell = () =>
     return report.state === "running" && health.commitWaitMs === null;
   });
 
-describe("an unresponsive server", () => {
+describe("the agent's watch for stalled commits", () => {
   beforeAll(() => begin());
   afterAll(() => stage.close());
 
-  test("is reported as stalling its commits for as long as it hangs", async () => {
+  test("reports an unresponsive server as stalling its commits for as long as it hangs", async () => {
     await untilWell();
     const pids = serverProcesses(node.member.dataDirectory);
     for (const pid of pids) signal(pid, "SIGSTOP");
@@ -51,7 +51,7 @@ describe("an unresponsive server", () => {
     await untilWell();
   });
 
-  test("writes no WAL for the agent's probes while it is idle", async () => {
+  test("writes no WAL on an idle server", async () => {
     await query(node.member, "CHECKPOINT");
     await untilWell();
     const [before] = await query(node.member, "SELECT pg_current_wal_insert_lsn()::text AS lsn");

@@ -82,7 +82,7 @@ describe("postgresql.auto.conf", () => {
     { own: "1h", meanwhile: null, after: "1h" },
     { own: "1h", meanwhile: "2h", after: "2h" },
   ])(
-    "has a replay delay of $own suspended while a tail is applied, and set to $after at the next start",
+    "has recovery_min_apply_delay ($own) set to 0 while a dead primary's WAL is applied, and to $after at the next start",
     ({ own, meanwhile, after }) => {
       const name = "recovery_min_apply_delay";
       if (own) writeSetting(directory, { name, value: own });
@@ -96,7 +96,7 @@ describe("postgresql.auto.conf", () => {
   );
 });
 
-describe("timeline histories", () => {
+describe("timeline history files", () => {
   test("are read oldest first", () => {
     expect(parseHistory("1\t0/174B2C8\tno recovery target specified\n\n2\t1/3000060\tbefore x\n")).toEqual([
       { timeline: 1, endLsn: "0/174B2C8" },
@@ -104,7 +104,7 @@ describe("timeline histories", () => {
     ]);
   });
 
-  test("that only reserve a number are deleted, while real ones and the WAL stay", () => {
+  test("that are empty placeholders are deleted, while real ones and the WAL stay", () => {
     const wal = join(directory, "pg_wal");
     mkdirSync(wal);
     writeFileSync(join(wal, "00000002.history"), "1\t0/174B2C8\tno recovery target specified\n");
@@ -115,7 +115,7 @@ describe("timeline histories", () => {
   });
 
   // Spec: OPEN-9
-  test("that reserve a number below a real timeline are kept, because standbys request every number in between", () => {
+  test("that are placeholders below a real timeline are kept, because standbys request every number in between", () => {
     const wal = join(directory, "pg_wal");
     mkdirSync(wal);
     writeFileSync(join(wal, "00000002.history"), "1\t0/3000000\tno recovery target specified\n");

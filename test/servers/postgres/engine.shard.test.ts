@@ -239,7 +239,7 @@ describe("a cluster of three", () => {
     }
   });
 
-  test("a newly started agent without a free replication connection still knows the replica's timeline after its stream ends", async () => {
+  test("a newly started agent still knows a replica's position after its stream ends, even if no replication connection is free", async () => {
     const [primary, { member, engine }] = [node(0), node(1)];
     const taken = await takeWalSenders(member);
     const other = makeNode(member).engine;

@@ -42,54 +42,57 @@ afterAll(async () => {
 });
 
 // Spec: SLOT-1
-test.runIf(isPossible)("a synchronized slot that fills the new primary's disk is reported", async () => {
-  const [first, second] = stage.nodes as [Node, Node];
-  const { dataDirectory } = second.member;
-  moveToDisk(dataDirectory, { mib: DISK_MIB });
-  await mustSucceed(first.engine.start(STEP_MS));
-  await mustSucceed(first.engine.promote(2, STEP_MS));
-  await query(first.member, "CREATE TABLE kept (n int)");
-  await query(first.member, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)");
-  await mustSucceed(second.engine.start(STEP_MS));
-  await mustSucceed(second.engine.follow(first.engine.endpoint, STEP_MS));
-  // The server begins to copy slots when it starts, or else some time later.
-  await mustSucceed(second.engine.fence(FENCE));
-  await mustSucceed(second.engine.start(STEP_MS));
-  await until("the copy", POLL_LIMITS, async () => {
-    // The copy begins where the consumer has come to, and so needs one that continues, from snapshot to snapshot.
-    await query(first.member, "INSERT INTO kept VALUES (1)");
-    await query(first.member, "SELECT pg_log_standby_snapshot()");
-    await query(first.member, CONSUME_SQL);
-    const rows = await query(second.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
-    return rows.length === 1;
-  });
-  expect((await second.engine.observe()).health.logicalSlots).toEqual(["cdc"]);
-  await mustSucceed(first.engine.fence(FENCE));
-  await mustSucceed(second.engine.promote(3, STEP_MS));
-  for (let count = 0; count < 8; count += 1) {
-    await query(second.member, "INSERT INTO kept VALUES (1)");
-    await query(second.member, "SELECT pg_switch_wal()");
-  }
-  const { bavail, bsize } = statfsSync(dataDirectory);
-  run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(dataDirectory, "filler"));
-  const untilHeld = (isHeld: boolean, wanted = "slot-holds-log") =>
-    until(isHeld ? "a trouble" : "its end", POLL_LIMITS, async () => {
-      await second.engine.observe();
-      second.engine.keepLog([{ member: "db1", from: null }]);
-      const seen = await second.engine.observe();
-      const isSo = seen.health.troubles.some(({ code }) => code === wanted) === isHeld;
-      return isSo ? seen : notYet(JSON.stringify(seen.health.troubles));
+test.runIf(isPossible)(
+  "a logical slot that was synchronized from the old primary is reported when its WAL fills the new primary's disk",
+  async () => {
+    const [first, second] = stage.nodes as [Node, Node];
+    const { dataDirectory } = second.member;
+    moveToDisk(dataDirectory, { mib: DISK_MIB });
+    await mustSucceed(first.engine.start(STEP_MS));
+    await mustSucceed(first.engine.promote(2, STEP_MS));
+    await query(first.member, "CREATE TABLE kept (n int)");
+    await query(first.member, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)");
+    await mustSucceed(second.engine.start(STEP_MS));
+    await mustSucceed(second.engine.follow(first.engine.endpoint, STEP_MS));
+    // The server begins to copy slots when it starts, or else some time later.
+    await mustSucceed(second.engine.fence(FENCE));
+    await mustSucceed(second.engine.start(STEP_MS));
+    await until("the copy", POLL_LIMITS, async () => {
+      // The copy begins where the consumer has come to, and so needs one that continues, from snapshot to snapshot.
+      await query(first.member, "INSERT INTO kept VALUES (1)");
+      await query(first.member, "SELECT pg_log_standby_snapshot()");
+      await query(first.member, CONSUME_SQL);
+      const rows = await query(second.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
+      return rows.length === 1;
     });
-  // A consumer that is connected, and confirms nothing.
-  const { host, port } = second.member;
-  const login = { host, port, user: "postgres", replication: "database" };
-  const consumer = new Client(login).on("error", () => {});
-  await consumer.connect();
-  void consumer.query("START_REPLICATION SLOT cdc LOGICAL 0/0").catch(() => {});
-  await untilHeld(true, "slot-consumer-lags");
-  await consumer.end();
-  const seen = await untilHeld(true);
-  expect(JSON.stringify(seen.health.troubles)).toContain("logical slot cdc holds back");
-  for (const sql of statementsIn(printedRemedy(seen, "slot-holds-log"))) await query(second.member, sql);
-  await untilHeld(false);
-});
+    expect((await second.engine.observe()).health.logicalSlots).toEqual(["cdc"]);
+    await mustSucceed(first.engine.fence(FENCE));
+    await mustSucceed(second.engine.promote(3, STEP_MS));
+    for (let count = 0; count < 8; count += 1) {
+      await query(second.member, "INSERT INTO kept VALUES (1)");
+      await query(second.member, "SELECT pg_switch_wal()");
+    }
+    const { bavail, bsize } = statfsSync(dataDirectory);
+    run("fallocate", "-l", String(bavail * bsize - LEFT_BYTES), join(dataDirectory, "filler"));
+    const untilHeld = (isHeld: boolean, wanted = "slot-holds-log") =>
+      until(isHeld ? "a trouble" : "its end", POLL_LIMITS, async () => {
+        await second.engine.observe();
+        second.engine.keepLog([{ member: "db1", from: null }]);
+        const seen = await second.engine.observe();
+        const isSo = seen.health.troubles.some(({ code }) => code === wanted) === isHeld;
+        return isSo ? seen : notYet(JSON.stringify(seen.health.troubles));
+      });
+    // A consumer that is connected, and confirms nothing.
+    const { host, port } = second.member;
+    const login = { host, port, user: "postgres", replication: "database" };
+    const consumer = new Client(login).on("error", () => {});
+    await consumer.connect();
+    void consumer.query("START_REPLICATION SLOT cdc LOGICAL 0/0").catch(() => {});
+    await untilHeld(true, "slot-consumer-lags");
+    await consumer.end();
+    const seen = await untilHeld(true);
+    expect(JSON.stringify(seen.health.troubles)).toContain("logical slot cdc holds back");
+    for (const sql of statementsIn(printedRemedy(seen, "slot-holds-log"))) await query(second.member, sql);
+    await untilHeld(false);
+  },
+);

@@ -14,7 +14,7 @@ import { createEngines } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 
 test.each(newestOnly)(
-  "PostgreSQL $major is promoted without waiting for its next attempt to stream",
+  "a PostgreSQL $major standby is promoted at once, even while it waits out wal_retrieve_retry_interval",
   async (tested) => {
     const stage = await createEngines(POSTGRES, { count: 2, binDirectory: tested.binDirectory });
     onTestFinished(() => stage.close());

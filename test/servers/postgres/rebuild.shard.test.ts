@@ -418,7 +418,7 @@ describe("with pg_rewind and pg_basebackup", () => {
     await expectJoined(engine);
   });
 
-  test("a rewind works if the primary requires TLS for its role, and sets statement_timeout and role for it", async () => {
+  test("a rewind works although the replication role must use TLS and has its own statement_timeout and role settings", async () => {
     await bringDown("stopped");
     const { reigning } = scene;
     giveCertificate(reigning, account);

@@ -54,7 +54,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   afterAll(() => stage.close());
 
   // Spec: OPEN-4
-  test("a restore is not replayed beyond its recovery target, and the target is harmless once the restore has finished", async () => {
+  test("the agent refuses to start a restored server that has yet to reach its recovery target, and starts it once the restore is finished", async () => {
     const restore = await takeBaseBackup(node.member, stage.binDirectory);
     const [at] = await query(
       node.member,
@@ -134,7 +134,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
   });
 
   // Spec: OPEN-4
-  test("a restored copy of a server that was killed during a backup is refused at its start, and the agent never renames its backup_label", async () => {
+  test("the agent refuses to start a restored copy of a server that was killed during a backup, and leaves its backup_label alone", async () => {
     await beginBackup();
     await node.engine.observe();
     await kill();

@@ -33,7 +33,7 @@ async function isAccepted(): Promise<boolean> {
 const codeOf = (outcome: EngineOutcome) => (outcome.ok ? "ok" : outcome.code);
 
 // Spec: FREEZE-2
-test("a freeze disables restore_command in a running server or else fails, and always works after the agent's next start", async () => {
+test("freezing a standby started by hand disables restore_command or reports that it cannot; after a start by the agent it succeeds", async () => {
   await launchServer(node.member, cluster);
   expect(await isAccepted()).toBe(canReload);
   expect(codeOf(await node.engine.freeze(STEP_MS))).toBe(canReload ? "ok" : "restore-command-active");

@@ -103,7 +103,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await untilSlots(nodes[0], ["interrex_db2", "interrex_db3"])).not.toContain("backup");
   });
 
-  test("an operator's slot for a member is replaced by the agent's slot, and dropped", async () => {
+  test("a replica moves from a slot that the operator created to the agent's slot, and the operator's slot is dropped", async () => {
     const [first, second] = nodes;
     await query(second.member, "SELECT pg_create_physical_replication_slot('replica1', true)");
     await query(first.member, "ALTER SYSTEM SET primary_slot_name = 'replica1'");

@@ -88,7 +88,7 @@ test("a stopping primary sends its last WAL segment to the switch's target over 
 });
 
 // Spec: FENCE-1
-test("a stream that makes progress does not extend the time limit of a fence", async () => {
+test("a fence stops the primary at its time limit, even if a slow replica is still receiving WAL", async () => {
   const [replica, primary] = cluster.nodes as [Node, Node];
   mustBeOk(await primary.engine.promote(3, STEP_MS));
   mustBeOk(await replica.engine.start(STEP_MS));
@@ -102,7 +102,7 @@ test("a stream that makes progress does not extend the time limit of a fence", a
 });
 
 // Spec: RESTART-1
-test("stopping a standby waits as long as its last restartpoint makes progress, and no longer", async () => {
+test("a standby's clean stop is allowed to continue while its restartpoint makes progress, and is cut short when that stalls", async () => {
   const [standby, primary] = cluster.nodes as [Node, Node];
   mustBeOk(await primary.engine.start(STEP_MS));
   mustBeOk(await primary.engine.promote(4, STEP_MS));

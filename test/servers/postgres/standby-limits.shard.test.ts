@@ -66,7 +66,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: OPEN-4
-  test("a standby whose max_connections is below the primary's is promoted only after its next start, and then has every row", async () => {
+  test("promoting a standby whose max_connections is below the primary's fails, and succeeds with every row after a restart", async () => {
     const [primary, , second] = [cluster.node(0), cluster.node(1), cluster.node(2)];
     mustBeOk(await cluster.fence(primary));
     // Up to version 13 the server has ended.

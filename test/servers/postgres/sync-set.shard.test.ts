@@ -27,7 +27,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     query(primary.member, "SELECT application_name AS name, pid FROM pg_stat_replication ORDER BY 1");
   const pidOf = (rows: Record<string, unknown>[], name: string) => rows.find((row) => row["name"] === name)?.["pid"];
 
-  test("changing the number of acknowledgements restarts the members' streams, and no others", async () => {
+  test("changing the number of required acknowledgements restarts the members' streams, but not a backup's connection", async () => {
     await mustSucceed(primary.engine.sync({ version: 1, k: 1, members: MEMBERS }, STEP_MS));
     const backup = await connect(primary.member, { replication: "true", application_name: "backup" });
     const before = await streams();

@@ -149,7 +149,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     await opens(first);
   });
 
-  test("is not promoted while its WAL ends before the fork, until a restart sets the new timeline's history file aside", async () => {
+  test("is refused promotion while its WAL ends before the fork, and can be promoted after a restart", async () => {
     await cluster.sql(first, `INSERT INTO kept SELECT generate_series(1, ${ROWS})`);
     await untilLevel(second, first);
     mustBeOk(await second.engine.freeze(STEP_MS));
@@ -171,7 +171,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     expect(historyOf(second, 7)).not.toMatch(/^4\t/m);
   });
 
-  test("recognizes the fork although its own WAL has the start of a record after it", async () => {
+  test("is recognized as having reached the fork, although its WAL has a partial record after the fork", async () => {
     const { member } = first;
     const senders =
       "SELECT max(pid) AS count FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'db2'";

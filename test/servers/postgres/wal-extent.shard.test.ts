@@ -62,7 +62,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: CHOOSE-6
-  test("the padding of several nearly empty WAL segments is reported as one sum, as if it all came before the records between them", async () => {
+  test("the padding of several nearly empty WAL segments is reported as one total, counted from where the first padding begins", async () => {
     await writeMuch();
     let paddingBytes = await endSegment();
     const firstBegins =

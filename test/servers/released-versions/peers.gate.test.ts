@@ -55,17 +55,20 @@ describe.each(RELEASED)("version %s", (version) => {
   test.each([
     ["today", "released"],
     ["released", "today"],
-  ])("peer requests for tail, promise, route, tunnel and nudge work from version '%s' to '%s'", async (from, to) => {
-    const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
-    expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
-    expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
-    await expect.poll(() => asker.askRoute(to), { timeout: WITHIN_MS }).toEqual(ROUTE);
-    const tunnel = await asker.detours()[0]!(AbortSignal.timeout(WITHIN_MS));
-    tunnel.write("a poll");
-    expect(String(await once(tunnel, "data"))).toBe("a poll");
-    tunnel.destroy();
-    await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
-  });
+  ])(
+    "every kind of request between agents works from an agent of version '%s' to one of version '%s'",
+    async (from, to) => {
+      const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
+      expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
+      expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
+      await expect.poll(() => asker.askRoute(to), { timeout: WITHIN_MS }).toEqual(ROUTE);
+      const tunnel = await asker.detours()[0]!(AbortSignal.timeout(WITHIN_MS));
+      tunnel.write("a poll");
+      expect(String(await once(tunnel, "data"))).toBe("a poll");
+      tunnel.destroy();
+      await expect.poll(() => (asker.nudge([to]), nudged.has(to)), { timeout: WITHIN_MS }).toBe(true);
+    },
+  );
 
   test("the current agent requests a clone from that release's agent only if its peer channel is encrypted", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);

@@ -84,7 +84,7 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
   );
 
   // Spec: SETTING-5
-  test("keeps the dataservice's timeouts, and `set timing default` is suggested if the default has changed since", async () => {
+  test("keeps the dataservice's timeouts, and `set timing default` is suggested if the default timeouts have changed since that version", async () => {
     const isFormer = Number(version) < 5;
     const former = { ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000, promoteMs: 10_000, takeoverMs: 10_000 };
     expect(await client.settings("steady")).toMatchObject(isFormer ? former : { ttlMs: 12_000, silentMs: 15_000 });

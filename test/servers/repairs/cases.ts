@@ -15,7 +15,7 @@ export function testCases(
   shape: Partial<Shape> = { isPair: false },
 ): void {
   const { engine, title } = database;
-  describe(`${title}: the remedies that ls prints repair`, () => {
+  describe(`${title}: following the remedies that \`ls\` prints repairs the fault`, () => {
     const checker = new Checker(database, SEED, shape);
 
     afterAll(async () => {

@@ -148,7 +148,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     }
   });
 
-  test("that are not ready are refused with all the lines to add, and nothing is written", async () => {
+  test("that lack required settings are refused by setup, which prints all the lines to add and writes nothing", async () => {
     const { tokens } = await client.create({
       name: "shop",
       members: sites.map(({ name }) => ({ name })),
@@ -273,7 +273,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   });
 
   // Spec: SERVICE-1, SERVICE-3
-  test("stop and start through their service commands, with a switch before the primary stops", async () => {
+  test("are stopped and started by Interrex's service commands, and stopping the primary first switches to a replica", async () => {
     const site = siteOf(String((await untilOnline()).primary));
     expect(await saying(site, () => serviceMain("stop", site.host))).toMatchObject({ status: 0 });
     expect(site.server.pid).toBeNull();

@@ -38,7 +38,7 @@ describe.skipIf(!isPossible)(
       await clearDirectory(directory, { files: [], segments: [] });
     });
 
-    test("fails for a view that passes pg_upgrade's checks but cannot be restored, and for a setting that the new version lacks", async () => {
+    test("fails and names both causes: a view that the new version cannot restore, and a setting that it lacks", async () => {
       await server.sql(
         "CREATE VIEW checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter",
         "ALTER SYSTEM SET vacuum_defer_cleanup_age = 1",

@@ -102,7 +102,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("recovering MySQL's replica fails until setup has restored the account that loading a dump of all databases removed", async ({
+  test("on MySQL, after a full dump has removed Interrex's account, `recover` of the replica fails until setup has run on the primary", async ({
     skip,
   }) => {
     const [primary, { name }] = await pair.untilHealthy();
@@ -187,7 +187,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("Interrex's table is repaired after another dataservice's table was loaded and the agents were restarted", async () => {
+  test("the table interrex.service is repaired after a dump has overwritten it with another dataservice's, and the agents restarted", async () => {
     const [primary] = await pair.untilHealthy();
     const id = await primary.server.sql(ID_SQL);
     load({ ...primary, server: old() }, primary.server, "--databases", "interrex");
@@ -200,7 +200,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("a switch works after Interrex's table got an earlier timeline, as from an old dump", async () => {
+  test("a switch works after the table interrex.service was set back to an earlier timeline, as by loading an old dump", async () => {
     const [primary] = await pair.untilHealthy();
     await primary.server.sql("UPDATE interrex.service SET timeline = 1");
     for (const { agent } of pair.sites) await agent.start();
@@ -210,7 +210,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("Interrex's table is repaired after it is emptied, and after it is dropped just before the primary dies", async () => {
+  test("the table interrex.service is repaired after it is emptied, and after it is dropped just before the primary dies", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const id = await primary.server.sql(ID_SQL);
     await primary.server.sql("TRUNCATE interrex.service");

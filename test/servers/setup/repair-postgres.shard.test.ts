@@ -63,7 +63,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("the replication role can be reset after pg_dumpall --clean has brought another dataservice's role", async () => {
+  test("the replication role can be reset after loading another dataservice's `pg_dumpall --clean` has overwritten it", async () => {
     const [primary] = await pair.untilHealthy();
     await old.sql("CREATE ROLE interrex LOGIN REPLICATION PASSWORD 'other'");
     await load("pg_dumpall", "--clean");
@@ -139,7 +139,7 @@ describe.skipIf(process.getuid?.() !== 0)("PostgreSQL (skipped without root)", {
     await expectData();
   });
 
-  test("the dataservice is repaired after the agent's role is renamed, or cannot log in when the primary dies", async () => {
+  test("the printed remedies repair the dataservice after the agent's role is renamed, or is set to NOLOGIN before the primary dies", async () => {
     const [primary, replica] = await pair.untilHealthy();
     const role = await primary.server.sql("CREATE ROLE dba SUPERUSER LOGIN", "SELECT current_user");
     for (const { server } of pair.sites)

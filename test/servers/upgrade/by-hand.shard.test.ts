@@ -38,37 +38,45 @@ async function convertByHand(stage: Stage) {
   return { ...running, host, fresh: join(dirname(old), "new") };
 }
 
-test("after `upgraded`, settings are kept, and no reader gets the old replica", TIMEOUT, async ({ ownStage }) => {
-  const { cluster, rex, host, fresh } = await convertByHand(ownStage);
-  const member = { ...host.plan.server!.member, dataDirectory: fresh };
-  await host.replaceServer({ binDirectory: NEW.binDirectory, member });
-  await until("the new cluster", LIMITS, async () => /wrong-system/.test(await rex("ls --json")));
-  await rex("datasource db1 upgraded");
-  expect(await sql(cluster.connectorPort, "show work_mem")).toEqual([{ work_mem: "13MB" }]);
-  await until("the replica is named", LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
-    const codes = problems.flatMap((each) => (each.member === "db2" ? [each.code] : []));
-    return codes.join() === "other-version" || notYet(codes.join());
-  });
-  expect(await rex("ls")).not.toMatch(/db2\(slave:ONLINE/);
-  expect(await majorOf(cluster.readOnlyPort)).toBe(NEW.major);
-  await expect(rex("datasource db2 provision")).rejects.toThrow(/upgrade-postgresql.md/);
-});
+test(
+  "after pg_upgrade by hand and `datasource db1 upgraded`, settings are kept, and no reader is sent to the old-version replica",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const { cluster, rex, host, fresh } = await convertByHand(ownStage);
+    const member = { ...host.plan.server!.member, dataDirectory: fresh };
+    await host.replaceServer({ binDirectory: NEW.binDirectory, member });
+    await until("the new cluster", LIMITS, async () => /wrong-system/.test(await rex("ls --json")));
+    await rex("datasource db1 upgraded");
+    expect(await sql(cluster.connectorPort, "show work_mem")).toEqual([{ work_mem: "13MB" }]);
+    await until("the replica is named", LIMITS, async () => {
+      const { problems = [] } = await cluster.status();
+      const codes = problems.flatMap((each) => (each.member === "db2" ? [each.code] : []));
+      return codes.join() === "other-version" || notYet(codes.join());
+    });
+    expect(await rex("ls")).not.toMatch(/db2\(slave:ONLINE/);
+    expect(await majorOf(cluster.readOnlyPort)).toBe(NEW.major);
+    await expect(rex("datasource db2 provision")).rejects.toThrow(/upgrade-postgresql.md/);
+  },
+);
 
-test("going back after `--link` loses nothing, and reports no loss", TIMEOUT, async ({ ownStage }) => {
-  const running = await convertByHand(ownStage);
-  const { cluster, rex, down } = running;
-  down.delete("db1");
-  await until(
-    "the agent",
-    LIMITS,
-    async () => !/agent-silent/.test(await rex("ls --json")) && running.host.isAgentRunning,
-  );
-  await rex("datasource db1 fail");
-  await rex("failover");
-  await rex("datasource db1 provision");
-  await rex("set policy automatic");
-  await expectWhole(running, OLD.major);
-  expect((await cluster.status()).problems?.map(({ code }) => code)).not.toContain("writes-lost");
-  expect(await rex("incidents")).toMatch(/\bnothing\b/);
-});
+test(
+  "after `pg_upgrade --link` by hand, a failover to the old-version replica loses nothing, and reports no loss",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await convertByHand(ownStage);
+    const { cluster, rex, down } = running;
+    down.delete("db1");
+    await until(
+      "the agent",
+      LIMITS,
+      async () => !/agent-silent/.test(await rex("ls --json")) && running.host.isAgentRunning,
+    );
+    await rex("datasource db1 fail");
+    await rex("failover");
+    await rex("datasource db1 provision");
+    await rex("set policy automatic");
+    await expectWhole(running, OLD.major);
+    expect((await cluster.status()).problems?.map(({ code }) => code)).not.toContain("writes-lost");
+    expect(await rex("incidents")).toMatch(/\bnothing\b/);
+  },
+);

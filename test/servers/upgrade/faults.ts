@@ -37,25 +37,29 @@ export function testFault(
   fault: Fault,
   { mustEndOn, mayFailOver }: Expectations = {},
 ): void {
-  test(`${title} in the step "${step}"`, { timeout: 400_000 }, async ({ ownStage }) => {
-    const running = await startWriting(ownStage, {
-      count: 2,
-      ...(mayFailOver && { create: { settings: { autoRebuild: true } } }),
-    });
-    const { cluster, rex } = running;
-    const { op } = await cluster.client.command(DATASERVICE, { command: "upgrade", version: NEW.major });
-    await untilStep(cluster, step);
-    await fault(cluster);
-    const { code, transcript } = await untilEnded(cluster, op);
-    expect(transcript.join("\n")).not.toMatch(/no replica yet/);
-    await running.writer.more(10, LIMITS.deadlineMs);
-    const major = await majorOf(cluster.connectorPort);
-    expect(major).toBe(mustEndOn ?? major);
-    expect(major === OLD.major ? ["upgrade-refused", "upgrade-undone", "cancelled"] : [""]).toContain(code);
-    await expectWhole(running, major);
-    expect(await rex("events")).not.toMatch(/\blost\b.*writes|writes.*\blost\b/i);
-    if (major === NEW.major || step !== "converting") return;
-    await rex(`upgrade to ${NEW.major}`);
-    await expectWhole(running, NEW.major);
-  });
+  test(
+    `an upgrade leaves all members on one version with every commit, despite this fault: ${title} in the step "${step}"`,
+    { timeout: 400_000 },
+    async ({ ownStage }) => {
+      const running = await startWriting(ownStage, {
+        count: 2,
+        ...(mayFailOver && { create: { settings: { autoRebuild: true } } }),
+      });
+      const { cluster, rex } = running;
+      const { op } = await cluster.client.command(DATASERVICE, { command: "upgrade", version: NEW.major });
+      await untilStep(cluster, step);
+      await fault(cluster);
+      const { code, transcript } = await untilEnded(cluster, op);
+      expect(transcript.join("\n")).not.toMatch(/no replica yet/);
+      await running.writer.more(10, LIMITS.deadlineMs);
+      const major = await majorOf(cluster.connectorPort);
+      expect(major).toBe(mustEndOn ?? major);
+      expect(major === OLD.major ? ["upgrade-refused", "upgrade-undone", "cancelled"] : [""]).toContain(code);
+      await expectWhole(running, major);
+      expect(await rex("events")).not.toMatch(/\blost\b.*writes|writes.*\blost\b/i);
+      if (major === NEW.major || step !== "converting") return;
+      await rex(`upgrade to ${NEW.major}`);
+      await expectWhole(running, NEW.major);
+    },
+  );
 }

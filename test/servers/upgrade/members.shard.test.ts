@@ -12,21 +12,25 @@ import { expectWhole, LIMITS, majorOf, startWriting, untilEnded } from "./outcom
 const TIMEOUT = { timeout: 400_000 };
 const UPGRADE = { command: "upgrade", version: NEW.major } as const;
 
-test("readers are served in the pause, and never by an old replica after it", TIMEOUT, async ({ ownStage }) => {
-  const running = await startWriting(ownStage, { count: 3, isSync: false });
-  const { cluster, writer } = running;
-  const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
-  await untilStep(cluster, "converting");
-  expect(await majorOf(cluster.readOnlyPort)).toBe(OLD.major);
-  expect(await majorOf(cluster.connectorPort)).toBe(NEW.major);
-  for (let count = 0; count < 20; count += 1) expect(await majorOf(cluster.readOnlyPort)).toBe(NEW.major);
-  const { code, transcript } = await untilEnded(cluster, op);
-  expect([code, transcript.filter((line) => /Cloning|FAILED/.test(line)), writer.errors]).toEqual(["", [], []]);
-  await expectWhole(running, NEW.major);
-  expect(await running.rex("incidents")).toMatch(/nothing +upgrade of db1/);
-});
+test(
+  "during a major upgrade, readers are served while writes pause, and never by an old-version replica once writes resume",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await startWriting(ownStage, { count: 3, isSync: false });
+    const { cluster, writer } = running;
+    const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
+    await untilStep(cluster, "converting");
+    expect(await majorOf(cluster.readOnlyPort)).toBe(OLD.major);
+    expect(await majorOf(cluster.connectorPort)).toBe(NEW.major);
+    for (let count = 0; count < 20; count += 1) expect(await majorOf(cluster.readOnlyPort)).toBe(NEW.major);
+    const { code, transcript } = await untilEnded(cluster, op);
+    expect([code, transcript.filter((line) => /Cloning|FAILED/.test(line)), writer.errors]).toEqual(["", [], []]);
+    await expectWhole(running, NEW.major);
+    expect(await running.rex("incidents")).toMatch(/nothing +upgrade of db1/);
+  },
+);
 
-test("a replica that is behind, or whose file is short, is cloned", TIMEOUT, async ({ ownStage }) => {
+test("a major upgrade clones a replica that lags or has a truncated table file", TIMEOUT, async ({ ownStage }) => {
   const running = await startWriting(ownStage, { count: 3 });
   const { cluster } = running;
   const [file] = await sql<{ path: string }>(cluster.connectorPort, "select pg_relation_filepath('orders') as path");
@@ -47,7 +51,7 @@ test("a replica that is behind, or whose file is short, is cloned", TIMEOUT, asy
   await expectWhole(running, NEW.major);
 });
 
-test("a replica that was away is upgraded when it returns", TIMEOUT, async ({ ownStage }) => {
+test("a replica that is down during a major upgrade is upgraded when it returns", TIMEOUT, async ({ ownStage }) => {
   const running = await startWriting(ownStage, { count: 3 });
   const { cluster, down, rex } = running;
   const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
@@ -63,32 +67,36 @@ test("a replica that was away is upgraded when it returns", TIMEOUT, async ({ ow
   );
 });
 
-test("`upgrade undo` returns to the old replica if the new primary is lost", TIMEOUT, async ({ ownStage }) => {
-  const running = await startWriting(ownStage, { count: 2 });
-  const { cluster, down, rex } = running;
-  await cluster.client.command(DATASERVICE, UPGRADE);
-  await untilStep(cluster, "converting");
-  down.add("db2");
-  cluster.host("db2").killAgent();
-  await untilStep(cluster, "moving");
-  down.add("db1");
-  await crashHost(cluster, "db1");
-  down.delete("db2");
-  await until("`ls` names the command", LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
-    return problems.some(({ commands }) => commands?.includes("upgrade undo")) || notYet(JSON.stringify(problems));
-  });
-  expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
-  expect((await cluster.status()).primary).toBe("db2");
-  down.delete("db1");
-  // With `sync 1`, no commit on the new version was acknowledged.
-  await expectWhole(running, OLD.major);
-  await until("the end", LIMITS, () => rex("upgrade finish").catch((error: Error) => notYet(error.message)));
-  await rex(`upgrade to ${NEW.major} --check`);
-});
+test(
+  "if the upgraded primary is lost, `upgrade undo` makes the old-version replica the primary",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await startWriting(ownStage, { count: 2 });
+    const { cluster, down, rex } = running;
+    await cluster.client.command(DATASERVICE, UPGRADE);
+    await untilStep(cluster, "converting");
+    down.add("db2");
+    cluster.host("db2").killAgent();
+    await untilStep(cluster, "moving");
+    down.add("db1");
+    await crashHost(cluster, "db1");
+    down.delete("db2");
+    await until("`ls` names the command", LIMITS, async () => {
+      const { problems = [] } = await cluster.status();
+      return problems.some(({ commands }) => commands?.includes("upgrade undo")) || notYet(JSON.stringify(problems));
+    });
+    expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
+    expect((await cluster.status()).primary).toBe("db2");
+    down.delete("db1");
+    // With `sync 1`, no commit on the new version was acknowledged.
+    await expectWhole(running, OLD.major);
+    await until("the end", LIMITS, () => rex("upgrade finish").catch((error: Error) => notYet(error.message)));
+    await rex(`upgrade to ${NEW.major} --check`);
+  },
+);
 
 test(
-  "a coordinator that is restored from before the upgrade accepts the new cluster",
+  "a coordinator restored from a copy made before a major upgrade accepts the upgraded servers",
   TIMEOUT,
   async ({ ownStage }) => {
     const running = await startWriting(ownStage, { count: 2 });
@@ -112,50 +120,58 @@ test(
   },
 );
 
-test("what cannot be upgraded is refused with a remedy, and nothing changes", TIMEOUT, async ({ ownStage }) => {
-  const running = await startWriting(ownStage, { count: 2 });
-  const { cluster, rex, writer } = running;
-  const upgrade = () => rex(`upgrade to ${NEW.major}`);
-  await expect(rex(`upgrade to ${OLD.major}`)).rejects.toThrow(/name a later major version/);
-  await expect(rex("upgrade to 99")).rejects.toThrow(/install PostgreSQL 99 on this host/);
-  await sql(cluster.connectorPort, "create table refers (procedure regproc)");
-  await expect(upgrade()).rejects.toThrow(/reg\* data types[^]*upgrade-refused/);
-  await sql(cluster.connectorPort, "drop table refers");
-  await sql(cluster.connectorPort, "create database frozen allow_connections false");
-  await expect(upgrade()).rejects.toThrow(/to allow connections \(frozen\)[^]*upgrade-refused/);
-  await sql(cluster.connectorPort, "drop database frozen");
-  // This setting is gone in version 17.
-  await sql(cluster.member("db2").port, "alter system set old_snapshot_threshold = -1");
-  await expect(upgrade()).rejects.toThrow(/FAILED: db2: .*old_snapshot_threshold/);
-  await sql(cluster.member("db2").port, "alter system reset old_snapshot_threshold");
-  expect(writer.errors).toEqual([]);
-  await expectWhole(running, OLD.major);
-});
+test(
+  "an upgrade to a wrong version, or with incompatible tables or settings, is refused with the reason, and nothing changes",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await startWriting(ownStage, { count: 2 });
+    const { cluster, rex, writer } = running;
+    const upgrade = () => rex(`upgrade to ${NEW.major}`);
+    await expect(rex(`upgrade to ${OLD.major}`)).rejects.toThrow(/name a later major version/);
+    await expect(rex("upgrade to 99")).rejects.toThrow(/install PostgreSQL 99 on this host/);
+    await sql(cluster.connectorPort, "create table refers (procedure regproc)");
+    await expect(upgrade()).rejects.toThrow(/reg\* data types[^]*upgrade-refused/);
+    await sql(cluster.connectorPort, "drop table refers");
+    await sql(cluster.connectorPort, "create database frozen allow_connections false");
+    await expect(upgrade()).rejects.toThrow(/to allow connections \(frozen\)[^]*upgrade-refused/);
+    await sql(cluster.connectorPort, "drop database frozen");
+    // This setting is gone in version 17.
+    await sql(cluster.member("db2").port, "alter system set old_snapshot_threshold = -1");
+    await expect(upgrade()).rejects.toThrow(/FAILED: db2: .*old_snapshot_threshold/);
+    await sql(cluster.member("db2").port, "alter system reset old_snapshot_threshold");
+    expect(writer.errors).toEqual([]);
+    await expectWhole(running, OLD.major);
+  },
+);
 
-test("each host keeps its own files, and what is dropped or waited for is named", TIMEOUT, async ({ ownStage }) => {
-  const running = await startWriting(ownStage, { count: 2 });
-  const { cluster, rex } = running;
-  for (const { member, port } of cluster.servers) {
-    await sql(port, `copy (select 'clerk') to program 'mkdir -p scripts logs/pg; tee reporters > scripts/${member}'`);
-    appendFileSync(
-      join(cluster.member(member).dataDirectory, "pg_hba.conf"),
-      "host all @reporters 127.0.0.2/32 scram-sha-256\n",
-    );
-    await sql(port, "alter system set logging_collector = on");
-    await sql(port, "alter system set log_directory = 'logs/pg'");
-  }
-  await sql(cluster.connectorPort, "select pg_create_physical_replication_slot('barman')");
-  const { client } = cluster.database.open(cluster.connectorPort);
-  await client.connect();
-  await client.query("begin; insert into scratch values (2)");
-  const transcript = await rex(`upgrade to ${NEW.major}`);
-  await client.end();
-  expect(transcript).toMatch(/WARNING: db1: pg_upgrade drops physical slots \(barman\)/);
-  expect(transcript).toMatch(/TERMINATED 1 OPEN TRANSACTION/);
-  expect(transcript).not.toMatch(/Cloning|FAILED/);
-  expect(await rex(`upgrade to ${NEW.major} --check`)).toMatch(/Nothing is checked/);
-  await rex("upgrade finish");
-  await expectWhole(running, NEW.major);
-  for (const { member, port } of cluster.servers)
-    expect(await sql(port, `select pg_read_file('scripts/${member}') as text`)).toEqual([{ text: "clerk\n" }]);
-});
+test(
+  "a major upgrade keeps each host's own files in the data directory, and reports dropped slots and terminated transactions",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const running = await startWriting(ownStage, { count: 2 });
+    const { cluster, rex } = running;
+    for (const { member, port } of cluster.servers) {
+      await sql(port, `copy (select 'clerk') to program 'mkdir -p scripts logs/pg; tee reporters > scripts/${member}'`);
+      appendFileSync(
+        join(cluster.member(member).dataDirectory, "pg_hba.conf"),
+        "host all @reporters 127.0.0.2/32 scram-sha-256\n",
+      );
+      await sql(port, "alter system set logging_collector = on");
+      await sql(port, "alter system set log_directory = 'logs/pg'");
+    }
+    await sql(cluster.connectorPort, "select pg_create_physical_replication_slot('barman')");
+    const { client } = cluster.database.open(cluster.connectorPort);
+    await client.connect();
+    await client.query("begin; insert into scratch values (2)");
+    const transcript = await rex(`upgrade to ${NEW.major}`);
+    await client.end();
+    expect(transcript).toMatch(/WARNING: db1: pg_upgrade drops physical slots \(barman\)/);
+    expect(transcript).toMatch(/TERMINATED 1 OPEN TRANSACTION/);
+    expect(transcript).not.toMatch(/Cloning|FAILED/);
+    expect(await rex(`upgrade to ${NEW.major} --check`)).toMatch(/Nothing is checked/);
+    await rex("upgrade finish");
+    await expectWhole(running, NEW.major);
+    for (const { member, port } of cluster.servers)
+      expect(await sql(port, `select pg_read_file('scripts/${member}') as text`)).toEqual([{ text: "clerk\n" }]);
+  },
+);

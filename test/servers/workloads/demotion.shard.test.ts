@@ -15,7 +15,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     { count: 2, create: SYNC_1 },
     { count: 3, create: {} },
   ])(
-    "a switch among $count members restarts no server, despite direct writers and a scheduled event",
+    "a switch in a dataservice of $count members restarts no server, despite writers that bypass the connector and a scheduled event",
     TIMEOUT,
     async (options) => {
       const cluster = await clusterOf(database, { ...options, lines: ["event-scheduler = ON"] });

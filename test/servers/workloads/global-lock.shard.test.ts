@@ -8,7 +8,7 @@ import { until } from "../../support/harness/until.ts";
 import { clientAt, clusterOf } from "./cluster.ts";
 
 test.each([MARIADB, MYSQL])(
-  "$title: the problem names the query that blocks a global lock, and its remedy frees the writers",
+  "$title: when a pending global lock blocks writers, the reported problem names the query in its way, and the remedy frees them",
   async (database) => {
     const cluster = await clusterOf(database, { count: 1 });
     const primary = cluster.member("db1");

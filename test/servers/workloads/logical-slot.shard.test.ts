@@ -8,7 +8,7 @@ import { query } from "../postgres/members.ts";
 import { until } from "../../support/harness/until.ts";
 import { clusterOf } from "./cluster.ts";
 
-test("every command that switches asks for confirmation on a terminal, and names the logical slot before and after", async () => {
+test("every command that causes a switch asks for confirmation if a logical slot would be lost, and names that slot", async () => {
   const cluster = await clusterOf(POSTGRES, { count: 2, lines: ["wal_level = logical"] });
   async function type(line: string, answer: string): Promise<string> {
     let said = "";

@@ -10,7 +10,7 @@ import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
 test(
-  "MariaDB is stopped in a switch if a privileged client is connected, and blocks a privileged routine until the replicas have left",
+  "a switch stops MariaDB if a privileged client is connected, and loses no write made through a privileged routine",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, {});
@@ -33,7 +33,7 @@ test(
 );
 
 test(
-  "MariaDB keeps running in a switch while root's routine is called, and a dump terminated on the target is reported",
+  "a switch does not restart MariaDB for a client that calls a routine defined by root, and reports a dump that it ends on the target",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, { count: 2 });

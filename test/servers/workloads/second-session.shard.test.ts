@@ -98,34 +98,38 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
 
     const habits = keepsSessions ? [...HABITS, MANY_TRANSACTIONS] : HABITS;
 
-    test.each(habits)("a switch terminates no transaction: $title", TIMEOUT, async (habit) => {
-      const failedMidway: string[] = [];
-      const clients = [];
-      for (let index = 0; index < CLIENTS; index += 1) {
-        clients.push(startClient(cluster, habit, failedMidway));
-        await pause(WORK_MS / CLIENTS);
-      }
-      const writers = clients.map(({ writer }) => writer);
-      const untilAllWrite = () => {
-        const before = writers.map(({ acks }) => acks.length);
-        return until("writes", () => writers.every(({ acks }, index) => acks.length > before[index]! + 1));
-      };
-      try {
-        await untilAllWrite();
-        const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
-        const { transcript } = await untilSwitched(cluster, op);
-        await untilAllWrite();
-        expect(transcript.join("\n")).not.toMatch(/TERMINATED|SESSIONS CUT/);
-      } finally {
-        await Promise.all(clients.map(({ stop }) => stop()));
-      }
-      expect(failedMidway).toEqual([]);
-      // Without `keep_sessions`, a session that stays open is closed once.
-      const mayFail = !keepsSessions && habit.keepsFirst ? 1 : 0;
-      for (const { errors } of writers) expect(errors.slice(mayFail)).toEqual([]);
-      const present = new Set((await query("select n from direct")).rows.map(({ n }) => Number(n)));
-      expect(writers.flatMap(({ acknowledged }) => acknowledged).filter((n) => !present.has(n))).toEqual([]);
-    });
+    test.each(habits)(
+      "a switch terminates no transaction of clients that need a second session to finish it: $title",
+      TIMEOUT,
+      async (habit) => {
+        const failedMidway: string[] = [];
+        const clients = [];
+        for (let index = 0; index < CLIENTS; index += 1) {
+          clients.push(startClient(cluster, habit, failedMidway));
+          await pause(WORK_MS / CLIENTS);
+        }
+        const writers = clients.map(({ writer }) => writer);
+        const untilAllWrite = () => {
+          const before = writers.map(({ acks }) => acks.length);
+          return until("writes", () => writers.every(({ acks }, index) => acks.length > before[index]! + 1));
+        };
+        try {
+          await untilAllWrite();
+          const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+          const { transcript } = await untilSwitched(cluster, op);
+          await untilAllWrite();
+          expect(transcript.join("\n")).not.toMatch(/TERMINATED|SESSIONS CUT/);
+        } finally {
+          await Promise.all(clients.map(({ stop }) => stop()));
+        }
+        expect(failedMidway).toEqual([]);
+        // Without `keep_sessions`, a session that stays open is closed once.
+        const mayFail = !keepsSessions && habit.keepsFirst ? 1 : 0;
+        for (const { errors } of writers) expect(errors.slice(mayFail)).toEqual([]);
+        const present = new Set((await query("select n from direct")).rows.map(({ n }) => Number(n)));
+        expect(writers.flatMap(({ acknowledged }) => acknowledged).filter((n) => !present.has(n))).toEqual([]);
+      },
+    );
 
     if (!keepsSessions) return;
 

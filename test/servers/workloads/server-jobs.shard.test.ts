@@ -72,7 +72,7 @@ describe.each([
   const canRun = !isPostgres || existsSync(`${DEBIAN}/lib/pg_cron.so`);
 
   test.runIf(canRun)(
-    "a switch spares a server-side job, waits for it, or terminates and reports it, as configured",
+    "a switch waits for a scheduled job in the server and then terminates and reports it, or with --no-kill is rolled back",
     TIMEOUT,
     async () => {
       vi.stubEnv(POSTGRES_VARIABLE, `${DEBIAN}/bin`);

@@ -63,24 +63,28 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
 
   afterAll(() => stage.end());
 
-  test("idle sessions survive a killed server, and the others are cut and counted", TIMEOUT, async () => {
-    const [inTransaction, ...idle] = await openPool(POOL + 1);
-    for (const session of idle) await write(session);
-    const written = lastNumber;
-    await inTransaction!.client.query("begin");
-    await write(inTransaction!);
+  test(
+    "idle sessions survive a failover after the primary's server is killed; a session in a transaction is cut, and the report counts both",
+    TIMEOUT,
+    async () => {
+      const [inTransaction, ...idle] = await openPool(POOL + 1);
+      for (const session of idle) await write(session);
+      const written = lastNumber;
+      await inTransaction!.client.query("begin");
+      await write(inTransaction!);
 
-    await failOver("kill");
-    expect(await Promise.all(idle.map(readTenant))).toEqual(idle.map((_, index) => `tenant ${index + 1}`));
-    expect(Number(await readValue(idle[0]!, "select max(n) from direct"))).toBe(written);
-    for (const session of idle) await write(session);
-    await expect(inTransaction!.client.query("commit")).rejects.toThrow(/./);
-    await until("the incident counts the sessions", async () => {
-      const { stdout } = await cluster.rex(["incidents", "last"]);
-      const text = stdout.replaceAll(/\s+/g, " ");
-      return text.includes(`Moved by connectors: ${POOL}. Cut by them: 1, namely 1 (busy`) || notYet(stdout);
-    });
-  });
+      await failOver("kill");
+      expect(await Promise.all(idle.map(readTenant))).toEqual(idle.map((_, index) => `tenant ${index + 1}`));
+      expect(Number(await readValue(idle[0]!, "select max(n) from direct"))).toBe(written);
+      for (const session of idle) await write(session);
+      await expect(inTransaction!.client.query("commit")).rejects.toThrow(/./);
+      await until("the incident counts the sessions", async () => {
+        const { stdout } = await cluster.rex(["incidents", "last"]);
+        const text = stdout.replaceAll(/\s+/g, " ");
+        return text.includes(`Moved by connectors: ${POOL}. Cut by them: 1, namely 1 (busy`) || notYet(stdout);
+      });
+    },
+  );
 
   test(
     "a session that an administrator terminates is closed for its client, and not restored by the connector",
