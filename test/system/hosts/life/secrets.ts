@@ -22,7 +22,7 @@ export async function rotateSecrets(company: Company): Promise<void> {
   const stolen = primary === db3 ? company.at.db2 : db3;
   const moves = await company.moves();
   // On a host that has joined with it, a line can be typed again. Elsewhere it is void, once the host has replaced its token.
-  await company.shows(mon1, "rex events", /revoked the agent token of app1/);
+  await company.shows(mon1, "rex events", /token-revoked by=rotation host=app1/);
   expect((await mon1.run(JOIN, company.findJoinLine("app1"))).output).toContain("cannot join");
 
   const isPostgres = company.engine === "postgres";
