@@ -255,7 +255,7 @@ export const SERVER_PROBLEMS = {
         : `Run \`select pg_wal_replay_resume()\` on ${member}.`;
     },
     severity: "warning",
-    note: "It cannot be promoted, and its data grows old. The message says if a setting is lower than the primary's. On MariaDB and MySQL the SQL thread is stopped.",
+    note: "Its data grows old, and a switch to it is refused. The message says if a setting is lower than the primary's. On MariaDB and MySQL the SQL thread is stopped.",
   }),
   /**
    * `names`: the settings. Their values are not reported, so the remedy cannot tell whether a value is being raised.

@@ -14,7 +14,7 @@ import { raisePriority } from "../../../os/priority.ts";
 import { isServerPid, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
 import { isWaitingForSnapshot } from "../server/awaits-snapshot.ts";
-import { standbyLimitsTooLow } from "./standby-limits.ts";
+import { replayPaused, resumeReplay } from "./resume-replay.ts";
 import { isConnectionRejected, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 import { blockArchive } from "../archive/restore-command.ts";
@@ -71,9 +71,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
     );
   }
   if (standby["paused"] === true) {
-    const tooLow = isLetIn ? await standbyLimitsTooLow(control) : "";
-    const remedy = tooLow === "" ? "run pg_wal_replay_resume() first" : `${tooLow}: its next start raises that`;
-    throw new Refusal("replay-paused", `WAL is not replayed: ${remedy}`);
+    if (!isLetIn) throw replayPaused("run pg_wal_replay_resume() first");
+    await resumeReplay(control);
   }
   const missed = known && repairFork(dataDirectory, known);
   if (missed) {

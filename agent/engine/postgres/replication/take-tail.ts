@@ -18,6 +18,7 @@ import type { TailRange } from "../../engine.ts";
 import { suspendReplayDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
+import { resumeReplay } from "./resume-replay.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 
@@ -53,7 +54,8 @@ export interface TailTransfer {
  * `tail-differs` or `not-in-time`. Spec: CHOOSE-10
  */
 export async function takeTail(control: Control, { own, until, fetch }: TailTransfer): Promise<number> {
-  const { isDelayed } = await assertCanTakeTail(control);
+  const { isDelayed, isPaused } = await assertCanTakeTail(control);
+  if (isPaused) await resumeReplay(control);
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
   }
@@ -80,12 +82,11 @@ export async function takeTail(control: Control, { own, until, fetch }: TailTran
   return end - from;
 }
 
-async function assertCanTakeTail({ connection, deadline }: Control): Promise<{ isDelayed: boolean }> {
-  const [row] = await connection.queryWithin(STANDBY_SQL, deadline.remainingMs);
+async function assertCanTakeTail(control: Control): Promise<{ isDelayed: boolean; isPaused: boolean }> {
+  const [row] = await control.connection.queryWithin(STANDBY_SQL, control.deadline.remainingMs);
   if (row?.["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary");
-  if (row["paused"] === true) throw new Refusal("replay-paused", "run pg_wal_replay_resume() first");
   if (row["streams"] === true) throw new Refusal("still-receiving", "the server streams: freeze it first");
-  return { isDelayed: row["delayed"] === true };
+  return { isDelayed: row["delayed"] === true, isPaused: row["paused"] === true };
 }
 
 /**

@@ -318,8 +318,8 @@ const MAX_QUICK_BACKLOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, tran
 const MAX_QUICK_BACKLOG_AGE_MS = 2_000;
 
 /**
- * Whether the promotion would be slow, because much or old log is unapplied, or because replay is paused. While replay
- * is paused the promotion cannot finish at all, however little is left. Spec: CHOOSE-4
+ * Whether the promotion would be slow, because much or old log is unapplied, or because replay is paused. A paused
+ * server may need a restart first, however little is left. Spec: CHOOSE-4
  */
 function isReplayLate(server: MemberServerReport, ageMs: number | null): boolean {
   const { position, applied, health } = server;
