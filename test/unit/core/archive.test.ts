@@ -104,7 +104,7 @@ test("the log archive is reported as failing if the primary has not read it for 
   expect(shown(cluster)?.failingOn).toEqual(["db1"]);
 });
 
-test("after a switch, a gap in the log archive is listed only after a new grace period, and stays listed until a read finds no gap", () => {
+test("after a switch, a gap in the log archive is listed as a problem only after a new grace period, and until the gap is gone", () => {
   const cluster = equipped(false);
   observe(cluster, "db1", { gap: GAP });
   live(cluster, 15_000);

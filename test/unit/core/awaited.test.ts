@@ -43,7 +43,7 @@ test("the status names a long promise that delays the failover, with its remaini
   expectForceToDecide(cluster);
 });
 
-test("if a silent primary may still write although no promise is running, the status says that the wait for it has no time limit", () => {
+test("if a silent primary may still be writing, the status says that the coordinator waits for its report without a time limit", () => {
   const cluster = runningCluster();
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
   passWithout(cluster, 12_000, REPLICAS);

@@ -111,7 +111,7 @@ test("warns of a primary without the backup tool, and fails a scheduled backup t
   expect(listed(cluster)).toEqual(["db1 no-member"]);
 });
 
-test("cancelled backups are withdrawn from the agent, and never displace the last good backup from the list", () => {
+test("agents are no longer told to run a cancelled backup, and many cancelled backups never push the last good one off the list", () => {
   const cluster = equipped();
   begin(cluster);
   tell(cluster, "db2", "done");

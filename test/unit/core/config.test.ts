@@ -173,7 +173,7 @@ describe("a configuration change", () => {
 
 // Spec: CONFIG-4
 describe("a failed configuration change", () => {
-  test("is applied nowhere if any host rejects it in the trial", () => {
+  test("is applied nowhere if any host rejects it in the dry run that comes first", () => {
     const rig = new Rig();
     rig.answer = (host) => (host === "db1" ? FAILED : undefined);
     const { code, lines } = rig.set({ work_mem: "1MB" });
@@ -258,7 +258,7 @@ describe("a member that missed a configuration change", () => {
     return rig;
   }
 
-  test("is named in the result, and gets the new version when it returns", () => {
+  test("is named as unconfirmed in the command's result, and gets the change when its agent reports again", () => {
     const rig = withoutDb4();
     rig.run(500);
     expect(rig.numbers).toEqual([1, 1, 1, 1]);

@@ -86,7 +86,7 @@ describe("draining a member's client sessions", () => {
     expect([later.connector, readersOf(later.routes)]).toEqual([undefined, ["db3", "db4"]]);
   });
 
-  test("takes a replica out of the read route at once if the connector is too old to drain, or an operator then runs `shun`", () => {
+  test("takes a replica away from readers at once if the connector is too old to drain, or an operator shuns the draining replica", () => {
     const old = healthy(1);
     ask(old, DRAIN);
     const { connector, routes } = replyTo(old);

@@ -63,7 +63,7 @@ test("the forecast of cut sessions mentions connectors without keep_sessions onl
   expect(said(["db2"])).toHaveLength(3);
 });
 
-test("for sessions opened before keep_sessions was turned on, the forecast of cut sessions advises reconnecting once", () => {
+test("the status advises reconnecting once if a switch would cut sessions that were opened before keep_sessions was turned on", () => {
   const cluster = runningCluster();
   report(cluster, "db1", NOT_KEEPING);
   report(cluster, ROUTER, keeping({ reason: "not-kept", count: 3 }));

@@ -222,7 +222,7 @@ describe("a switch", () => {
     expect(switched(servers).end).toBe("db2");
   });
 
-  test("to a target whose collation version differs from the primary's and the indexes' needs force, except in a host shutdown", () => {
+  test("needs force if the target's collation version matches neither the primary nor the indexes, unless the primary's host shuts down", () => {
     const servers = {
       db1: { collations: [MISMATCH] },
       ...everyReplica({ collations: [{ ...MISMATCH, actual: "9" }] }),
@@ -285,7 +285,7 @@ describe("read-only connections", () => {
     expect(routed(cluster).listed).toEqual(["db3"]);
   });
 
-  test("use a replica with the collation version that built the indexes, even if the primary has another", () => {
+  test("may use a replica whose collation version matches the indexes, even if the primary's version does not", () => {
     const cluster = having({ db1: { collations: [MISMATCH] } });
     expect(routed(cluster).listed).toEqual(REPLICAS);
     expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed).toMatchObject([
@@ -293,7 +293,7 @@ describe("read-only connections", () => {
     ]);
   });
 
-  test("use a replica with the primary's collation versions, even if another version built the indexes", () => {
+  test("may use a replica whose collation versions match the primary's, even if the indexes were built with another version", () => {
     const other = { ...MISMATCH, database: "other" };
     const cluster = having({
       db1: { collations: [MISMATCH, other] },

@@ -211,7 +211,7 @@ describe("a switch", () => {
     expect(switched({ db2: CLOSED }, begin)).toMatchObject(REFUSED);
   });
 
-  test("continues with force, or if the difference is allowed", () => {
+  test("to a target that would reject logins goes ahead with force, or if an operator has allowed the differing pg_hba.conf", () => {
     expect(switched({ db2: CLOSED }, (cluster) => toDb2(cluster, true))).toMatchObject({
       to: "db2",
       named: ["pg_hba.conf"],
@@ -244,7 +244,7 @@ describe("a switch", () => {
     expect(switched(ALL_CLOSED, byReboot)).toMatchObject({ to: "db2", named: ["pg_hba.conf"] });
   });
 
-  test("waits only briefly for the target's settings profile, and warns if it is missing", () => {
+  test("goes ahead with a warning if the target has not reported its settings for comparison with the primary's", () => {
     expect(switched({ db2: null }, toDb2)).toMatchObject({ to: "db2", named: ["unsure"] });
   });
 });

@@ -43,7 +43,7 @@ test("a reply tells an agent about errant transactions only if its own server ha
 });
 
 test.each([{ wroteOutsideReign: true }, { isDamaged: true }])(
-  "a member with errant transactions and %j may not be repaired without a clone",
+  "a member with errant transactions (ones that the primary lacks) can be repaired only by a clone if it also reports %j",
   (more) => {
     expect(divergence(withErrant(FLUSHED, more), "db2")?.mayRepair).toBe(false);
   },

@@ -113,7 +113,7 @@ describe("the replica health check", () => {
     expect(codeOf(damaged)).toBe("needs-provision");
   });
 
-  test("passes for a replica that has lost its replication stream only while the coordinator is reachable", () => {
+  test("still passes for a replica that has lost its stream, but fails if its agent cannot reach the coordinator either", () => {
     expect(codeOf(replica({ receiver: CUT }))).toBe("ok");
     expect(codeOf(replica({ receiver: CUT }), heard({}, 10_000))).toBe("cut-off");
     expect(codeOf(replica({ receiver: CUT }), { datasource: null, answeredMsAgo: null })).toBe("cut-off");

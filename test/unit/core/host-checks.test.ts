@@ -138,7 +138,7 @@ describe("a host check", () => {
     expect(it.poll(1)).toEqual(["db1"]);
   });
 
-  test("that is requested with a minimum interval, as for read-only users, starts only that long after the previous check", () => {
+  test("that is requested with a minimum interval does not start until that interval has passed since the previous check", () => {
     const it = new Checked();
     it.validate();
     it.request(10_000);
@@ -236,7 +236,7 @@ describe("the readiness report", () => {
   });
 
   // Spec: PROBLEM-5
-  test("has a problem listed for a host whose check times out twice in a row, until a check completes", () => {
+  test("leads to the problem check-timed-out if a host's check times out twice in a row, until a check completes", () => {
     const it = new Checked();
     const listed = () => buildProblemList(it.state, [], NO_PROBLEM_CONTEXT).listed;
     for (const expected of [[], [{ code: "check-timed-out" }]]) {

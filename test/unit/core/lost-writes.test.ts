@@ -117,7 +117,7 @@ test("no loss is reported after a clean shutdown whose log the successor has", (
   expect(lossOf(cluster)).toBeUndefined();
 });
 
-test("the warning about a former primary's lost writes moves to the current primary when the former one is removed", () => {
+test("if a former primary that may have lost writes is removed, the warning is listed under the current primary until acknowledged", () => {
   const cluster = hostLost();
   const change = { kind: "remove-member", name: "db1" } as const;
   const at = cluster.atMs;
@@ -156,7 +156,7 @@ describe("a failed primary whose log may not contain all of its commits", () => 
     expect(lossOf(cluster)?.remedy).toMatch(/^No log lists them/);
   });
 
-  test("causes no report of lost writes if commits are flushed, the setting was corrected, or the shutdown was clean", () => {
+  test("causes no report of lost writes if its commits waited for the disk after all, or if it shut down cleanly", () => {
     const [local, corrected, clean] = [reporting({ ...OFF, names: [] }), reporting(OFF), reporting(OFF)];
     live(corrected, 2_000);
     for (const cluster of [local, corrected, clean]) killServer(cluster, "db1");
@@ -169,7 +169,7 @@ describe("a failed primary whose log may not contain all of its commits", () => 
 });
 
 test.each([NO_COMMIT, "1 commit"])(
-  "lost writes stay listed only if the old primary's rebuild finds a commit that the new primary lacks (it finds '%s')",
+  "after the old primary's rebuild finds '%s' in its extra log, lost writes stay listed only if a commit was found",
   (found) => {
     const cluster = hostLost();
     writeUnsent(cluster);

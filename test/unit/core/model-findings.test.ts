@@ -52,7 +52,7 @@ describe("a delayed poll that a former primary sent before its promotion", () =>
 });
 
 // Spec: DOOR-1
-test("after a delayed poll of the primary, a restarted coordinator grants no route that outlasts the lease", () => {
+test("a restarted coordinator that receives a delayed poll from the primary grants no route that outlasts the primary's lease", () => {
   const cluster = runningCluster();
   restartCoordinator(cluster);
   const late = nextPoll(cluster, "db1", { ...openPatch(1), leaseRemainingMs: MEDIUM_SETTINGS.ttlMs });
@@ -66,7 +66,7 @@ test("after a delayed poll of the primary, a restarted coordinator grants no rou
 });
 
 // Spec: READ-5
-test("a promotion waits while the old primary's agent is about to restart its stopped server, which clients might still reach", () => {
+test("the new primary is not promoted while the old primary's agent may restart its stopped server, which clients might still reach", () => {
   const cluster = runningCluster();
   live(cluster, WAIT_MS);
   ask(cluster, { kind: "datasource-fail", member: "db1" });
@@ -102,7 +102,7 @@ function splitCoordinators(): { first: Cluster; second: Cluster } {
 }
 
 // Spec: ONE-3
-test("a coordinator that takes control back from another waits for a poll from a member that only the primary still lists as electable", () => {
+test("a coordinator that retakes control from another decides nothing until every member that the other could elect has polled", () => {
   const { first, second } = splitCoordinators();
   // db4 is the last to confirm the second coordinator, so only db4 gets a voucher from it. It could be elected there.
   pollTwice(second, MEMBERS);
@@ -120,7 +120,7 @@ test("a coordinator that takes control back from another waits for a poll from a
 });
 
 // Spec: ALONE-6
-test("a coordinator that takes control back from another elects nobody from its old list of electable members until the primary confirms it", () => {
+test("a coordinator that retakes control from another treats a replica as electable only after the primary confirms the list again", () => {
   const { first, second } = splitCoordinators();
   // The second takes over and removes db3. From then on the primary writes without a promise of db3.
   pollTwice(second, MEMBERS);

@@ -130,7 +130,7 @@ describe("a rebuild under way", () => {
     buildMemberPoll(state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server?.isDamaged;
   const startedAgain = ({ state }: Member) => begin(state.durable, liveOf(IN_RECOVERY), clocksAt(900));
 
-  test("does not leave the old data marked as damaged if the agent restarts while the copy is still being made beside it", () => {
+  test("leaves the old data usable, not marked as damaged, if the agent restarts before the new copy replaces that data", () => {
     const member = memberPhases["closed-rebuilding"]();
     expect(isReportedDamaged(member)).toBe(true);
     expect(isReportedDamaged(startedAgain(member))).toBe(false);
@@ -148,7 +148,7 @@ describe("a rebuild under way", () => {
     expect(isReportedDamaged(member)).toBe(false);
   });
 
-  test("may not replace the data once it has been aborted", () => {
+  test("is not allowed to replace the member's data directory once a fence has aborted the rebuild", () => {
     const member = memberPhases.fencing();
     give(member, { kind: "replacing", clocks: clocksAt(0), taskId: 1 });
     expect(findReplaceBlocker(member.state, 1)).toContain("fenced");
@@ -215,7 +215,7 @@ describe("the list of replicas that must acknowledge commits, when it is sent to
     expect(member.state.phase.kind).toBe("closed");
   });
 
-  test("does not make an agent that has just started, and only observes, take control of a writable server", () => {
+  test("does not make a newly started agent take control of a writable server that it has only observed so far", () => {
     const member = memberPhases.observing();
     give(member, observed(member, WRITABLE));
     give(member, replyWith(member, { sync: setOf(1) }));
@@ -233,7 +233,7 @@ describe("an agent that restarts in MAINTENANCE after it began to promote its se
   }
 
   test.each([IN_RECOVERY, STOPPED])(
-    "fences the read-only or stopped server if it never saw the promotion finish, because it may still become writable (%j)",
+    "fences a server in the state %j if the promotion was never seen to finish, because the server may still become writable",
     (report) => {
       const begun = startedAgain("opening", report);
       expect(tasksIn(begun)).toMatchObject([{ kind: "fence" }]);
@@ -241,7 +241,7 @@ describe("an agent that restarts in MAINTENANCE after it began to promote its se
     },
   );
 
-  test("leaves a read-only server running if the promotion had finished, because an operator must have restarted the server", () => {
+  test("does not fence a server that is read-only again after the promotion had finished, since an operator must have restarted it", () => {
     expect(tasksIn(startedAgain("open", IN_RECOVERY))).toMatchObject([{ kind: "settle" }]);
   });
 

@@ -150,7 +150,7 @@ describe("the warning that no member could take over", () => {
   });
 });
 
-test("a clock difference is listed only when it persists, and is not resolved by its agent going silent", () => {
+test("a host's clock difference is listed as a problem only if it persists, and stays listed while that host's agent is silent", () => {
   const it = new Watched();
   for (const aheadMs of [9_000, 0, 9_000]) {
     it.aheadMs = aheadMs;
@@ -189,7 +189,7 @@ describe("the check of a host", () => {
   });
 });
 
-test('in MAINTENANCE, a dead server on the primary makes the problem critical and the member\'s status "diminished"', () => {
+test('if the primary\'s server dies in MAINTENANCE, the problem not-automatic is critical, and the primary is shown as "diminished"', () => {
   const it = new Watched();
   ask(it.cluster, { kind: "set-policy", policy: "maintenance" });
   it.after(3_000);

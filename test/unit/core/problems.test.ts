@@ -145,7 +145,7 @@ describe("the problems of a primary", () => {
 });
 
 describe("without a primary, the first problem says that nobody can write, why, and which command to run", () => {
-  test("under the policies MANUAL and MAINTENANCE", () => {
+  test("when the primary's server has died under the policy MANUAL or MAINTENANCE", () => {
     const cluster = healthy();
     ask(cluster, { kind: "set-policy", policy: "manual" });
     killServer(cluster, "db1");
@@ -162,7 +162,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     expect(first(other).remedy).toMatch(/^Run `datasource db1 fail`, then `failover`/);
   });
 
-  test("if there is no candidate, including why each member cannot be elected", () => {
+  test("when no member can be elected, with the reason for each member", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-shun", member });
     killServer(cluster, "db1");
@@ -171,7 +171,7 @@ describe("without a primary, the first problem says that nobody can write, why, 
     expect(first(cluster).remedy).toContain("`datasource MEMBER welcome --force`");
   });
 
-  test("and `welcome` of a FAILED member is refused with the advice to run `shun` first, which works", () => {
+  test("but for a FAILED member, the suggested `welcome --force` is refused until an operator has run `shun`, as the refusal advises", () => {
     const cluster = healthy();
     for (const member of ["db2", "db3", "db4"]) ask(cluster, { kind: "datasource-fail", member });
     killServer(cluster, "db1");
@@ -217,15 +217,18 @@ describe("the problems of a member", () => {
     [{ kind: "dataserver-stopped" }, "The server of db3 had stopped; it is running again"],
     [{ kind: "manually-failed" }, "An operator has marked db3 as FAILED."],
     [{ kind: "failsafe-shun" }, "its lease expired"],
-  ])("give the cause and the command for the reason %o", (reason, cause, command = "recover") => {
-    const cluster = healthy();
-    setReason(cluster, "db3", "failed", reason);
-    expect(told(cluster)).toEqual([`db3 ${reason.kind}`]);
-    expect(first(cluster).detail).toContain(cause);
-    expect(first(cluster).remedy).toContain(`\`datasource db3 ${command}\``);
-  });
+  ])(
+    "explain the cause, and name the command that repairs it, if the member is FAILED with the reason %o",
+    (reason, cause, command = "recover") => {
+      const cluster = healthy();
+      setReason(cluster, "db3", "failed", reason);
+      expect(told(cluster)).toEqual([`db3 ${reason.kind}`]);
+      expect(first(cluster).detail).toContain(cause);
+      expect(first(cluster).remedy).toContain(`\`datasource db3 ${command}\``);
+    },
+  );
 
-  test("say that it is recovered automatically, if that is so", () => {
+  test("announce an automatic recovery for a member shunned by a failover, but advise `recover` for one that an operator shunned", () => {
     const cluster = healthy();
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRejoin: true } });
     setReason(cluster, "db3", "shunned", { kind: "failed-over-to", to: "db1" });
@@ -325,7 +328,7 @@ describe("an agent whose polls are refused", () => {
     expect(told(cluster)).toEqual([]);
   });
 
-  test("is not recorded if its host is unknown", () => {
+  test("is not remembered in the coordinator's state if its host does not belong to the dataservice", () => {
     const cluster = healthy();
     const stranger = { ...nextPoll(cluster, "db2"), host: "constructor" };
     expect(refusalOf(send(cluster, { kind: "poll", poll: stranger }))).toBe("unknown-member");

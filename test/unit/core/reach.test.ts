@@ -71,7 +71,7 @@ describe("a replica's address", () => {
     expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 3, 3, 3]);
   });
 
-  test("that no member can reach is listed as one problem, and `validate` names another replica as the successor", () => {
+  test("that no member can reach is listed as one problem, and the readiness report predicts another replica as the successor", () => {
     const cluster = probed(allBut("db2"));
     expect(codesOf(cluster)).toEqual(["db2 unreachable"]);
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
@@ -80,7 +80,7 @@ describe("a replica's address", () => {
     expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db2" });
   });
 
-  test("is no problem if one member reaches it", () => {
+  test("is not listed as unreachable as long as at least one other member can connect to it", () => {
     expect(codesOf(probed((from, to) => to !== "db2" || from === "db4"))).toEqual([]);
   });
 
@@ -126,7 +126,7 @@ describe("in a failover, a replica that no other member can reach", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD, hasTail: true })).toEqual({ winner: "db3", lost: [] });
   });
 
-  test("loses even if its extra log cannot be fetched, and the loss is reported", () => {
+  test("is not elected even if it has the most log and that log cannot be fetched, and the lost log is reported", () => {
     expect(elect(probed(allBut("db2")), { ahead: AHEAD })).toEqual({ winner: "db3", lost: [0x700] });
   });
 
@@ -304,19 +304,19 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
     expect(causesWhere(allBut(), { cutOff: ["db3"] })).toEqual([]);
   });
 
-  test("is replaced if one of two replicas that must acknowledge is cut off", () => {
+  test("is replaced if commits need two remote replicas, and only one of those two has lost its connection to the primary", () => {
     const cluster = remotelySynchronous({ k: 2 });
     expect(causesWhere(allBut(), { cutOff: ["db3"], cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("is replaced even if the only remote replica that can reach the successor is no longer one that acknowledges commits", () => {
+  test("is replaced even if the only remote replica that can reach the successor was dropped from the synchronous replicas", () => {
     const cluster = remotelySynchronous();
     say(cluster, "db3", { server: { receiver: { state: "none" } } });
     while (cluster.state.durable.syncTold["db1"]?.members.includes("db3") === true) round(cluster);
     expect(causesWhere((from) => from !== "db4", { cluster })).toEqual(["cut-off", "db2"]);
   });
 
-  test("stays the primary if the only remote replica that can reach a successor is shunned", () => {
+  test("is not replaced if a shunned replica is the only remote one that could reach a successor", () => {
     const cluster = remotelySynchronous();
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     round(cluster);
@@ -338,7 +338,7 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
   });
 
   test.each(["db2", "db3"])(
-    "is replaced by %s, if the other site can reach only that one of the two local replicas",
+    "is replaced by %s, if that is the only replica in the primary's site that the other site can reach",
     (heir) => {
       const cluster = remotelySynchronous({ west: ["db4"] });
       const reaches: Reaches = (from, to) => from !== "db4" || to === heir;

@@ -27,14 +27,14 @@ describe("a replica's agent confirms that its server may serve reads", () => {
     expect(wordOf(replica({ latencyMs: null }))).toBe(null);
   });
 
-  test("but not for another primary, or for an epoch older than one that it has seen", () => {
+  test("unless it is asked about a primary that it does not follow, or about an outdated epoch", () => {
     const member = replica();
     expect(wordOf(member, { primary: "db3" })).toBe(null);
     expect(wordOf(member, { epoch: member.state.durable.epochSeen - 1 })).toBe(null);
     expect(wordOf(member, { epoch: member.state.durable.epochSeen + 1 })).not.toBe(null);
   });
 
-  test("but not when its stream has ended, or its server is down or writable", () => {
+  test("unless the replica's stream has ended, or its server is stopped or writable", () => {
     const configured = { host: "db2.example", port: 5432 };
     expect(wordOf(replica({ receiver: { streaming: false, configured } }))).toBe(null);
     expect(wordOf(replica({ receiver: { streaming: false, configured: null } }))).toBe(null);
@@ -42,7 +42,7 @@ describe("a replica's agent confirms that its server may serve reads", () => {
     expect(wordOf(replica({ report: WRITABLE }))).toBe(null);
   });
 
-  test("but not once its promotion has begun, so that nobody writes through the read port", () => {
+  test("unless the replica's promotion has begun, so that nobody can write through the read-only port", () => {
     const member = replica();
     give(member, ordered(member, commandOf(member, "promote")));
     expect(member.state.phase.kind).toBe("opening");

@@ -165,7 +165,7 @@ describe("the risks in the readiness report", () => {
     expect(readiness(cluster).findings).toEqual([]);
   });
 
-  test("include a replica's promise that would delay a failover beyond the lease, but a shorter promise only causes a warning", () => {
+  test("include a replica's promise to the primary that outlasts the lease and so delays a failover; a shorter one is only a warning", () => {
     const cluster = healthy();
     const after = (remainingMs: number) => {
       say(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs }] });

@@ -237,7 +237,7 @@ describe("a replica that needs log which the primary has removed", () => {
     ]);
   });
 
-  test("is FAILED(not-replicating) if the primary's agent is too old to report where its log begins", () => {
+  test("is FAILED(not-replicating), not FAILED(log-removed), if the primary's agent is too old to report where its log begins", () => {
     const writing = new Writing();
     const stuck = stuckAt(writing.ago(0), endedPatch("db1"));
     writing.seconds(5, () => ({ db3: stuck }));
@@ -311,7 +311,7 @@ describe("the age of a replica's data", () => {
     expect(dataAgeMs(writing.state, "db3")).toBe(8_000);
   });
 
-  test("is the lag that the replica's agent last reported, when the primary's server accepts its own agent's login again", () => {
+  test("is taken from the replica's last reported lag after a period in which the primary's agent could not log in to its server", () => {
     const writing = new Writing();
     writing.seconds(3);
     const paused = writing.ago(0);

@@ -60,7 +60,7 @@ describe("after an operator shortens the lease", () => {
     expect(waitMs(cluster)).toBeGreaterThanOrEqual(12_000 + 1_500 + 1_500);
   });
 
-  test("the primary changes over to the shorter lease without losing its lease in between", () => {
+  test("the primary gets the shorter lease, and stays the writable primary without a failover", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     live(cluster, 60_000);
@@ -68,7 +68,7 @@ describe("after an operator shortens the lease", () => {
     expect(cluster.state.lease).toMatchObject({ ttlMs: 5_000, marginMs: 500 });
   });
 
-  test("a coordinator that has restarted meanwhile still waits for the old length before a failover", () => {
+  test("a coordinator that restarts right afterwards still waits for the old, longer lease to expire before a failover", () => {
     const cluster = withLongLease();
     set(cluster, USUAL);
     restartCoordinator(cluster);
@@ -78,7 +78,7 @@ describe("after an operator shortens the lease", () => {
 
 // Spec: SETTING-3
 describe("the poll interval", () => {
-  test("is raised to a longer setting only once the primary holds the longer lease that goes with it", () => {
+  test("grows to a newly set longer value only after the primary has received the longer lease that was set with it", () => {
     const cluster = healthy();
     set(cluster, SLOW);
     // The change's own event would shorten the interval too.
@@ -93,7 +93,7 @@ describe("the poll interval", () => {
   });
 
   // Spec: POLL-7
-  test("drops to one second after an event, and while the primary is late in renewing its lease", () => {
+  test("of the timing `economy` drops to one second right after a logged event, and while the primary is late in renewing its lease", () => {
     const cluster = healthy();
     set(cluster, TIMINGS.economy);
     live(cluster, 2_000);
@@ -161,7 +161,7 @@ describe("timings (named sets of timeouts)", () => {
     expect(waitMs(cluster)).toBe(3_250);
   });
 
-  test("with a short lease, a switch gives the old primary the normal lease for its shutdown, and the target the short one", () => {
+  test("with a short lease, a switch extends the old primary's lease for its shutdown, and gives the new primary the short lease", () => {
     const cluster = fast(3);
     ask(cluster, { kind: "switch", to: "db2" });
     liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "stopping");

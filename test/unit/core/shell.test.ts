@@ -153,7 +153,7 @@ test("the primary's agent gives no route to a host whose tokens an operator has 
 describe("the end of an agent's task", () => {
   const run = () => onTick({ effects: [{ kind: "run", task: FREEZE }] });
 
-  test("reaches the state machine as soon as a server probe that began after the task has finished, even if more probes are requested", () => {
+  test("is passed to the state machine after the first server probe that began after the task, without waiting for later probes", () => {
     const host = new Host(run());
     host.tick();
     host.shell.observe();
@@ -165,7 +165,7 @@ describe("the end of an agent's task", () => {
     expect(host.told).toContain("finished");
   });
 
-  test("is reported again if it could not be stored", () => {
+  test("is passed to the state machine again if the resulting state could not be written to disk", () => {
     const begin = run();
     const host = new Host((event) => (event.kind === "finished" ? { isKept: true } : begin(event)));
     host.tick();
@@ -194,14 +194,14 @@ describe("a promotion that depends on a lease firewall", () => {
     return { host, answers };
   }
 
-  test("waits for the firewall, and is refused if that fails", () => {
+  test("waits until the firewall rule is installed, and is refused if installing it fails", () => {
     const { host, answers } = open();
     expect(answers).toEqual([]);
     host.firewalls[0]?.({ ok: false, code: "nft-refused", detail: "" });
     expect(answers).toMatchObject([{ ok: false, code: "no-door" }]);
   });
 
-  test("waits for the firewall rule of a renewed lease, if the renewal superseded the first rule before it was installed", () => {
+  test("waits for the newer firewall rule if a lease renewal replaced the first rule before that was installed", () => {
     const { host, answers } = open({ effects: [firewall(2)] });
     host.firewalls[0]?.({ ok: false, code: "overtaken", detail: "" });
     expect(answers).toEqual([]);
@@ -273,7 +273,7 @@ describe("a poll", () => {
 });
 
 // Spec: POLL-3
-test("a reply that arrives after the poll's timeout still counts from when that poll was sent", () => {
+test("a reply that arrives after its poll has timed out reaches the state machine with that poll's send time, from which the lease counts", () => {
   const events: MemberEvent[] = [];
   const host = new Host((event) => (events.push(event), {}));
   host.shell.pollSoon();

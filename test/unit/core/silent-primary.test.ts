@@ -6,7 +6,7 @@ import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
 const codesOf = ({ state }: Cluster) => listProblems(state).map(({ code }) => code);
 
-test("when all replicas lose their streams, the problem that commits wait for them is listed only after the primary's next poll", () => {
+test("when all synchronous replicas lose their streams, the problem commits-wait is listed only after the primary's next poll", () => {
   const cluster = synchronous({});
   for (let turn = 0; turn < 30; turn += 1) {
     pass(cluster, 100);

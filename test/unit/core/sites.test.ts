@@ -165,24 +165,27 @@ describe("a failover to another site", () => {
   test.each([
     ["async", undefined, "not every commit waited"],
     ["sync within the site", {}, "db2 may have acknowledged"],
-  ])("states the possible loss under %s, and changes nothing until it is accepted", (_, sync, why) => {
-    const cluster = inSites({ syncSite: "local" }, sync);
-    poll(cluster, "db1", { server: { position: position("0/3000100") } });
-    endAt(cluster, "db1", "0/3000000");
-    run(cluster, 12_000, NO_EAST);
-    const before = cluster.state;
-    for (const refusal of [
-      ask(cluster, TO_WEST),
-      ask(cluster, TO_WEST, { force: true }),
-      ask(cluster, { kind: "failover", to: "db4" }),
-    ])
-      expect(saidBy(refusal)).toMatch(new RegExp(`^loss-not-accepted.*${why}.*db3 lacks 256 bytes`));
-    expect(cluster.state).toBe(before);
-    ask(cluster, { kind: "failover", to: "db4", acceptLoss: true });
-    run(cluster, 3_000, NO_EAST);
-    expect(primaryOf(cluster)).toBe("db4");
-    expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
-  });
+  ])(
+    "is refused, stating how much may be lost, until the operator accepts that loss (durability: %s)",
+    (_, sync, why) => {
+      const cluster = inSites({ syncSite: "local" }, sync);
+      poll(cluster, "db1", { server: { position: position("0/3000100") } });
+      endAt(cluster, "db1", "0/3000000");
+      run(cluster, 12_000, NO_EAST);
+      const before = cluster.state;
+      for (const refusal of [
+        ask(cluster, TO_WEST),
+        ask(cluster, TO_WEST, { force: true }),
+        ask(cluster, { kind: "failover", to: "db4" }),
+      ])
+        expect(saidBy(refusal)).toMatch(new RegExp(`^loss-not-accepted.*${why}.*db3 lacks 256 bytes`));
+      expect(cluster.state).toBe(before);
+      ask(cluster, { kind: "failover", to: "db4", acceptLoss: true });
+      run(cluster, 3_000, NO_EAST);
+      expect(primaryOf(cluster)).toBe("db4");
+      expect(cluster.state.durable.reigns.at(-1)).not.toHaveProperty("isLossless");
+    },
+  );
 
   test.each(["manual", "maintenance"] as const)(
     "is the remedy that `ls` suggests when the primary's site is lost under the policy %s",
@@ -195,7 +198,7 @@ describe("a failover to another site", () => {
     },
   );
 
-  test("cannot be avoided by changing a member's site while there is no primary, and warns if the new site lacks synchronous replicas", () => {
+  test("cannot be bypassed by changing a member's site while there is no primary, and warns if the new site lacks synchronous replicas", () => {
     const cluster = inSites(REMOTE, {});
     setSite(cluster, "east", ["db4"]);
     run(cluster, 1_000);
@@ -224,7 +227,7 @@ describe("a failover to another site", () => {
 
   // Spec: COMMAND-3
   test.each(["before", "after"])(
-    "needs a new acceptance of the possible loss if the announced successor fails %s the operator's first acceptance",
+    "makes the operator accept the possible loss again if the proposed successor goes silent %s the first acceptance",
     (when) => {
       const cluster = inSites();
       run(cluster, 12_000, NO_EAST);
@@ -282,7 +285,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
     ["block", "commits-wait", false],
     ["degrade", "sync-site-unmet", true],
   ] as const)(
-    "set to remote, with the remote site down and the durability policy %s, lists the problem %s",
+    "set to remote, with the remote site down and `%s` as the reaction to missing replicas, causes the problem %s",
     (onLoss, code, isLocal) => {
       const cluster = inSites(REMOTE, { onLoss });
       run(cluster, 15_000, { silent: WEST });
@@ -291,7 +294,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
     },
   );
 
-  test("set to remote lets a local replica acknowledge commits after a site failover, until the lost site is back", () => {
+  test("set to remote lets a replica in the new primary's own site acknowledge commits after a site failover, until the lost site is back", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
@@ -305,7 +308,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
     expect(acknowledgers(cluster)).toEqual([["db2"]]);
   });
 
-  test("set to remote lets the new primary use its local replicas at once after a site failover, without waiting for silent members", () => {
+  test("set to remote lets replicas in the new primary's own site acknowledge commits at once after a failover from a lost site", () => {
     const cluster = inSites(REMOTE, {});
     run(cluster, 4_000, NO_EAST);
     const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
@@ -318,7 +321,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
     expect(commands["db4"]).toMatchObject({ kind: "follow", upstream: { member: "db3" } });
   });
 
-  test("is reported as not confirmed by the primary if it is set to remote while all remote replicas are down", () => {
+  test("is reported as not yet confirmed by the primary if an operator sets it to remote while all remote replicas are down", () => {
     const cluster = inSites({}, {});
     run(cluster, 15_000, { silent: WEST });
     const told = listen(cluster);
@@ -354,7 +357,7 @@ test.each<[Partial<Settings>, number, string | null, string[], string[]]>([
   [{}, 1, null, ["sync-in-one-site"], []],
   [{ syncSite: "local" }, 1, null, [], ["sync-in-one-site"]],
 ])(
-  "validate gives the expected site findings for %j, sync %d and the coordinator in %j",
+  "`validate` reports the listed risks about sites, given the settings %j, %d synchronous replicas and the coordinator's site %j",
   (settings, k, site, ...expected) => {
     const { findings, warnings } = evaluateReadiness(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
     expect(

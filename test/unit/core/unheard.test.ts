@@ -55,7 +55,7 @@ test("a restarted coordinator sends no routes before the members have polled", (
 });
 
 // Spec: OPEN-8
-test("a promotion does not time out while no host polls, or while a replica's promise to the new primary is still running", () => {
+test("the coordinator does not give up on a promotion while no host polls, or while a replica's promise to the new primary still runs", () => {
   const cluster = switchRows["switch-stopping, promoting"]();
   const holder = subjectOf(cluster);
   poll(cluster, holder);
@@ -67,7 +67,7 @@ test("a promotion does not time out while no host polls, or while a replica's pr
 });
 
 // Spec: OPEN-8
-test("a promotion that was never delivered gets its full timeout after a coordinator outage", () => {
+test("after a coordinator outage, the timeout of a promotion starts afresh if the elected member has not yet received the command", () => {
   const cluster = createdCluster();
   for (const name of MEMBERS) poll(cluster, name);
   expect([kindOf(phaseOf(cluster)), cluster.state.lease]).toEqual(["reigning-opening", null]);
@@ -83,7 +83,7 @@ test.each([
   [10_000, false],
   [16_000, true],
 ])(
-  "if a switch has stopped the primary, and then both it and the target are silent for %i ms, a third member is elected: %s",
+  "if the stopped primary and the target of a switch both go silent, a third member is elected only after a wait (%i ms, elected: %s)",
   (ms, isElected) => {
     const cluster = switchRows["switch-stopping"]();
     setDurable(cluster, { settings: DEFAULT_SETTINGS });
@@ -95,7 +95,7 @@ test.each([
 );
 
 // Spec: ALONE-4
-test("a replica that has had a coordinator's reply, but no command yet, already gives promises to the primary", () => {
+test("a replica's agent gives promises to the primary as soon as the coordinator has replied to it, even before its first command", () => {
   const member = memberPhases.observing();
   member.state = { ...member.state, durable: { ...member.state.durable, place: "here" } };
   expect(give(member, askedToPromise(member, 1)).effects).toContainEqual({ kind: "answer-promise", refusal: null });

@@ -84,7 +84,7 @@ test("a replica verifies a backup by restoring it, and the result survives a coo
 });
 
 // Spec: VALIDATE-3
-test("the production checklist faults the backups, even verified ones, while the log archive allows no point-in-time recovery", () => {
+test("the production checklist reports backups as insufficient, even if verified, while the log archive allows no point-in-time recovery", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   carryOut(cluster, "verify", "first");
@@ -153,19 +153,22 @@ test.each(["no-space", "no-memory", "interrupted", "tool-failed"])(
 test.each([
   ["switch", (cluster: Cluster) => ask(cluster, { kind: "switch", to: "db3" })],
   ["failover", (cluster: Cluster) => killServer(cluster, "db1")],
-])("a scheduled verification is aborted by a %s without a warning, and is started again", (_, move) => {
-  const cluster = equipped();
-  carryOut(cluster, "backup", "first");
-  schedule(cluster, 24 * HOUR_MS);
-  expect(orderFor(cluster, "db2", "verify")).toBeDefined();
-  move(cluster);
-  poll(cluster, "db1");
-  expect(orderFor(cluster, "db2", "verify")).toBeUndefined();
-  live(cluster, 20_000);
-  expect([listed(cluster), warnings(cluster)]).toEqual([["db2 gave-way"], []]);
-  live(cluster, 11_000);
-  expect(listed(cluster)).toEqual([expect.stringContaining("running"), "db2 gave-way"]);
-});
+])(
+  "a %s aborts a scheduled verification of a backup without a warning, and the verification is started again later",
+  (_, move) => {
+    const cluster = equipped();
+    carryOut(cluster, "backup", "first");
+    schedule(cluster, 24 * HOUR_MS);
+    expect(orderFor(cluster, "db2", "verify")).toBeDefined();
+    move(cluster);
+    poll(cluster, "db1");
+    expect(orderFor(cluster, "db2", "verify")).toBeUndefined();
+    live(cluster, 20_000);
+    expect([listed(cluster), warnings(cluster)]).toEqual([["db2 gave-way"], []]);
+    live(cluster, 11_000);
+    expect(listed(cluster)).toEqual([expect.stringContaining("running"), "db2 gave-way"]);
+  },
+);
 
 test("scheduled verification starts after the first backup, repeats at its interval, and after finding damage waits for a new backup", () => {
   const cluster = equipped();
@@ -185,7 +188,7 @@ test("scheduled verification starts after the first backup, repeats at its inter
   expect(listed(cluster)[0]).toBe("db2 running");
 });
 
-test("the pause after an inconclusive verification grows", () => {
+test("each time that a backup's verification fails for lack of memory, the pause before the next attempt grows", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "first");
   schedule(cluster, 24 * HOUR_MS);

@@ -11,7 +11,7 @@ test.each([
   { archivedTimeline: 7, above: 7 },
   { archivedTimeline: 1_000_000, above: 1 + TIMELINE_LEEWAY },
 ])(
-  "a successor's timeline is above $above if any member has found timeline $archivedTimeline in the WAL archive",
+  "a failover starts on the first timeline above $above if a member has found timeline $archivedTimeline in the WAL archive",
   (found) => {
     const cluster = runningCluster();
     say(cluster, "db3", { server: { health: { ...UNKNOWN_HEALTH, archivedTimeline: found.archivedTimeline } } });

@@ -171,7 +171,7 @@ describe("in watch mode, where Interrex only observes", () => {
     expect([statusNow(cluster).primary, codes(cluster)]).toEqual(["db1", ["watched-not-replicating"]]);
   });
 
-  test("no poll is refused for a high timeline, a shorter log or a new system identifier, and the state does not grow", () => {
+  test("polls with a much higher timeline, a shorter log or a new system identifier are accepted, and the stored state does not grow", () => {
     const cluster = watchedCluster();
     const sizes = [2, 300, 301, 302, 303].map((timeline, index) => {
       const systemId = String(100 + index);
@@ -327,7 +327,7 @@ describe("`adopt`, which takes control after watch mode,", () => {
     expect(repliesOf([poll(cluster, "db1")])[0]?.sync?.k).toBe(1);
   });
 
-  test("fails if a replica never follows", () => {
+  test("fails with adoption-incomplete if the replicas never confirm that they follow the adopted primary", () => {
     const cluster = offeredCluster();
     poll(cluster, "db1", openPatch(1));
     expect(endsOf(passWithout(cluster, 40_000, []))).toEqual(["failed adoption-incomplete"]);
@@ -345,7 +345,7 @@ describe("`adopt`, which takes control after watch mode,", () => {
     expect([ordersOf(steps), endsOf(steps), cluster.state.durable.epoch]).toEqual([[], ["failed not-adoptable"], 0]);
   });
 
-  test("does not promote a primary that the other manager has demoted meanwhile, and succeeds when it is run again", () => {
+  test("fails without promoting anyone if the other failover manager has just demoted the primary, and succeeds when run again", () => {
     const cluster = offeredCluster();
     const steps = [poll(cluster, "db1", watching("db2")), ...lead(cluster, "db2"), ...passWithout(cluster, 20_000, [])];
     expect([ordersOf(steps), endsOf(steps)]).toEqual([[], ["failed not-adoptable"]]);
@@ -360,14 +360,14 @@ describe("`adopt`, which takes control after watch mode,", () => {
     expect(statusNow(cluster)).toMatchObject({ founded: true, primary: "db2", epoch: 2 });
   });
 
-  test("fences a server that the other manager promotes after the primary was taken over", () => {
+  test("fences a replica that the previous failover manager promotes after Interrex has taken control of the primary", () => {
     const cluster = offeredCluster();
     poll(cluster, "db1", openPatch(1));
     expect(ordersOf([poll(cluster, "db2", watching(null))])).toEqual(["fence"]);
   });
 });
 
-test("a host in watch mode blocks the bootstrap of a dataservice that is not in watch mode", () => {
+test("a host whose agent is set to only watch blocks the bootstrap of a dataservice that Interrex is meant to manage", () => {
   const cluster = createdCluster();
   expect(ordersOf(lead(cluster, "db1", { lacks: ["set it up"] }))).toEqual([]);
   expect(statusNow(cluster).founding?.obstacle).toBe("host-only-watches");

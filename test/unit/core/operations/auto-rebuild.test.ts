@@ -139,7 +139,7 @@ describe("with auto_rebuild, a member", () => {
   test.each([
     ["rebuild", "log-not-kept", ["start", "rebuild", "provision", "start", "follow"]],
     ["start", "exited", ["start", "start", "start", "provision", "start", "follow"]],
-  ])("whose %s fails with %s is cloned", (kind, code, commands) => {
+  ])("is cloned after the command `%s` fails on it with the error %s", (kind, code, commands) => {
     const cluster = allow(diverged());
     const told = listen(cluster);
     liveUntil(cluster, isOnline(cluster, "db1"), {
@@ -260,7 +260,7 @@ describe("with auto_rebuild, a former primary's lost writes", () => {
 
   // Spec: WATCH-4
   test.each([0, 1])(
-    "are listed after a synchronous failover only if commits went unprotected by a replica for a time (%i such periods)",
+    "are listed after a synchronous failover only if there was a period in which commits did not wait for a replica (periods: %i)",
     (gaps) => {
       const cluster = synchronous();
       round(cluster);
@@ -279,7 +279,7 @@ describe("with auto_rebuild, a former primary's lost writes", () => {
     },
   );
 
-  test("block its next rebuild while too many reports of them await an operator's acknowledgement", () => {
+  test("block its automatic rebuild while too many reports of lost writes are unacknowledged, until an operator acknowledges them", () => {
     const cluster = allow(diverged());
     const { members } = cluster.state.durable;
     const lostWrites = Array.from({ length: MAX_HELD_LOSSES }, (_, n) => ({

@@ -48,7 +48,7 @@ function report(cluster: Cluster, round: ConnectorReport["round"]): void {
   });
 }
 
-test("a switch that meets idle transactions retries draining sessions with growing time limits, and finally waits the full drain time", () => {
+test("a switch that idle transactions keep from draining sessions retries with growing time limits, the last being the full drain time", () => {
   expect(stallLimits(400)).toEqual([...[400, 800, 1_600, 3_200].flatMap((ms) => [ms, ms, ms]), undefined]);
 });
 
@@ -56,7 +56,7 @@ test("if a transaction has been idle for the whole drain timeout, a switch makes
   expect(stallLimits(5_000)).toEqual([400, undefined]);
 });
 
-test("a switch does not ask an older agent to report stalled transactions", () => {
+test("a switch does not tell an older agent to stop draining sessions early when a transaction is idle", () => {
   expect(stallLimits(400, 5)).toEqual([undefined]);
 });
 
@@ -74,7 +74,7 @@ test("if a connector reports an idle transaction, a switch starts a new attempt 
   expect(stepOf(cluster)).toBe("settling");
 });
 
-test("a route announces no new attempt to drain sessions while the primary is blocking them, or to a connector that is too old", () => {
+test("connectors are not told to retry draining sessions while the primary is blocking sessions, or if they are too old to retry", () => {
   const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
   say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
   say(holding, ROUTER, { protocol: 5 });

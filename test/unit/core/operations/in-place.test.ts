@@ -41,7 +41,7 @@ test("if two other members have intact data, a diverged member may be rewound in
   expect(firstRepair(diverged(), RECOVER)).toMatchObject({ kind: "rebuild", inPlace: "if-no-room" });
 });
 
-test("if only the primary has intact data, a member's old data is overwritten only with the operator's --in-place", () => {
+test("a rebuild or clone may overwrite a member's data in place only with --in-place, if the primary has the only intact copy", () => {
   const pair = () => diverged({ hasThirdCopy: false });
   expect(firstRepair(pair(), RECOVER)).not.toHaveProperty("inPlace");
   expect(firstRepair(pair(), PROVISION)).not.toHaveProperty("inPlace");

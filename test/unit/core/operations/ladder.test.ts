@@ -52,7 +52,7 @@ test.each([DUPLICATE, REFUSED])(
   },
 );
 
-test("a host whose configuration forbids clones is not cloned", () => {
+test("a recovery fails quickly, and orders no clone, if the member's agent is configured to refuse clones", () => {
   const { commands, tookMs, state } = recover(clusterWith("refuse", DUPLICATE));
   expect([commands, state]).toEqual([["follow"], "failed"]);
   expect(tookMs).toBeLessThan(10_000);

@@ -77,7 +77,7 @@ test("a switch with noKill fails and spares long transactions that outlast its w
   expect(given).toMatchObject([{ kind: "prepare" }, { transactions: { kind: "wait" } }]);
 });
 
-test("a switch with noKill sets the drain timeout later than the command's deadline, so that the agent gives up before killing sessions", () => {
+test("`switch --no-kill` fails with open-transactions, because the agent's command expires before the agent would kill sessions", () => {
   const { answer, end } = switching({ noKill: true });
   expect(answer([])).toMatchObject({ kind: "shut", drainMs: 30_000, deadlineMs: 15_000 });
   expect(end().end).toBe("open-transactions");

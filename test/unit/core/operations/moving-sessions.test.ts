@@ -32,7 +32,7 @@ function drainOf(cluster: Cluster): number {
 }
 
 // Spec: KEEP-2
-test("routes name the target of a switch only while clients are being held or drained, when the old primary can still be queried", () => {
+test("routes tell connectors the target of a switch only in the steps that hold new clients and drain sessions", () => {
   const steps = [
     "switch-preparing",
     "switch-holding",
@@ -44,7 +44,7 @@ test("routes name the target of a switch only while clients are being held or dr
   expect(named).toEqual([undefined, "db3", "db3", undefined, undefined]);
 });
 
-test("a switch blocks sessions only after connectors have saved the sessions to be moved, and deducts that wait from the drain time", () => {
+test("a switch blocks sessions on the primary only after connectors have saved their state, and shortens the drain time by that wait", () => {
   const cluster = switchRows["switch-holding"]();
   report(cluster, { epoch: epochOf(cluster), leaving: 2 });
   live(cluster, 2_000);
@@ -54,8 +54,12 @@ test("a switch blocks sessions only after connectors have saved the sessions to 
 });
 
 test.each([
-  ["many sessions that are being saved extend the wait, up to half of the switch timeout", 100, 34],
-  ["transactions that end one by one get no more time", 1, 6],
+  [
+    "a switch waits longer, up to half of its timeout, while a connector is saving many sessions in order to move them",
+    100,
+    34,
+  ],
+  ["a switch does not extend its wait for a connector whose sessions finish their transactions only one by one", 1, 6],
 ])("%s", (_, perSecond, expectedSeconds) => {
   const cluster = switchRows["switch-holding"]();
   const told = listen(cluster);
@@ -89,7 +93,7 @@ test("a switch ignores the sessions in a connector's report that belongs to an e
 });
 
 // Spec: KEEP-4
-test("after a switch the route says that the new primary has all earlier commits, but not after a later failover", () => {
+test("the write route tells connectors that the new primary has all earlier commits after a switch, but not after a failover", () => {
   const cluster = switchRows["switch-holding"]();
   const left = epochOf(cluster);
   liveUntil(cluster, () => stepOf(cluster) === undefined);
@@ -109,7 +113,7 @@ test("a coordinator that restarted in a switch does not tell connectors that the
 });
 
 test.each(["switch-holding", "switch-returning"] as const)(
-  "routes for an older agent omit the fields for moving sessions, switchTo and inherits (step %s)",
+  "routes sent to an older agent omit `switchTo` and `inherits`, which only serve to move sessions in a switch (step %s)",
   (row) => {
     const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
     expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
@@ -143,7 +147,7 @@ test.each([
   { protocol: 5, takesMs: null, preparations: 2 },
   { protocol: 4, takesMs: null, preparations: 1 },
 ])(
-  "a switch holds no clients while a connector that supports it prepares to move sessions (protocol $protocol, takes $takesMs ms)",
+  "a switch holds no clients while a connector prepares to move sessions, unless it is too old (protocol $protocol, takes $takesMs ms)",
   ({ protocol, takesMs, preparations }) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);

@@ -107,7 +107,7 @@ describe("datasource M recover", () => {
 
   // Spec: RECOVER-4, CANCEL-1
   test.each(["succeeded", "cancelled"])(
-    "keeps waiting while the failed primary's server does its crash recovery, until the command ends as %s",
+    "does not time out during the crash recovery of the failed primary's server, and can still end as %s",
     (end) => {
       const cluster = phases["reigning-opened"]();
       ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -233,13 +233,16 @@ describe("a failed recovery", () => {
     },
   ];
 
-  test.each(failures)("$code: $title", ({ code, from, fault, state }) => {
-    const cluster = from();
-    const { told, ended } = recover(cluster, "db1", fault);
-    expect(ended).toBe(code);
-    expect(reasonsOf(told, "recovery-failed")).toMatchObject([{ member: "db1", code }]);
-    expect(stateOf(cluster, "db1")).toBe(state);
-  });
+  test.each(failures)(
+    "ends with the code $code if this happens to the member: $title",
+    ({ code, from, fault, state }) => {
+      const cluster = from();
+      const { told, ended } = recover(cluster, "db1", fault);
+      expect(ended).toBe(code);
+      expect(reasonsOf(told, "recovery-failed")).toMatchObject([{ member: "db1", code }]);
+      expect(stateOf(cluster, "db1")).toBe(state);
+    },
+  );
 
   test("ends with rebuild-refused, and orders no rebuild, if the member's server has another system identifier", () => {
     const cluster = withDivergence();
@@ -250,7 +253,7 @@ describe("a failed recovery", () => {
     expect(givenTo(told, "db1")).not.toContain("rebuild");
   });
 
-  test("ends with not-in-time if the rebuild takes longer than recoverMs", () => {
+  test("ends with the code not-in-time if the rebuild takes longer than the recovery timeout (recoverMs)", () => {
     const cluster = withDivergence();
     const told = listen(cluster);
     const recoverMs = 40_000;
@@ -290,7 +293,7 @@ describe("a member whose data is damaged by an unfinished rebuild", () => {
     expect(stateOf(cluster, "db1")).toBe("primary failed(needs-provision)");
   });
 
-  test("is not promoted, even if it is the only one left and an operator welcomes it by force", () => {
+  test("is not promoted, even if it is the last member left and an operator puts it back in service with `welcome --force`", () => {
     const cluster = damaged();
     for (const name of ["db3", "db4"]) killServer(cluster, name);
     killServer(cluster, "db2");
@@ -471,7 +474,7 @@ describe("the recovery of a replica", () => {
     expect(writing.stateOf("db3")).toBe("online(none)");
   });
 
-  test("does not complete just because its receiver streams for a moment between errors", () => {
+  test("fails, instead of completing, if the replica streams only for moments between replication errors", () => {
     const { writing, told, place } = recovering();
     for (let turn = 0; turn < 40; turn += 1) {
       const patch = turn % 5 === 2 ? streamingPatch("db1") : endedPatch("db1");
@@ -543,7 +546,7 @@ describe("a member that needs log which the primary has removed", () => {
   });
 });
 
-test("if a member's WAL ends on a segment boundary, the rebuild command gives a position one byte earlier, to keep that segment", () => {
+test("if a member's WAL ends exactly at a segment boundary, its rebuild starts one byte earlier, so that the last segment is kept", () => {
   const writing = new Writing();
   ask(writing.cluster, { kind: "set-policy", policy: "manual" });
   const stuck = stuckAt(0x4000000, endedPatch("db1"));
@@ -557,7 +560,7 @@ test("if a member's WAL ends on a segment boundary, the rebuild command gives a 
   });
 });
 
-test("a member promoted by hand, whose timeline number equals the primary's, is rebuilt from where it left the previous timeline", () => {
+test("a hand-promoted member with the same timeline number as the primary is rebuilt from the position of its own promotion", () => {
   const cluster = secondReign();
   const past: [number, string][] = [[1, "0/3000000"]];
   const health = { troubles: [], commitWaitMs: null, logStart: "0/2000000", paddingBytes: 0 };

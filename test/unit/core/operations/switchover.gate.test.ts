@@ -224,7 +224,7 @@ describe("a switch is rolled back when", () => {
       [1_000, { state: "none" }, "succeeded"],
       [2_000, { state: "none" }, "target-lost"],
     ] as const)(
-      "the target's stream breaks for too long, but not briefly (%i ms, receiver %j: %s)",
+      "the target's stream is down for too long (down for %i ms as %j, the switch must end with: %s)",
       (ms, receiver, end) => {
         const cluster = switchRows[from]();
         const told = listen(cluster);
@@ -268,7 +268,7 @@ describe("the rollback of a failed switch", () => {
   const servingOf = (told: Told) => reasonsOf(told, "switch-undone").map(({ serving }) => serving);
   const loseTarget = (cluster: Cluster) => poll(cluster, "db3", streamingPatch("db4"));
 
-  test("waits until the primary has received a pending command to block sessions, and then lifts the block", () => {
+  test("holds clients until the primary has carried out a pending command to block sessions and has then lifted that block", () => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
     poll(cluster, "db2");
@@ -353,7 +353,7 @@ describe("the rollback of a failed switch", () => {
 
 // Spec: POLICY-6
 describe("a policy that is set during a switch", () => {
-  test.each(STEPS)("stays in effect after the switch, if set in %s", (from) => {
+  test.each(STEPS)("stays in effect after the switch has succeeded (set in the step %s)", (from) => {
     const cluster = switchRows[from]();
     const told = listen(cluster);
     expect(refusalOf(ask(cluster, { kind: "set-policy", policy: "manual" }))).toBe("accepted");
@@ -598,7 +598,7 @@ describe("a switch whose primary has been stopped", () => {
     expect(standing(cluster).reigns).toMatch(/db[34]/);
   });
 
-  test("promotes the target within a second if nothing goes wrong, and uses no failover budget", () => {
+  test("promotes the target within a second if nothing goes wrong, and does not count against the limit on failovers", () => {
     const cluster = switchRows["switch-preparing"]();
     const spent = cluster.state.durable.failoversWallMs;
     const told = listen(cluster);
@@ -621,9 +621,17 @@ describe("in a switch, a primary whose target has confirmed receiving all of its
         : undefined;
 
   test.each([
-    ["is stopped at once if it reports that confirmation", "2 heir-has-all", "stopping"],
-    ["waits for the target's own report if it does not report that confirmation", "2", "flushing"],
-    ["waits for the target's own report if it reports an unknown value", "2 heir-has-most", "flushing"],
+    ["is stopped at once if its agent passes that confirmation on to the coordinator", "2 heir-has-all", "stopping"],
+    [
+      "is not stopped before the target reports its position, if the primary's agent does not pass that confirmation on",
+      "2",
+      "flushing",
+    ],
+    [
+      "is not stopped before the target reports its position, if the primary's agent passes on an unknown value instead",
+      "2 heir-has-most",
+      "flushing",
+    ],
   ])("%s", (_, value, expected) => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
@@ -643,7 +651,7 @@ describe("in a switch, a primary whose target has confirmed receiving all of its
     expect(endOf(told, "switch")).toBe("succeeded");
   });
 
-  test("is not stopped while the target is far behind in applying it", () => {
+  test("is not stopped while the target is still far behind in applying that log", () => {
     const cluster = switchRows["switch-draining"]();
     listen(cluster);
     stall(cluster);
@@ -691,7 +699,7 @@ describe("a switch in MAINTENANCE", () => {
     return cluster;
   }
 
-  test("whose primary's agent goes silent while sessions are blocked fails when the block expires, and stops holding clients", () => {
+  test("fails and stops holding clients if the primary's agent goes silent, once the primary's block on sessions has expired", () => {
     const cluster = inMaintenance("switch-flushing");
     const told = listen(cluster);
     const lost = { silent: ["db2"] };
@@ -714,11 +722,14 @@ describe("a switch in MAINTENANCE", () => {
 });
 
 describe("while a switch is under way", () => {
-  test.each(STEPS)("new connections are held only in the steps that need it: %s", (from) => {
-    const cluster = switchRows[from]();
-    const mustWait = !["switch-preparing", "switch-returning"].includes(from);
-    expect(routeOf(cluster, "read-write").hold).toBe(mustWait);
-  });
+  test.each(STEPS)(
+    "connectors hold new connections in every step but the first (preparing) and the last (returning): %s",
+    (from) => {
+      const cluster = switchRows[from]();
+      const mustWait = !["switch-preparing", "switch-returning"].includes(from);
+      expect(routeOf(cluster, "read-write").hold).toBe(mustWait);
+    },
+  );
 
   test("other operations are refused", () => {
     const cluster = switchRows["switch-draining"]();
@@ -752,7 +763,7 @@ describe("a switch without a named target", () => {
   });
 });
 
-test("a switch completes if the coordinator restarts after the old primary has stopped, instead of taking that primary for lost", () => {
+test("a switch completes if the coordinator restarts after the old primary was stopped, and is not rolled back as primary-lost", () => {
   const cluster = switchRows["switch-stopping, handing over"]();
   const told = listen(cluster);
   restartCoordinator(cluster);

@@ -29,7 +29,7 @@ function paceOf(cluster: Cluster, host: string, patch: PollPatch = {}): number {
 
 // Spec: POLL-7
 describe("the poll interval", () => {
-  test("is pollMs while no operation is running", () => {
+  test("is the configured one (pollMs) for every host while no operation is running", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     for (const host of ["db1", "db2", "db3", "db4", ROUTER])

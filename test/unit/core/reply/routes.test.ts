@@ -59,7 +59,7 @@ describe("readers are routed", () => {
     ["to a replica whose lag is just within the limit", maxLatencyMs, true],
     ["to no replica whose lag exceeds the limit", maxLatencyMs + 1, false],
     ["to no replica whose lag is unknown", null, false],
-  ])("%s, as reported by its agent while there is no primary", (_, latencyMs, isRead) => {
+  ])("%s, going by the lag that the replica's agent reports while there is no primary", (_, latencyMs, isRead) => {
     const cluster = settled();
     poll(cluster, "db1", releasedPatch(1));
     poll(cluster, "db3", { server: { ...endedPatch("db1").server, latencyMs } });

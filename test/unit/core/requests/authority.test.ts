@@ -23,7 +23,7 @@ function without(cluster: Cluster, name: string): void {
   setDurable(cluster, { electorate: { version: 2, members, unconfirmed: [] } });
 }
 
-test("a reply that repeats an earlier command is sent only after another confirmed write to the coordinator's storage", () => {
+test("the coordinator confirms a write to its storage before it sends a command, even when it only repeats that command", () => {
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   const first = poll(cluster, "db2");
@@ -57,7 +57,7 @@ test("a member that is not on the primary's list of electable members is not ele
 });
 
 // Spec: TOKEN-3
-test("an absurdly long promise of a silent member delays a failover no longer than the longest valid promise", () => {
+test("if a replica reports an absurdly long promise and goes silent, a failover waits only as long as a valid promise can last", () => {
   const cluster = runningCluster();
   pass(cluster, 500);
   poll(cluster, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 1e12 }] });

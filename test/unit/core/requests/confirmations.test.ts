@@ -34,7 +34,7 @@ test("setting MAINTENANCE completes when the primary has stored it and its firew
 });
 
 test.each([false, true])(
-  "setting MAINTENANCE completes even if the primary is silent, and names it as not having confirmed (coordinator restarted: %s)",
+  "setting MAINTENANCE completes even if the primary is silent, and reports the primary as unconfirmed (coordinator restarted: %s)",
   (isRestarted) => {
     const { cluster, named } = watched();
     const hasEnded = begin(cluster, MAINTENANCE);
@@ -106,7 +106,7 @@ test("with a silent primary, `failover to M --force` promotes M if M is eligible
 });
 
 // Spec: CANCEL-1, COMMAND-3
-test("`cancel` is refused for another operation's number, and with the right number ends a switch that is still preparing", () => {
+test("`cancel` ends a switch that is still preparing if given that switch's operation number, and is refused for any other number", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const told = listen(cluster);
@@ -125,7 +125,7 @@ test("`cancel` is refused for another operation's number, and with the right num
 });
 
 // Spec: CANCEL-1
-test("a cancelled switch ends and names the primary as unconfirmed if its host is lost before it confirms the cancellation", () => {
+test("if the primary's host is lost before it confirms a switch's cancellation, the switch ends and reports the primary as unconfirmed", () => {
   const { cluster, named } = watched();
   const hasEnded = begin(cluster, { kind: "switch", to: "db2" });
   liveUntil(cluster, () => cluster.state.durable.commands["db1"]?.kind === "shut");

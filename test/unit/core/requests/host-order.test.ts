@@ -45,7 +45,7 @@ test.each(["automatic", "manual"] as const)(
   },
 );
 
-test("a host that shuts down may stop its primary after two failed switches, and the failover does not count against the failover limit", () => {
+test("a host that is shutting down may stop its primary after two switches have failed, and the failover does not count against the limit", () => {
   const cluster = stopping("db1");
   const told = listen(cluster);
   live(cluster, 5_000, { obey: (_host, command) => (command.kind === "prepare" ? failing(command) : undefined) });

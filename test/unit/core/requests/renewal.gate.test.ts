@@ -336,7 +336,7 @@ describe("a restart", () => {
   });
 
   // Spec: SYNC-5
-  test("of all members does not change which replicas must acknowledge commits before its final switch", () => {
+  test("of all members leaves the list of synchronous replicas unchanged while the replicas are being restarted", () => {
     const cluster = synchronous({ k: 2, onLoss: "degrade" });
     round(cluster);
     for (const host of MEMBERS) say(cluster, host, { protocol: PROTOCOL_VERSION });
@@ -371,7 +371,7 @@ describe("a restart", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
   });
 
-  test("of a replica is accepted shortly after its stream has ended, but refused later, or if the primary is silent", () => {
+  test("of a replica whose stream has ended is accepted at first, but refused once the stream stays down or the primary is silent", () => {
     const cluster = healthy();
     say(cluster, "db2", { server: { receiver: { state: "none" } } });
     const obey = (_: string, command: Command) => atWork(command);
@@ -399,7 +399,7 @@ describe("a restart", () => {
 
   // Spec: CANCEL-1
   test.each(["starting", "stopped"] as const)(
-    "that outlasts its operation on the agent delays the cancellation of a later recovery until the agent is done (server %s)",
+    "that timed out but still runs on the agent makes `cancel` of a later recovery wait for that agent (server %s)",
     (state) => {
       const cluster = healthy();
       ask(cluster, { kind: "datasource-restart", member: "db2" });
@@ -418,7 +418,7 @@ describe("a restart", () => {
     },
   );
 
-  test("of a replica that cannot follow afterwards does not rebuild it", () => {
+  test("of a replica that turns out to have diverged leaves that replica FAILED, and starts no rebuild", () => {
     const cluster = healthy();
     ask(cluster, { kind: "datasource-restart", member: "db2" });
     const { identities } = cluster.state.durable;
@@ -513,7 +513,7 @@ describe("a primary on which pg_upgrade was run by hand", () => {
     expect(cluster.state.durable).toBe(before);
   });
 
-  test("is the only member for which `datasource upgraded` is accepted, and the command is refused for a primary that is still serving", () => {
+  test("is required for `datasource upgraded`: the command is refused for a replica, and for a primary that is serving normally", () => {
     const cluster = healthy();
     expect(codeOf(ask(cluster, UPGRADED).answer)).toBe("wrong-state");
     expect(codeOf(ask(upgraded(), { kind: "datasource-upgraded", member: "db2" }).answer)).toBe("wrong-state");

@@ -36,7 +36,7 @@ function stopped(cluster = runningCluster()): Cluster {
   return cluster;
 }
 
-test("`replicator offline` stops replication only once the primary needs no promise from that replica", () => {
+test("`replicator offline` stops a replica's replication only after the primary has confirmed that this replica is no longer electable", () => {
   const cluster = runningCluster();
   ask(cluster, OFFLINE);
   live(cluster, 3_000);

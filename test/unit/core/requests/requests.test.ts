@@ -332,12 +332,15 @@ describe("an offline primary", () => {
 });
 
 describe("set-policy", () => {
-  test.each(Object.entries({ ...phases, ...switchRows, ...recoverRows }))("is accepted at any time: %s", (_, from) => {
-    const cluster = from();
-    const { policyVersion } = cluster.state.durable;
-    expect(refusalOf(ask(cluster, { kind: "set-policy", policy: "manual" }))).toBe("accepted");
-    expect(cluster.state.durable).toMatchObject({ policy: "manual", policyVersion: policyVersion + 1 });
-  });
+  test.each(Object.entries({ ...phases, ...switchRows, ...recoverRows }))(
+    "is accepted in every phase and during every operation: %s",
+    (_, from) => {
+      const cluster = from();
+      const { policyVersion } = cluster.state.durable;
+      expect(refusalOf(ask(cluster, { kind: "set-policy", policy: "manual" }))).toBe("accepted");
+      expect(cluster.state.durable).toMatchObject({ policy: "manual", policyVersion: policyVersion + 1 });
+    },
+  );
 
   test("to the current policy changes nothing", () => {
     const cluster = settled();

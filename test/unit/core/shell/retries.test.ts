@@ -22,7 +22,7 @@ test.each([200, 1_000, 6_000])(
 );
 
 test.each([null, 20, 200, 1_000, 6_000])(
-  "retries during a day of errors fit Cloudflare's free plan, after a poll interval of %s",
+  "four agents' retries during a day of coordinator errors fit Cloudflare's free plan (last poll interval in ms: %s)",
   (nextPollMs) => {
     expect(4 * countRequests(24 * HOUR_MS, nextPollMs)).toBeLessThan(70_000);
   },

@@ -772,12 +772,15 @@ describe.each(Object.keys(table) as PhaseKind[])("the coordinator in the phase %
     expect(kindOf(phases[phase]().state.durable.phase)).toBe(phase);
   });
 
-  test.each(Object.keys(table[phase]) as EventKind[])("handles the event %s as the table says", (event) => {
-    const cluster = phases[phase]();
-    const before = cluster.state;
-    const steps = events[event](cluster);
-    expect(outcomeOf(cluster, steps)).toEqual(table[phase][event]);
-    const isRefused = steps.length === 1 && steps[0]?.answer.kind === "refused";
-    expect({ isRefused, isChanged: isRefused && cluster.state !== before }).toMatchObject({ isChanged: false });
-  });
+  test.each(Object.keys(table[phase]) as EventKind[])(
+    "reacts to the event %s with the next phase, log events and answer that this file's transition table lists",
+    (event) => {
+      const cluster = phases[phase]();
+      const before = cluster.state;
+      const steps = events[event](cluster);
+      expect(outcomeOf(cluster, steps)).toEqual(table[phase][event]);
+      const isRefused = steps.length === 1 && steps[0]?.answer.kind === "refused";
+      expect({ isRefused, isChanged: isRefused && cluster.state !== before }).toMatchObject({ isChanged: false });
+    },
+  );
 });

@@ -976,20 +976,26 @@ describe.each(Object.keys(table) as MemberPhaseKind[])("a member in the phase %s
     expect(kindOfMember(memberPhases[phase]().state)).toBe(phase);
   });
 
-  test.each(Object.keys(table[phase]) as MemberEventKind[])("handles the event %s as the table says", (event) => {
-    const member = memberPhases[phase]();
-    const before = member.state;
-    const steps = memberEvents[event](member);
-    expect(memberOutcomeOf(before, member.state, steps)).toEqual(table[phase][event]);
-  });
+  test.each(Object.keys(table[phase]) as MemberEventKind[])(
+    "reacts to the event %s with the next phase, log events, tasks and answers that this file's transition table lists",
+    (event) => {
+      const member = memberPhases[phase]();
+      const before = member.state;
+      const steps = memberEvents[event](member);
+      expect(memberOutcomeOf(before, member.state, steps)).toEqual(table[phase][event]);
+    },
+  );
 });
 
 describe.each(Object.keys(restarts) as MemberPhaseKind[])("an agent that restarts in the phase %s", (phase) => {
-  test.each(Object.keys(restarts[phase]) as RestartedUnder[])("resumes as the table says, in the case %s", (under) => {
-    for (const beside of Object.keys(restarts[phase][under]) as RestartedBeside[]) {
-      expect([beside, standingOf(restarted(phase, under, beside))]).toEqual([beside, restarts[phase][under][beside]]);
-    }
-  });
+  test.each(Object.keys(restarts[phase]) as RestartedUnder[])(
+    "with the lease status %s enters the phase that this file's `restarts` table lists for each state of its server",
+    (under) => {
+      for (const beside of Object.keys(restarts[phase][under]) as RestartedBeside[]) {
+        expect([beside, standingOf(restarted(phase, under, beside))]).toEqual([beside, restarts[phase][under][beside]]);
+      }
+    },
+  );
 });
 
 describe("a member's release of an epoch (its guarantee that it accepts no more writes in it)", () => {
@@ -1019,14 +1025,14 @@ describe("a member's release of an epoch (its guarantee that it accepts no more 
   });
 
   // Spec: OPEN-3
-  test("is recorded at once if the read-only member refuses to be promoted in that epoch", () => {
+  test("is recorded at once, without a fence, if a read-only member refuses a promote command for that epoch", () => {
     const member = memberPhases["closed-idle"]();
     give(member, replyWith(member, { commands: [commandOf(member, "promote")] }));
     expect(member.state.durable).toMatchObject({ released: 4, attempted: 1, releaseCause: "promotion-failed" });
   });
 
   // Spec: OPEN-3
-  test("is recorded only after the fence if a writable member refuses to be promoted in that epoch", () => {
+  test("is recorded only after the server is fenced, if an already writable member refuses a promote command for that epoch", () => {
     const member = memberPhases.open();
     give(member, ordered(member, commandOf(member, "promote", { epoch: 7 })));
     expect(member.state.durable.released).toBe(1);
@@ -1053,7 +1059,7 @@ describe("a queued command", () => {
     );
   });
 
-  test("to promote is not carried out if its lease expired while it was queued", () => {
+  test("to promote the server is dropped if the lease that came with the command expires while the command waits", () => {
     const member = memberPhases["closed-busy"]();
     give(member, ordered(member, commandOf(member, "promote")));
     member.atMs += TTL_MS;
@@ -1063,7 +1069,7 @@ describe("a queued command", () => {
   });
 });
 
-test("a new agent whose server has missed a probe does not refuse a promotion, and begins it once the server answers", () => {
+test("a newly started agent postpones a promote command while its server is unresponsive, and carries it out once the server answers", () => {
   const member = memberPhases.observing();
   const promote = commandOf(member, "promote");
   give(member, observed(member, { state: "unresponsive" }));
@@ -1075,7 +1081,7 @@ test("a new agent whose server has missed a probe does not refuse a promotion, a
 });
 
 describe("a fence command that arrives during a fence", () => {
-  test("is answered when that fence is done", () => {
+  test("is reported as done when the fence that is already running finishes", () => {
     const member = memberPhases.open();
     give(member, replyWith(member, { leaseEnded: { epoch: 4, mac: "" }, commands: [commandOf(member, "fence")] }));
     memberEvents["task-ended-well"](member);
@@ -1092,7 +1098,7 @@ describe("a member's lease and fencing", () => {
     expect(member.state.live.results.at(-1)).toMatchObject({ outcome: "refused", code: "no-lease" });
   });
 
-  test("a promotion that finishes after the lease has expired is fenced", () => {
+  test("the server is fenced if its promotion finishes after the lease has expired", () => {
     const member = memberPhases.opening();
     member.atMs += TTL_MS;
     memberEvents["task-ended-well"](member);

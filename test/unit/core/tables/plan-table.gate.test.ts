@@ -1642,9 +1642,12 @@ describe.each(Object.keys(switchTable) as SwitchRow[])("a switch in the step %s"
     expect(standOf(switchRows[row]().state.durable)).toContain(step);
   });
 
-  test.each(Object.keys(switchTable[row]) as SwitchEventKind[])("handles the event %s as the table says", (event) => {
-    expect(outcomeIn(switchRows[row](), switchEvents[event])).toEqual(switchTable[row][event]);
-  });
+  test.each(Object.keys(switchTable[row]) as SwitchEventKind[])(
+    "reacts to the event %s with the next step, log events and answer that this file's transition table lists",
+    (event) => {
+      expect(outcomeIn(switchRows[row](), switchEvents[event])).toEqual(switchTable[row][event]);
+    },
+  );
 });
 
 describe.each(Object.keys(recoverTable) as RecoverRow[])("a recovery in the step %s", (row) => {
@@ -1653,7 +1656,10 @@ describe.each(Object.keys(recoverTable) as RecoverRow[])("a recovery in the step
     expect(standOf(recoverRows[row]().state.durable)).toContain(step);
   });
 
-  test.each(Object.keys(recoverTable[row]) as RecoverEventKind[])("handles the event %s as the table says", (event) => {
-    expect(outcomeIn(recoverRows[row](), recoverEvents[event])).toEqual(recoverTable[row][event]);
-  });
+  test.each(Object.keys(recoverTable[row]) as RecoverEventKind[])(
+    "reacts to the event %s with the next step, log events and answer that this file's transition table lists",
+    (event) => {
+      expect(outcomeIn(recoverRows[row](), recoverEvents[event])).toEqual(recoverTable[row][event]);
+    },
+  );
 });

@@ -672,7 +672,7 @@ const courses: Record<Row, Record<MemberPhaseKind, string>> = {
 
 describe.each(Object.keys(courses) as Row[])("with the coordinator in the phase %s", (phase) => {
   test.each(Object.keys(courses[phase]) as MemberPhaseKind[])(
-    "a member in the phase %s gets the commands that the table lists",
+    "a member in the phase %s gets the commands, and ends in the state, that this file's `courses` table lists",
     (kind) => {
       expect(courseOf(pairOf(phase, kind))).toBe(courses[phase][kind]);
     },
