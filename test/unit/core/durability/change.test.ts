@@ -314,7 +314,7 @@ describe("after a change of durability from synchronous to asynchronous,", () =>
     ]);
   });
 
-  test("a quick return to sync keeps the old list of synchronous replicas for failovers until the new change is complete", () => {
+  test("if sync is set again at once, a failover needs the earlier synchronous replicas until that second change is complete", () => {
     const cluster = withdrawn();
     set(cluster, ONE);
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toMatchObject([{ missing: ["db4"] }]);
@@ -323,7 +323,7 @@ describe("after a change of durability from synchronous to asynchronous,", () =>
     expect(setsOf(cluster)).toHaveLength(1);
   });
 
-  test("a cancelled return to sync tells the primary again to wait for no replica", () => {
+  test("if an operator sets sync again and then cancels that, the primary is told once more that commits wait for no replica", () => {
     const cluster = relaxed();
     set(cluster, ONE);
     round(cluster, ["db1"]);
@@ -348,7 +348,7 @@ describe("after a change of durability from synchronous to asynchronous,", () =>
 
 describe("a change of the number of replicas that must acknowledge a commit", () => {
   // Spec: SYNC-8
-  test("is complete only when failovers no longer need the previous list of synchronous replicas", () => {
+  test("is shown as complete only once a failover can rely on the new number, not the old one", () => {
     const cluster = settled();
     set(cluster, { k: 2, onLoss: "degrade" });
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", step: "adjusting" });

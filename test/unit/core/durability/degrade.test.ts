@@ -199,7 +199,7 @@ describe("with `degrade`, a synchronous replica whose agent is silent", () => {
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 
-  test("stops holding up commits after silent_ms if the primary's agent is too old to measure how long commits wait", () => {
+  test("is no longer waited for by commits after silent_ms, if the primary's agent is too old to report how long commits wait", () => {
     const cluster = pair();
     seconds(cluster, 23, () => ({ db1: { protocol: 6 }, db2: null }));
     expect(primarySet(cluster)).toEqual(UNPROTECTED);

@@ -49,7 +49,7 @@ test.each([
   ["unacknowledged-commits", "sync"],
   [LOCAL.code, "async"],
 ] as const)(
-  "if the primary briefly reports the problem %s during a change to sync, the durability ends up as %s",
+  "if the primary briefly reports the problem %s during a change from async to sync, the final durability is %s",
   (code, durability) => {
     const cluster = runningCluster();
     round(cluster);
@@ -122,7 +122,7 @@ test.each([
   [true, []],
   [false, [LOCAL]],
 ])(
-  "a silent synchronous primary is suspected before its lease expires only if it reported no problem (suspected: %s, problems: %j)",
+  "a failover from a silent synchronous primary starts early only if it had reported no problem (early: %s, problems: %j)",
   (isSuspected, troubles) => {
     const cluster = settled();
     report(cluster, "db1", { troubles });
@@ -135,7 +135,7 @@ test.each([
   [0, []],
   [1, [LOCAL]],
 ])(
-  "a failover logs %i warnings of unprotected commits if the primary last reported the troubles %j",
+  "a failover logs %i `commits-unprotected` events if the synchronous primary's last report listed the problems %j",
   (count, troubles) => {
     const cluster = settled();
     report(cluster, "db1", { troubles });

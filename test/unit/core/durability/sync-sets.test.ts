@@ -69,13 +69,13 @@ describe("a coordinator whose clock was set forward", () => {
     expect(states()).toEqual(MEMBERS.map(() => "online"));
   });
 
-  test("still fails a member that is really dead", () => {
+  test("still marks a replica that has really stopped polling as FAILED, and keeps the other members ONLINE", () => {
     const { cluster, clocks, states } = setForward(["db4"]);
     for (const host of ["db2", "db3"]) talk(cluster, host, { clocks });
     expect(states()).toEqual(["online", "online", "online", "failed"]);
   });
 
-  test("routes no readers to a dead member in MAINTENANCE, where it stays ONLINE", () => {
+  test("routes no read-only clients to a dead replica, even in MAINTENANCE, where no member is marked as failed", () => {
     const cluster = synchronous();
     round(cluster);
     setDurable(cluster, { policy: "maintenance" });
@@ -234,7 +234,7 @@ describe("with synchronous durability, a replica that receives no log while its 
     expect(events).toHaveLength(1);
   });
 
-  test("is named in the remedy when commits are blocked", () => {
+  test("is named in the advice for the problem `commits-wait`, which appears once no replica can acknowledge commits", () => {
     const cluster = synchronous();
     round(cluster);
     expect(durabilityProblem(cluster.state)).toBeNull();
@@ -518,7 +518,7 @@ describe("the list of synchronous replicas that a restored coordinator assumes, 
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
   });
 
-  test("makes a failover wait for the log of the missing last primary, even after `restored --force`", () => {
+  test("makes a failover wait for the missing member that was primary last, even after an operator's `restored --force`", () => {
     const cluster = synchronous();
     round(cluster);
     const past: Pick<ClusterState, "durable" | "lease"> = structuredClone(cluster.state);

@@ -152,7 +152,7 @@ describe("a forced failover from a synchronous primary that has just gone silent
 });
 
 // Spec: POLICY-3
-test("a forced failover after a failed promotion is recorded as resting on the operator's word, not on the earlier lease expiry", () => {
+test("if an operator forces a failover after a failed promotion, the new epoch is recorded as forced, not as following a lease expiry", () => {
   // db1 lives on promises; db2 is elected by time, and refuses: that it opens in no epoch says nothing of db1.
   const cluster = silencedCluster();
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
@@ -211,7 +211,7 @@ describe("before the first primary's agent has taken control of its running serv
   });
 });
 
-test("if an agent refuses to start its server for `recover`, the coordinator does not repeat the command at once", () => {
+test("if an agent refuses the `start` command that `recover` sent it, the coordinator does not send it again at once", () => {
   const cluster = phases.vacant();
   const { phase } = cluster.state.durable;
   const deposed = phase.kind === "vacant" ? phase.deposed : "";

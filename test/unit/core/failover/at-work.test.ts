@@ -64,12 +64,12 @@ describe("in a failover, the replica with the most log", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db4" });
   });
 
-  test("delays the election by collectMs if its host is dead", () => {
+  test("is waited for until the setting collectMs has passed if its host is dead, and then the election goes ahead", () => {
     const cluster = electing();
     expect(pollFor(cluster, 10_000, ["db2", "db3"])).toBe(collectMs);
   });
 
-  test("delays the election by collectMs if its replication cannot be stopped", () => {
+  test("is waited for until the setting collectMs has passed if its replication cannot be stopped, and then the election goes ahead", () => {
     const cluster = electing();
     poll(cluster, "db4", { server: STILL_RECEIVING });
     const freeze = cluster.state.durable.commands["db4"];

@@ -77,7 +77,7 @@ test("semi-synchronous replication on the primary blocks the bootstrap until syn
   });
 });
 
-test("a member that reports no log position is listed with the cause, not as silent", () => {
+test("if a member polls without a log position and so blocks the bootstrap, the list of problems says why it has none", () => {
   const health = {
     ...UNKNOWN_HEALTH,
     troubles: [{ code: "several-domains" as const, detail: "it has GTID domains 0 and 7" }],
@@ -175,7 +175,7 @@ describe("a new dataservice does not start its first epoch", () => {
     expect(phaseOf(cluster).kind).toBe("founding");
   });
 
-  test("while the primary writes under a replica's server id, but does once that primary is made read-only", () => {
+  test("while the primary writes under the server_id meant for replicas, and starts it once that primary is made read-only", () => {
     const troubles = [{ code: "server-id-reset" as const, detail: "it writes under server_id 1" }];
     const cluster = createdCluster();
     const heard = listen(cluster);

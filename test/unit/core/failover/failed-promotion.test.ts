@@ -45,7 +45,7 @@ test.each([
     true,
   ],
 ])(
-  "a member whose promotion failed counts as diverged unless its log is known to fit the new primary's (case: it %s)",
+  "a member whose promotion failed counts as diverged unless the new primary is known to have all of its log (case: it %s)",
   (_, log, toldIn, isDiverged) => {
     expect(hasDiverged(afterFailedPromotion(log, toldIn), "db3")).toBe(isDiverged);
   },

@@ -160,7 +160,7 @@ test.each([
   ["confirmed", 1],
   ["forced", undefined],
 ] as const)(
-  "sessions may be moved in a failover unless the coordinator took over by force (takeover: %s, movable epoch: %s)",
+  "connectors may move open sessions in a failover unless the coordinator took over by force (takeover: %s, sessions of epoch: %s)",
   (standing, expected) => {
     const cluster = settled();
     restartCoordinator(cluster);

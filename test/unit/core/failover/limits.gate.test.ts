@@ -68,7 +68,7 @@ describe("in a failover, a possible loss of data", () => {
     ["inside", 4 * maxLossBytes, 0x100],
     ["after", -0x80, 0x80],
   ])(
-    "does not include WAL padding in the middle of the lost log, if the successor's log ends %s the padding",
+    "is reported in bytes without the empty padding in the lost WAL, when the successor's log ends %s that padding",
     (_, toItsEnd, bytes) => {
       const padding = { paddingBytes: 8 * maxLossBytes, paddingEnd: further(AT, toItsEnd) };
       const { told } = lacking(toItsEnd + 0x100, runningCluster(), padding);
@@ -98,7 +98,7 @@ describe("in a failover, a possible loss of data", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db1", opened: true });
   });
 
-  test("is not limited under sync durability, because no client saw those commits acknowledged", () => {
+  test("beyond the limit does not block the failover under sync durability, because the lost commits were never acknowledged", () => {
     const cluster = synchronous();
     round(cluster);
     lacking(maxLossBytes + 1, cluster);

@@ -174,7 +174,7 @@ test.each([
   ["after", true],
   ["before", false],
 ])(
-  "a restarted coordinator trusts a report that the old primary is stopped only if it follows the last command (here: %s)",
+  "a restarted coordinator believes that the old primary is stopped only if it reported so after its last command (reported %s it)",
   (_, opens) => {
     const cluster = settled();
     killServer(cluster, "db1");

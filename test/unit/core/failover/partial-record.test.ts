@@ -9,7 +9,7 @@ test.each([
   ["a whole record, and a part of the next", 8_168, true],
   ["bytes that its agent does not describe", undefined, true],
 ])(
-  "a replica with log beyond the start of the new timeline has diverged unless that is only a partial record (it has %s)",
+  "a replica whose log goes past the new primary's point of promotion has diverged, unless the excess is a partial record (excess: %s)",
   (_, partialBytes, isDiverged) => {
     const cluster = runningCluster();
     killServer(cluster, "db1");

@@ -220,7 +220,7 @@ function under(policy: Policy): Cluster {
 
 describe.each(Object.keys(table) as Happening[])("when %s,", (happening) => {
   test.each(Object.keys(table[happening]) as Policy[])(
-    "the policy %s leads to the primary, epoch and member state that this file's table lists",
+    "the coordinator under the policy %s ends up with the expected primary and epoch, and the expected state of the affected member",
     (policy) => {
       const cluster = under(policy);
       happenings[happening](cluster);

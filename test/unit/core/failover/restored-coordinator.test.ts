@@ -77,7 +77,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(answer).toMatchObject({ kind: "reply", reply: { lease: null, commands: [] } });
   });
 
-  test("continues in MANUAL once all members have reported, with counters no lower than any that they have seen", () => {
+  test("continues in MANUAL once all members have reported, with epoch and version numbers no lower than the members have seen", () => {
     const later = secondReign();
     const { epoch, op, version, policyVersion, electorate } = later.state.durable;
     const cluster = restored(later, runningCluster().state);
@@ -130,7 +130,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(cluster.state.durable.plan).toMatchObject({ kind: "recover", member: "db1" });
   });
 
-  test("gives the lease to the member that is writable in an epoch, even if the backup assigns that epoch to another member", () => {
+  test("gives the lease to the member that is really writable, even if the backup names another primary for the same epoch", () => {
     const now = runningCluster();
     const { durable } = structuredClone(now.state);
     const reigns = durable.reigns.map((reign) => ({ ...reign, member: "db3", opened: false }));
@@ -222,7 +222,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(cluster.state.durable.members["db1"]).toMatchObject(shunned);
   });
 
-  test("resumes normal operation when an operator sets the policy", () => {
+  test("fails over automatically again once all members have reported and an operator has set the policy to AUTOMATIC", () => {
     const cluster = restoredBeforeFailover();
     poll(cluster, "db2", openPatch(2));
     poll(cluster, "db1", { ...releasedPatch(1) });
@@ -243,7 +243,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     expect(cluster.state.durable.epoch).toBe(1);
   });
 
-  test("waits for all members' reports when an operator declares it restored", () => {
+  test("waits for a report from every member after an operator declares it restored, and then keeps the primary, in MANUAL", () => {
     const cluster = runningCluster();
     ask(cluster, { kind: "coordinator-restored" });
     expect(restoration(cluster)).toBe("reporting");
@@ -256,7 +256,7 @@ describe("a coordinator that was, or may have been, restored from an old backup"
     });
   });
 
-  test("marks a member as having a foreign history if it presents signed proof of a different epoch with the same number", () => {
+  test("marks a member as coming from another history if its signed record of the current epoch differs from the coordinator's", () => {
     const cluster = secondReign();
     const other = { ...buildVoucher(cluster.state.durable), mintedWallMs: 1 };
     const { events } = poll(cluster, "db4", { mac: serializeVoucher(other) });
@@ -296,7 +296,7 @@ describe("a coordinator that lost its storage", () => {
     });
   });
 
-  test("accepts the members' claims only by force if it has also lost the secret that verifies them", () => {
+  test("adopts the epoch that members report only by force if the secret that verifies their reports is lost too", () => {
     const cluster = recreated();
     for (const host of MEMBERS) {
       const last = cluster.polls[host];
@@ -370,7 +370,7 @@ test.each([
   [{ state: "unresponsive" }, { kind: "vacant", code: "upstream-writable" }],
   [{ state: "stopped" }, { kind: "reigning", primary: "db2" }],
 ] as const)(
-  "a coordinator restored to before its first epoch replaces the first primary only if its server is stopped (%j gives %j)",
+  "after a restore to before the first epoch, `failover` replaces the first primary only if it is stopped (server: %j, result: %j)",
   (report, phase) => {
     const cluster = createdCluster();
     const past = cluster.state;

@@ -178,7 +178,7 @@ test("a primary with a full disk is not replaced if the most advanced replica's 
 });
 
 // Spec: FENCE-10
-test("a stalled primary gets time to resume once all disks have space again, and `ls` says so", () => {
+test("a primary whose commits stalled on a full disk is not replaced right after all disks get space again, and `ls` mentions the space", () => {
   const cluster = runningCluster();
   const db1 = { ...FREED, commitWaitMs: stallMs };
   expect(causesAfter(cluster, { db2: FREED, db3: FREED, db4: FREED, db1 })).toEqual([]);

@@ -57,7 +57,7 @@ describe("an expired lease", () => {
     expect(Math.floor((ended?.silentMs ?? 0) / 1_000)).toBe(Math.floor(WAIT_MS / 1_000));
   });
 
-  test("does not keep the promoted member from getting a new lease", () => {
+  test("of the old primary is followed by an election, and the coordinator grants a lease for the new epoch", () => {
     const cluster = silencedCluster();
     answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
@@ -222,7 +222,7 @@ describe("the member name `constructor`, which every JavaScript object has as a 
 });
 
 describe("a first primary that restarts read-only before its agent has taken control of it", () => {
-  test("is sent `promote` in the same epoch, in place of `adopt`, which is for a server that is already writable", () => {
+  test("is sent `promote` for the same epoch, instead of the earlier command to keep running as the writable primary", () => {
     const cluster = createdCluster();
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host);
     const adopting = poll(cluster, "db1", { server: { phase: "observing", report: WRITABLE } });
@@ -251,9 +251,9 @@ describe("an operator's `datasource fail` of the primary", () => {
   });
 });
 
-describe("when all hosts are silent for longer than the lease, the coordinator", () => {
+describe("when the primary is silent for longer than its lease, the coordinator", () => {
   // Spec: ALONE-3
-  test("assumes an outage of its own, and does not count the ensuing failover towards the limit on automatic failovers", () => {
+  test("assumes its own outage if all hosts were silent, and does not count the failover towards the limit on automatic failovers", () => {
     const cluster = runningCluster();
     passWithout(cluster, 3_000, []);
     pass(cluster, WAIT_MS + 2_000);
@@ -265,7 +265,7 @@ describe("when all hosts are silent for longer than the lease, the coordinator",
     expect(cluster.state.durable.failoversWallMs).toEqual([]);
   });
 
-  test("would blame the primary's agent, not an outage of its own, if the other hosts had kept polling", () => {
+  test("records that the primary's agent has stopped, if the other hosts kept polling", () => {
     const cluster = silencedCluster();
     expect(cluster.state.durable.members["db1"]?.reason).toEqual({ kind: "manager-stopped" });
   });
@@ -289,7 +289,7 @@ describe("after the primary's lease has expired", () => {
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
   });
 
-  test("a replica's position is not final if it was frozen only for an earlier operation, because it may have resumed since", () => {
+  test("a replica's position counts as final only if it stopped replicating for this election, not for an earlier operation", () => {
     const cluster = expiredCluster();
     const phase = phaseOf(cluster);
     if (phase.kind !== "collecting") throw new Error("nobody is looked for");
@@ -331,7 +331,7 @@ describe("a member cannot be elected", () => {
 });
 
 // Spec: CHOOSE-2
-test("if a member wrote and crashed before reporting its promotion, and is elected again, its new epoch builds on those writes", () => {
+test("if a new primary writes, crashes before reporting its promotion and is elected again, its next epoch continues the crashed one", () => {
   const cluster = expiredCluster();
   for (const host of REPLICAS) poll(cluster, host);
   for (const host of ["db3", "db4", "db2"]) poll(cluster, host, frozenPatch(cluster));
@@ -407,7 +407,7 @@ test.each([
 );
 
 // Spec: POLICY-2
-test("after MAINTENANCE, the lease of a primary that an operator failed starts to run out only when it confirms the new policy", () => {
+test("a primary marked as failed in MAINTENANCE is not replaced until a whole lease after it confirms that MAINTENANCE is over", () => {
   const cluster = runningCluster();
   ask(cluster, { kind: "set-policy", policy: "maintenance" });
   const { policyVersion } = cluster.state.durable;
@@ -428,7 +428,7 @@ test("after MAINTENANCE, the lease of a primary that an operator failed starts t
 });
 
 // Spec: SYNC-2
-test("a member elected by force before it has applied its list of synchronous replicas is recorded as possibly asynchronous", () => {
+test("if a member is forced to be primary before it has its list of synchronous replicas, its epoch is recorded as possibly asynchronous", () => {
   const cluster = synchronous();
   round(cluster);
   ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -451,7 +451,7 @@ test("a member elected by force before it has applied its list of synchronous re
 
 // Spec: POLICY-6
 test.each(["while it is waited for", "when it was given up"])(
-  "in MANUAL an election waits for the silent old primary alone, but elects another member once AUTOMATIC is set (%s)",
+  "if the primary loses its lease and goes silent in MANUAL, nobody replaces it until AUTOMATIC is set (set %s)",
   (when) => {
     const cluster = runningCluster();
     ask(cluster, { kind: "set-policy", policy: "manual" });
@@ -470,7 +470,7 @@ test.each(["while it is waited for", "when it was given up"])(
 );
 
 // Spec: POLICY-6
-test("MAINTENANCE stops an election that is open to all members, even one that began as an operator's restart of the old primary", () => {
+test("MAINTENANCE stops an election among all members, even if it began as an operator's request to restart only the old primary", () => {
   const cluster = runningCluster();
   poll(cluster, "db1", releasedPatch(1));
   const phase = phaseOf(cluster);
@@ -481,7 +481,7 @@ test("MAINTENANCE stops an election that is open to all members, even one that b
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "vacant", code: "not-automatic" } });
 });
 
-test("a member that an operator chose with `welcome --force` and then marked as failed does not block the election of another", () => {
+test("if the member that an operator forced to be the next primary is then marked as failed, an election among the others starts", () => {
   const cluster = phases.vacant();
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   ask(cluster, { kind: "datasource-welcome", member: "db3" }, { force: true });
@@ -494,7 +494,7 @@ test("a member that an operator chose with `welcome --force` and then marked as 
 describe.each([
   ["maintenance", "server-died"],
   ["manual", "lease-lost"],
-] as const)("in %s, after %s", (policy, releaseCause) => {
+] as const)("under the policy %s, after the primary stopped with the cause %s", (policy, releaseCause) => {
   test("a last primary that returns with much of its log missing is not made writable again without an operator", () => {
     const cluster = phases["reigning-opened"]();
     ask(cluster, { kind: "set-policy", policy });

@@ -140,7 +140,7 @@ test("if one replica's replay has failed, a healthy replica with as much log is 
   expect([activePrimary(cluster.state), epochOf(cluster)]).toEqual(["db3", 2]);
 });
 
-test("log that only a replica with failed replay has is discarded only by an operator, and the loss is reported", () => {
+test("if only a replica whose replay has failed has the newest log, the failover waits until an operator shuns it, and reports the loss", () => {
   const cluster = runningCluster();
   const ended = { state: "ended", upstream: "db1" } as const;
   for (const host of ["db3", "db4"]) say(cluster, host, { server: { receiver: ended } });

@@ -86,7 +86,7 @@ describe("the replicas' check whether the old primary is still writable", () => 
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, opened: true });
   });
 
-  test("names the member whose lease has expired as the server to ask", () => {
+  test("is directed at the server of the member whose lease has expired", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     live(cluster, 1_000, { silent: ["db1"] });
@@ -133,7 +133,7 @@ describe("the replicas' check whether the old primary is still writable", () => 
   });
 
   // Spec: UPSTREAM-1
-  test("does not count an agent's refusal as an answer", () => {
+  test("keeps waiting until its timeout if a replica's agent refuses to run the check, and only then lets the failover continue", () => {
     const cluster = silencedCluster();
     const told = listen(cluster);
     const refuses: Fault = {

@@ -71,14 +71,14 @@ describe("after a synchronous primary's crash, a replica that has all of that pr
     ["no replica has reported the end of that log", { beyond: 0x100 }],
     ["the primary's agent did not see its server exit", { releaseCause: "lease-lost" }],
     ["the primary's log is shorter than it was", { beyond: -0x100 }],
-  ])("is not picked from earlier reports, and the election waits for new ones, if %s", (_, how) => {
+  ])("is not elected at once from the positions that the replicas reported before the crash, if %s", (_, how) => {
     const cluster = running();
     for (const host of REPLICAS) talk(cluster, host, endedPatch("db1"));
     poll(cluster, "db1", death(cluster, how));
     expect(phaseOf(cluster).kind).toBe("collecting");
   });
 
-  test("must still be frozen if the crashed member had been elected but not yet promoted", () => {
+  test("is told to freeze before the election if the crashed primary had only just been elected, and never reported its promotion", () => {
     const cluster = elected();
     const { server } = death(cluster);
     poll(cluster, "db2", { ...releasedPatch(2), server: { ...server } });
@@ -120,7 +120,7 @@ describe("after a successor to a synchronous primary has been elected, the other
     expect(commandIn(poll(cluster, "db3"))).toBeUndefined();
   });
 
-  test("can win the next election with a commit that they acknowledged, even if the successor died before reporting its promotion", () => {
+  test("can win the next election with the successor's newest commit, if the successor dies before it reports its promotion", () => {
     const cluster = elected();
     const { lsn } = serverOf(cluster, "db2").position!;
     const acknowledged = position(further(lsn, 0x100), 2, [[1, lsn]]);
@@ -138,7 +138,7 @@ describe("after a successor to a synchronous primary has been elected, the other
   });
 
   // Spec: SYNC-5
-  test("must have log from the successor before the dead primary is removed from the list of synchronous replicas", () => {
+  test("share the list of synchronous replicas with the dead primary until one of them has received log from the successor", () => {
     const cluster = elected();
     talk(cluster, "db2");
     const { lsn } = serverOf(cluster, "db2").position!;

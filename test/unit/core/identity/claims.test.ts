@@ -45,7 +45,7 @@ test("a failover never reuses the timeline of a replica that was promoted by han
 
 describe("an agent that claims to have released future epochs", () => {
   // Spec: PROOF-3, CHOOSE-1
-  test("is recorded as having released only the current epoch, and its member is not elected", () => {
+  test("is recorded as having released only the current epoch, and a failover passes over its member", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", { released: 99 });
     expect(cluster.state.durable.identities["db2"]?.released).toBe(1);
@@ -80,7 +80,7 @@ describe("a counter near the largest integer in an agent's poll", () => {
 
   // Spec: ALONE-6
   test.each([ROUTER, "db3"])(
-    "does not become the coordinator's version number for the list of electable members (sent by %s)",
+    "is not adopted as the version number of the coordinator's list of electable members (sent by %s)",
     (host) => {
       const cluster = runningCluster();
       const { version } = cluster.state.durable.electorate;

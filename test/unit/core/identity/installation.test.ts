@@ -58,12 +58,12 @@ describe("starting the coordinator", () => {
     expect(startedIn("here", first).state.durable).toBe(first.state.durable);
   });
 
-  test("on storage that records no location keeps it active", () => {
+  test("on storage that does not yet record where it last ran leaves it active, instead of treating it as a moved copy", () => {
     const cluster = startedIn("here", runningCluster());
     expect(cluster.state.durable.installation).toMatchObject({ number: 0, place: "here", standing: "confirmed" });
   });
 
-  test("from two copies of its storage at once gives each copy its own installation number, and a copy started later a higher one", () => {
+  test("from several copies of its storage gives each copy a different identifying number, and a later start a higher one", () => {
     const first = original();
     const [a, b] = [0.9, 0.8].map((random) => startedIn("there", first, random).state.durable.installation.number);
     pass(first, 5_000);
@@ -95,7 +95,7 @@ describe("a coordinator that was started elsewhere from a copy of its storage", 
     });
   });
 
-  test("does not take a poll as confirming the move if it names the previous installation of the coordinator", () => {
+  test("does not take over on polls from agents that still know only the original coordinator", () => {
     const moved = startedIn("there", original());
     for (const host of MEMBERS) poll(moved, host);
     expect(shown(moved).standing).toBe("taking-over");
@@ -114,7 +114,7 @@ describe("a coordinator that was started elsewhere from a copy of its storage", 
     expect(phaseOf(moved).kind).toBe("collecting");
   });
 
-  test("needs only the electable members to confirm the move while the primary holds its lease, but all members otherwise", () => {
+  test("takes over without a silent unelectable member while the primary holds its lease, but waits for that member if there is no lease", () => {
     const first = original();
     passWithout(first, 12_000, ["db4"]);
     expect(first.state.durable.electorate.members).not.toContain("db4");
@@ -192,7 +192,7 @@ describe("an operator's takeover command to a coordinator", () => {
     expect(shown(moved).standing).toBe("superseded");
   });
 
-  test("is refused while the primary has not confirmed the move, names that member, and with force continues without it", () => {
+  test("is refused, naming the primary, while the primary has not confirmed the coordinator's move, and succeeds with force", () => {
     const moved = startedIn("there", original());
     confirm(moved, REPLICAS);
     expect(ask(moved, TAKEOVER).answer).toMatchObject({
@@ -207,7 +207,7 @@ describe("an operator's takeover command to a coordinator", () => {
 });
 
 // Spec: ONE-1, ONE-4
-test("a coordinator on which a running dataservice was created anew grants no lease while a member is missing, until `restored --force`", () => {
+test("if a running dataservice is created again on a new coordinator, no lease is granted while a member is missing, unless forced", () => {
   const first = original();
   const { durable } = createdCluster({ isRestored: true }).state;
   const created = startedIn("there", { ...first, state: { ...first.state, durable, lease: null } });
@@ -225,7 +225,7 @@ test("a coordinator on which a running dataservice was created anew grants no le
 // Spec: ONE-5
 describe("the decisions that the old coordinator made after its storage was copied for a move", () => {
   test.each([false, true])(
-    "are adopted by the new coordinator, even if its own state version is higher (forced: %s)",
+    "are adopted by the new coordinator from the members' polls, even if its own state has a higher version (forced takeover: %s)",
     (force) => {
       const first = original();
       const moved = startedIn("there", first);
@@ -255,7 +255,7 @@ describe("the decisions that the old coordinator made after its storage was copi
   });
 
   test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)(
-    "travel in a record that agents carry, and that record is unchanged by serializing and parsing (sync setting: %j)",
+    "reach the new coordinator in a signed record, which survives serializing and parsing unchanged (sync setting: %j)",
     (sync) => {
       const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
       expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);

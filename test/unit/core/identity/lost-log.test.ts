@@ -292,14 +292,14 @@ describe("an agent, to detect that its server has lost log,", () => {
     expect(server).toMatchObject({ furthest: FAR, isWhole: true });
   });
 
-  test("does not record the log end of a dead server, which may not be flushed", () => {
+  test("does not record a stopped server's position as the furthest one reached, because that log may not be flushed", () => {
     const member = memberPhases["closed-idle"]();
     seen(member, FAR);
     seen(member, position("0/3004A28"), STOPPED);
     expect(member.state.durable.furthest).toEqual(FAR);
   });
 
-  test("records no furthest position before the bootstrap", () => {
+  test("does not record the furthest log position of its server before the dataservice has its first epoch", () => {
     const member = memberPhases.observing();
     expect(seen(member, FAR).state.durable.furthest).toBe(null);
   });

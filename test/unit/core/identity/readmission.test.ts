@@ -69,7 +69,7 @@ test.each<[string, PollPatch]>([
   expect(mustFence(forgetful(), "db1", patch)).toBe(false);
 });
 
-test("an agent that lost its state is not told to fence its server if no other is known to be writable, or its predecessor still polls", () => {
+test("an agent that lost its state is not told to fence its server while no other primary is known to be up, or its old agent just polled", () => {
   const unheard = forgetful();
   passWithout(unheard, MEDIUM_SETTINGS.silentMs, ["db1", "db2", "db3", "db4"]);
   expect(unheard.state.durable.phase).toMatchObject({ kind: "reigning", primary: "db2" });
@@ -81,7 +81,7 @@ test("an agent that lost its state is not told to fence its server if no other i
   }
 });
 
-test("a forced recovery readmits an agent that has lost its state, and infers its last epoch from the history", () => {
+test("`recover --force` readmits a former primary's agent that lost its state, and assumes the epoch in which it was the primary", () => {
   const cluster = forgetful();
   poll(cluster, "db2");
   ask(cluster, { kind: "datasource-recover", member: "db1" }, { force: true });
@@ -165,7 +165,7 @@ test("after its agent lost its state and was readmitted, a member needs no rebui
 });
 
 // Spec: ID-15
-test("if an agent lost its state and was readmitted, the check of its timeline waits until its server reports a position", () => {
+test("after an agent that lost its state is readmitted, its server is checked for a foreign timeline as soon as it reports a position", () => {
   const cluster = strangeLog(1, { position: null });
   expect(cluster.state.durable.identities["db4"]).toMatchObject({ isStray: false, isUnproven: true, timeline: 1 });
   poll(cluster, "db4", { server: { position: cluster.polls["db3"]?.server?.position ?? null } });

@@ -50,7 +50,7 @@ function reportCopy(cluster: Cluster, incarnation: string): void {
   cluster.state = step(cluster.state, { kind: "poll", at: cluster.atMs, wallMs: cluster.atMs, poll }).state;
 }
 
-test("a new host that replaces a former primary, with freshly cloned data, is assumed to have no writes of its own", () => {
+test("a former primary whose host is replaced by one with freshly cloned data is assumed to have no diverged writes", () => {
   const cluster = failedOver();
   expect(replace(cluster, "db1")).toEqual({ kind: "none" });
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
@@ -60,7 +60,7 @@ test("a new host that replaces a former primary, with freshly cloned data, is as
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
 });
 
-test("a new host that replaces a former primary, with data of unknown origin, is assumed to hold that primary's writes", () => {
+test("a former primary whose host is replaced by one with data of unknown origin is assumed to still have the writes of its epoch", () => {
   const cluster = failedOver();
   replace(cluster, "db1");
   reportCopy(cluster, "unknown");

@@ -52,7 +52,7 @@ function recover(cluster: Cluster, name: string): string[] {
 }
 
 describe("when a member's binary log is reset", () => {
-  test("on the primary, a possible loss is reported, no replica counts as diverged, and the old primary is recovered by a clone", () => {
+  test("on the primary, a replica takes over, a possible loss is reported, and `recover` rebuilds the old primary by cloning", () => {
     const cluster = afterSwitches();
     reset(cluster, "db3");
     say(cluster, "db3", { server: { phase: "fencing" } });

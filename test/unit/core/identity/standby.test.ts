@@ -99,19 +99,22 @@ describe("the standby coordinator", () => {
       "maintenance:restored",
       (first: Cluster) => ask(first, { kind: "set-policy", policy: "maintenance" }),
     ],
-  ])("whose copy of the state was made before %s takes over with the policy and status %s", (_, expected, change) => {
-    const first = paired();
-    ask(first, { kind: "datasource-shun", member: "db4" });
-    const standby = standbyOf(first);
-    change(first);
-    poll(first, "db2", { startCount: 2 });
-    send(standby, { kind: "placed", place: "elsewhere", random: 0 });
-    expect(shown(standby)).toBe("automatic:standby");
-    turnTo(standby, MEMBERS);
-    expect(shown(standby)).toBe(expected);
-    expect(standby.state.durable.policyVersion).toBe(first.state.durable.policyVersion + 1);
-    expect(standby.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
-  });
+  ])(
+    "that last copied the state before %s takes over and then shows the policy and status %s",
+    (_, expected, change) => {
+      const first = paired();
+      ask(first, { kind: "datasource-shun", member: "db4" });
+      const standby = standbyOf(first);
+      change(first);
+      poll(first, "db2", { startCount: 2 });
+      send(standby, { kind: "placed", place: "elsewhere", random: 0 });
+      expect(shown(standby)).toBe("automatic:standby");
+      turnTo(standby, MEMBERS);
+      expect(shown(standby)).toBe(expected);
+      expect(standby.state.durable.policyVersion).toBe(first.state.durable.policyVersion + 1);
+      expect(standby.state.durable.members["db4"]?.reason.kind).toBe("manually-shunned");
+    },
+  );
 
   test("whose copy of the state lacks a change continues in MANUAL, even if an operator forced its takeover", () => {
     const first = paired();
@@ -157,7 +160,7 @@ describe("the standby coordinator", () => {
   });
 
   // Spec: ONE-3
-  test("takes over with the lease that the primary reports, not the one in its copy of the state", () => {
+  test("takes over with the lease duration and log position that the primary reports, not those in its own copy of the state", () => {
     const standby = standbyOf(paired());
     const far = position("9/0");
     poll(standby, "db1", { leaseRemainingMs: 50_000, fenceMs: 9_000, server: { position: far } });
@@ -229,7 +232,7 @@ describe("the originally active coordinator of a pair", () => {
     ["nothing", "automatic:online"],
     ["a shun", "manual:restored"],
   ])(
-    "can put its successor in MANUAL only by a decision sent to a member that missed the takeover (sent: %s, successor: %s)",
+    "puts the standby that replaced it in MANUAL only if it still sends a member a new decision (decision: %s, standby shows: %s)",
     (what, expected) => {
       const first = paired();
       passWithout(first, silentMs + 3_000, ["db4"]);
@@ -255,7 +258,7 @@ describe("the originally active coordinator of a pair", () => {
     expect([news, codes(first)]).toMatchObject([[{ to: "missing" }], ["standby-missing"]]);
   });
 
-  test("is not replaced by a standby that was removed, even if that standby later gets an outdated message that pairs the two", () => {
+  test("is not replaced by a removed standby, even if a delayed message tells that standby that it is still part of the pair", () => {
     const first = paired();
     const standby = standbyOf(first);
     tell(standby, first, mirrorPair({ ...PAIR, id: 8, isEnded: true }));
@@ -266,7 +269,7 @@ describe("the originally active coordinator of a pair", () => {
 });
 
 // Spec: STANDBY-4
-test("an agent is sent both coordinator addresses until it confirms them, and an older agent is listed as a problem", () => {
+test("an agent is sent the addresses of both coordinators until it confirms them, and one too old for that is listed as a problem", () => {
   const first = paired();
   const told = (patch: Parameters<typeof poll>[2]) => {
     const { answer } = poll(first, "db2", patch);

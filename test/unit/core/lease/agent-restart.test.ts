@@ -26,7 +26,7 @@ test.each([
   ["asynchronous", runningCluster],
   ["synchronous", synced],
 ])(
-  "with %s durability, the primary stays through an announced agent restart, but no longer than its extended lease",
+  "with %s durability, a primary whose agent announces a restart is not replaced until its lengthened lease has run out",
   (_, make) => {
     const cluster = make();
     announce(cluster, "db1");
@@ -40,7 +40,7 @@ test.each([
   },
 );
 
-test("after an announced restart the primary's agent gets a normal lease, but the coordinator still assumes the longer one granted before", () => {
+test("after an announced restart, the primary's agent gets a normal lease, but the coordinator still records the lengthened duration", () => {
   const cluster = runningCluster();
   announce(cluster, "db1");
   leaseMs(cluster);

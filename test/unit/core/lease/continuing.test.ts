@@ -100,16 +100,19 @@ describe("`rex agent continue` on a writable primary", () => {
     ["that member has promised", promised],
     ["that member knows of a successor", (member) => refusal(member, 4)],
     ["the coordinator has granted a lease", (member) => replyWith(member, { lease: leaseOf(4) })],
-  ])("lets it write without the named member's promise only until %s", (_, eventOf) => {
-    const member = memberPhases.open();
-    order(member, ["db2"]);
-    give(member, eventOf(member));
-    expect(openForMs(member)).toBeLessThanOrEqual(TTL_MS);
-  });
+  ])(
+    "stops letting the primary write without the promise of the member named in --without as soon as %s",
+    (_, eventOf) => {
+      const member = memberPhases.open();
+      order(member, ["db2"]);
+      give(member, eventOf(member));
+      expect(openForMs(member)).toBeLessThanOrEqual(TTL_MS);
+    },
+  );
 });
 
 describe("`rex agent continue` on a fenced primary", () => {
-  test("makes it writable in the next epoch, on a timeline that the coordinator has not assigned", () => {
+  test("makes it writable in a new epoch and on a new timeline, without the coordinator", () => {
     const member = stopped();
     expect(order(member, ["db2"])).toBeUndefined();
     expect(member.state.durable).toMatchObject({ attempted: 5, released: 4, localReigns: [{ epoch: 5, timeline: 6 }] });
@@ -134,11 +137,14 @@ describe("`rex agent continue` on a fenced primary", () => {
     { releaseCause: "commanded" },
     { wroteOutsideReign: true },
     { furthest: position("0/9000000") },
-  ])("is refused if its stored state has %j", (patch) => {
-    const member = stopped();
-    member.state.durable = { ...member.state.durable, ...patch };
-    expect(order(member, ["db2"])).toMatchObject({ code: "not-the-primary" });
-  });
+  ])(
+    "is refused with `not-the-primary` if the agent's stored state casts doubt on its being the last primary: %j",
+    (patch) => {
+      const member = stopped();
+      member.state.durable = { ...member.state.durable, ...patch };
+      expect(order(member, ["db2"])).toMatchObject({ code: "not-the-primary" });
+    },
+  );
 });
 
 test.each([
@@ -146,7 +152,7 @@ test.each([
   ["follow", 4, "epoch-superseded"],
   ["freeze", 3, "frozen-for-a-successor"],
 ] as const)(
-  "after `rex agent continue`, only a member that took part in no failover promises (last command: %s, epoch %i, refusal: %s)",
+  "a member promises to a primary under `rex agent continue` only if it saw no failover (last command: %s, epoch %i, refusal: %s)",
   (kind, epoch, code) => {
     const member = memberPhases["closed-idle"]();
     give(member, ordered(member, commandOf(member, kind, { epoch })));

@@ -17,7 +17,7 @@ test.each([
   ["longer than the setting says", settingMs + 4_000, settingMs + 4_000],
   ["shorter than the setting says", 100, settingMs],
 ])(
-  "if the time that a host declares for fencing its server is %s, the wait for its lease uses the longer of the two times",
+  "if the primary's host declares a fencing time %s, the coordinator waits for the longer of the two before a failover",
   (_, fenceMs, waitedForMs) => {
     const cluster = runningCluster();
     poll(cluster, "db1", { ...openPatch(1), fenceMs });
@@ -30,7 +30,7 @@ test.each([
   },
 );
 
-test("an agent fences its server within the fence time that it declares to the coordinator", () => {
+test("an agent that fences its server uses the fencing time that it declared to the coordinator as the deadline", () => {
   const declaredMs = 2_345;
   const live = { ...liveOf(IN_RECOVERY), fenceMs: declaredMs };
   const member: Member = { state: begin(closedDurable({ epoch: 3, op: 30 }), live, clocksAt(0)).state, atMs: 0 };

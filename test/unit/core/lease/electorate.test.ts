@@ -80,7 +80,7 @@ describe("a replica", () => {
     expect(whyNot(cluster, "db4")).toBe(null);
   });
 
-  test("that becomes electable again restarts the wait for the primary's lease to expire, from when the primary confirms the new list", () => {
+  test("that becomes electable again makes the coordinator count the primary's lease anew, from when the primary confirms that change", () => {
     const cluster = withoutAgents(["db4"]);
     poll(cluster, "db4", streamingPatch("db1"));
     expect(sentTo(cluster).version).toBe(3);
@@ -105,7 +105,7 @@ describe("a replica", () => {
     expect(whyNot(cluster, "db3")).toBe(null);
   });
 
-  test("that has returned can be elected without the primary's confirmation once the primary has released its epoch", () => {
+  test("that is back after a silence becomes electable without the primary's confirmation once the primary has released its epoch", () => {
     const cluster = withoutAgents(["db4"]);
     pass(cluster, 20);
     poll(cluster, "db4", streamingPatch("db1"));
@@ -116,7 +116,7 @@ describe("a replica", () => {
   });
 });
 
-test("if an agent knows a newer list of electable members than the coordinator, the primary must confirm all members again", () => {
+test("if an agent reports a newer list of electable members than the coordinator has, all count as unconfirmed until the primary confirms", () => {
   const cluster = runningCluster();
   poll(cluster, "db2", { electorateVersion: 7 });
   expect(electorateOf(cluster)).toMatchObject({ version: 8, unconfirmed: ["db1", "db2", "db3", "db4"] });

@@ -36,7 +36,7 @@ describe("for the coordinator, the primary's lease", () => {
   });
 
   test.each(["monoMs", "bootMs", "wallMs"] as const)(
-    "does not expire until all clocks of the other host's agent show that its time is over (clock that lags: %s)",
+    "does not expire while any one clock of the agent that witnesses the expiry says that time is left (lagging clock: %s)",
     (clock) => {
       const cluster = granted();
       pass(cluster, WAIT_MS + 500);
@@ -81,7 +81,7 @@ describe("for the coordinator, the primary's lease", () => {
 });
 
 // Spec: LEASE-5
-test("two instances of a coordinator never put the same nonce in a reply, even if they start at the same wall clock time", () => {
+test("replies from two runs of a coordinator carry different nonces, even if both runs start at the same wall clock time", () => {
   const nonceOf = (generation: number) => {
     const cluster = createdCluster();
     cluster.state = { ...cluster.state, live: newLiveState(generation, 0) };

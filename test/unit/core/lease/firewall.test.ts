@@ -146,7 +146,7 @@ describe("a member's lease firewall", () => {
     expect(rule?.kind === "lease" && rule.lease === member.state.durable.lease).toBe(true);
   });
 
-  test("is refreshed by promises as it is by a lease", () => {
+  test("keeps the ports open for longer when the other members' promises extend the lease", () => {
     const member = openMember();
     member.atMs += 3_000;
     const tick = give(member, { kind: "tick", clocks: clocksAt(member.atMs) });
@@ -177,7 +177,7 @@ describe("a member's lease firewall", () => {
   });
 
   // Spec: KERNEL-4
-  test("is taken over by a restarted agent, which reports it once the kernel has confirmed it", () => {
+  test("is installed again by a restarted agent, whose polls report the firewall only after the kernel has confirmed it", () => {
     const { durable } = openMember().state;
     const live_ = { ...liveOf(WRITABLE), leaseFirewall: ABLE };
     const first = begin(durable, live_, clocksAt(500));
@@ -223,7 +223,7 @@ describe("a member's lease firewall", () => {
     expect(says(next)).toBe(true);
   });
 
-  test("makes a restarted agent that cannot refresh it fence the server when the ports close, although the lease is still valid", () => {
+  test("that a restarted agent cannot refresh makes that agent fence the server when the ports close, even under a valid lease", () => {
     const member = restartedBeside(openMember(), 500);
     answered(member, false, "nft-missing");
     member.atMs = 2_000;
@@ -238,7 +238,7 @@ describe("a member's lease firewall", () => {
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "lease-lost" });
   });
 
-  test("makes a restarted agent fence its server if nft answers too late and the promotion was never seen to succeed", () => {
+  test("that nft confirms too late after an agent restart makes the agent fence a server whose promotion it never saw succeed", () => {
     const member = openMember();
     const { durable } = member.state;
     member.state = { ...member.state, durable: { ...durable, opened: SEEN.epoch } };
@@ -263,7 +263,7 @@ describe("a member's lease firewall", () => {
   });
 
   // Spec: KERNEL-4
-  test("has no timeout in MAINTENANCE, and after MAINTENANCE is reported to the coordinator only once it has a timeout again", () => {
+  test("stays open without a timeout in MAINTENANCE, and afterwards is reported in polls only once the timeout is back", () => {
     const member = openMember();
     expect(ruleOf(give(member, underPolicy(member, "maintenance")))).toEqual({ kind: "endless" });
     answered(member);
@@ -288,7 +288,7 @@ describe("a member's lease firewall", () => {
     expect(says(member)).toBe(false);
   });
 
-  test("that closed with an expired lease does not abort the next promotion", () => {
+  test("that closed the ports when an earlier lease expired does not abort the member's next promotion", () => {
     const member = openMember();
     member.atMs = TTL_MS;
     ticked(member);
@@ -331,7 +331,7 @@ describe("a member's lease firewall", () => {
     ["nft-missing", false],
     ["nft-late", true],
   ] as const)(
-    "blocks the next promotion after a failed installation only if its rules may exist after all (error %s, blocks: %s)",
+    "that failed to install blocks the next promotion only if its rules may be in the kernel anyway (error %s, blocks: %s)",
     (code, mayStand) => {
       const member = closedMember();
       answered(member);
@@ -411,7 +411,7 @@ describe("the lease of a primary with a lease firewall", () => {
     [false, "reigning", 6_700],
     [false, "collecting", 8_500],
   ])(
-    "expires sooner than without a firewall, because no time for fencing is added (firewall: %s, phase: %s)",
+    "expires sooner than without a firewall, because no time for fencing is added (has firewall: %s, expected cluster phase: %s)",
     (hasLeaseDoor, phase, afterMs) => {
       const cluster = clusterWithFirewall();
       poll(cluster, "db1", { hasLeaseDoor });
@@ -424,7 +424,7 @@ describe("the lease of a primary with a lease firewall", () => {
     ["no-answer", "clear"],
     ["writable", "asking"],
   ] as const)(
-    "is followed by a safety margin in which replicas check whether the primary is writable; only a yes is checked again (%s)",
+    "is followed by a margin in which replicas check the primary, and only the answer `writable` is checked again (answer: %s)",
     (value, inquiry) => {
       const cluster = clusterWithFirewall();
       const told = listen(cluster);

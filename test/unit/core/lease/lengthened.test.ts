@@ -27,7 +27,7 @@ test("when the primary's lease is lengthened, promises that were requested for t
   expect(openForMs(member)).toBe(LONG_MS - LATE_MS);
 });
 
-test("when the primary's lease is lengthened, one promise from before and one from after the change do not extend it", () => {
+test("after the lease duration is raised, the primary does not extend its lease while one member's promise dates from before the change", () => {
   const member = awaitingReply();
   give(member, promised(member, { by: "db2" }));
   lengthen(member);

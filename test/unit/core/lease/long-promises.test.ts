@@ -38,7 +38,7 @@ describe("a member that gives the primary a promise not to take over", () => {
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound for the length of an ordinary promise after the primary waives a lengthened one", () => {
+  test("stays bound for as long as an ordinary promise lasts after the primary gives back an extra-long promise", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     member.atMs += 20_000;
@@ -46,7 +46,7 @@ describe("a member that gives the primary a promise not to take over", () => {
     expect(boundForMs(member)).toBe(7_000);
   });
 
-  test("stays bound by its newer promise when the primary waives an earlier one", () => {
+  test("stays bound by its newer promise when the primary gives back an earlier one", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     const promiseReturned = getPromiseId(member.state);
@@ -55,7 +55,7 @@ describe("a member that gives the primary a promise not to take over", () => {
     expect(boundForMs(member)).toBe(77_000);
   });
 
-  test("stays bound to the original primary when a clone of the primary's host waives the promise given to the clone", () => {
+  test("stays bound to the real primary when a clone of the primary's host gives back a promise that the clone had requested", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
@@ -69,7 +69,7 @@ describe("a member that gives the primary a promise not to take over", () => {
     ["a copy", "maybe-a-copy"],
     [undefined, "maybe-a-copy"],
   ])(
-    "is still bound after a boot on the machine `%s`, and answers a new request with the refusal %s",
+    "stays bound after a reboot, and refuses new promises if its host may be a copy (machine: `%s`, refusal: %s)",
     (machine, refusal) => {
       const member = memberPhases["closed-idle"]();
       member.state.live = { ...member.state.live, place: "boot-1/dir", machine: "machine-1" };
@@ -109,7 +109,7 @@ describe("a primary that received an extra-long promise during an outage of the 
     expect(buildPrimaryRoute(member.state, clocksAt(member.atMs))?.validMs).toBeLessThanOrEqual(TTL_MS);
   });
 
-  test("keeps the promise when a coordinator replies that has not heard from the promising member", () => {
+  test("keeps writing on that promise even after the coordinator is back and grants an ordinary, shorter lease", () => {
     const member = promiseLong(memberPhases.open());
     give(member, replyWith(member, { lease: leaseOf(4) }));
     expect(openForMs(member)).toBe(54_000 + TTL_MS);
@@ -137,7 +137,7 @@ describe("a primary that received an extra-long promise during an outage of the 
     expect(openForMs(member)).toBe(TTL_MS);
   });
 
-  test("does not rely on a late promise that it had requested before it waived its promises", () => {
+  test("ignores an extra-long promise that arrives after the coordinator has told it to give such promises back", () => {
     const member = memberPhases.open();
     member.atMs += 100;
     give(member, replyWith(member, RETURN));
@@ -149,7 +149,7 @@ test.each([
   ["machine-1", "1.1"],
   ["a copy", undefined],
 ])(
-  "the coordinator lets a primary waive an extra-long promise only from the machine that received it (polling from: %s)",
+  "the coordinator asks a primary to give back an extra-long promise only if it polls from the machine that got it (machine: %s)",
   (machine, id) => {
     const cluster = runningCluster();
     const replyTo = (host: string, patch: PollPatch) => {

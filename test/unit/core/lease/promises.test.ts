@@ -92,7 +92,7 @@ describe("a primary that gets no reply from the coordinator", () => {
     expect(askedAfter(member, 600)).toEqual([]);
   });
 
-  test("keeps writing once all members have promised, for one lease counted from its oldest request for those promises", () => {
+  test("keeps writing once all members have promised, until one lease after it sent the earliest of the answered requests", () => {
     const member = holder(["db1", "db2", "db3"]);
     passFor(member, 3_000);
     expect(give(member, promised(member, { ago: 800 })).events).toEqual([]);
@@ -133,7 +133,7 @@ describe("a primary that gets no reply from the coordinator", () => {
     expect(give(member, { ...event, clocks: clocksAt(member.atMs) }).state.phase.kind).toBe("fencing");
   });
 
-  test("does not let a delayed lease shorten the time gained from promises", () => {
+  test("keeps the lease time that it gained from promises when an old reply with an earlier lease end finally arrives", () => {
     const member = holder(["db1", "db2"]);
     const late = replyWith(member, { lease: leaseOf(4) });
     passFor(member, 3_000);
@@ -142,7 +142,7 @@ describe("a primary that gets no reply from the coordinator", () => {
     expect(leftMs(member)).toBe(TTL_MS);
   });
 
-  test("does not let a delayed reply shorten how long the promises that it requests must last", () => {
+  test("ignores a shorter duration for promises in an old reply that finally arrives, but accepts it from a fresh reply", () => {
     const member = holder(["db1", "db2"]);
     const lease: Lease = { ...(leaseOf(4) as Lease), electorateVersion: 2, electorate: ["db1", "db2"] };
     const late = replyWith(member, { lease: { ...lease, promiseBindsMs: BINDS_MS - 1_500 } });
@@ -198,7 +198,7 @@ describe("a promise that the primary has requested and not received", () => {
   }
 
   // Spec: ALONE-7
-  test("is logged once, after one round of requests without it", () => {
+  test("is logged once as `promise-missing`, when the first round of requests has gone unanswered", () => {
     const member = holder(["db1", "db2", "db3"]);
     const first = passFor(member, 2_000);
     expect(first.effects).toMatchObject([{ kind: "ask-promises" }]);
@@ -250,7 +250,7 @@ describe("a promise that the primary has requested and not received", () => {
     expect(troublesOf(member)).toEqual([]);
   });
 
-  test("is not reported once the server is promoted again, or if the coordinator was back before the lease ended", () => {
+  test("is not listed as a problem after the server's next promotion, or if it was the coordinator that ended the lease", () => {
     const member = closed();
     give(member, observed(member, IN_RECOVERY));
     give(member, finished(member, true));
@@ -345,7 +345,7 @@ describe("a member's promise not to take over from the primary", () => {
     founded: false,
   };
   test.each(Object.entries(bound) as [ProofKind, boolean][])(
-    "makes the member refuse its promotion if the old primary may still be running unnoticed (old epoch ended as `%s`, refused: %s)",
+    "blocks the member's own promotion unless the old primary is known or declared stopped (old epoch ended as `%s`, blocked: %s)",
     (proof, isRefused) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 3));
@@ -359,7 +359,7 @@ describe("a member's promise not to take over from the primary", () => {
   );
 
   test.each(["released", "asserted"] as const)(
-    "makes the member refuse its promotion in the very epoch for which it promised, even if the previous epoch ended as `%s`",
+    "blocks the member's own promotion in the epoch that it promised to another, even if the previous epoch ended as `%s`",
     (proof) => {
       const member = memberPhases["closed-idle"]();
       give(member, askedToPromise(member, 4));
@@ -409,7 +409,7 @@ function promisedFor(remainingMs: number) {
 }
 
 describe("the coordinator", () => {
-  test("lets no lease expire while a member reports a promise, logs that once, and continues afterwards", () => {
+  test("delays the expiry of a silent primary's lease until a replica's promise to it has run out, and logs the delay once", () => {
     const cluster: Cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(4_000));
@@ -423,7 +423,7 @@ describe("the coordinator", () => {
   });
 
   // Spec: ID-13
-  test("keeps counting a member's promise after its agent starts on another machine, which may be an older copy of the host", () => {
+  test("still waits for a member's promise to run out if its agent restarts on another machine and no longer reports that promise", () => {
     const cluster = runningCluster();
     passWithout(cluster, WAIT_MS - 2_000, ["db1"]);
     poll(cluster, "db2", promisedFor(6_000));
@@ -438,7 +438,7 @@ describe("the coordinator", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "collecting", proof: "expired" });
   });
 
-  test("renews the lease of a primary that has run on promises, in the same epoch", () => {
+  test("renews the lease, in the same epoch, of a primary that kept writing on the replicas' promises during an outage", () => {
     const cluster = runningCluster();
     passWithout(cluster, WAIT_MS + 1_000, ["db1", "db2", "db3", "db4", "app1"]);
     for (const host of ["db2", "db3", "db4"]) poll(cluster, host, promisedFor(5_000));
@@ -497,7 +497,7 @@ test("an election waits until a replica's promise has expired, even if it was gi
   expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "reigning" } });
 });
 
-test("a missing promise is written to the event log when the epoch ends", () => {
+test("if the primary releases its epoch and reports that a member did not promise, the coordinator logs `promise-missing`", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
   const health = {

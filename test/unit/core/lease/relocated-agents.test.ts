@@ -166,7 +166,7 @@ describe("a primary's release of its epoch, reported after a reboot or from a co
     expect(epochOf(cluster)).toBe(1);
   });
 
-  test("is accepted in MAINTENANCE after the lease timeout, because the operator has restarted the host", () => {
+  test("is accepted in MAINTENANCE, but only once the time of a whole lease has passed", () => {
     const cluster = runningCluster();
     passWithout(cluster, 2_000, []);
     ask(cluster, { kind: "set-policy", policy: "maintenance" });

@@ -147,7 +147,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     ["has a stopped server", { ...SAME_LOG, isWhole: false }],
     ["has more log", { ...SAME_LOG, ends: [position("0/3000100")] }],
     ["had more log before", { ...SAME_LOG, ends: [position("0/3000000"), position("0/3000100")] }],
-  ])("requests no binding promise, and stays read-only, while a member %s", (_, log) => {
+  ])("stays read-only, and only asks the other members for their log positions, while one of them %s", (_, log) => {
     const purposes = new Set<unknown>();
     const effects = wait(
       restarted(),
@@ -162,7 +162,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
   });
 
-  test("records the further position if another member has log that its own server has lost, to report that to the coordinator", () => {
+  test("records another member's log position as its own furthest if that member has log that its server has lost", () => {
     const member = restarted();
     wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] }));
     expect(member.state.durable.furthest).toEqual(position("0/3000100"));
@@ -176,7 +176,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     }
   });
 
-  test("stays read-only but records no loss of log if another member has more log and its own promotion never completed", () => {
+  test("stays read-only if another member has more log, but does not count that log as lost if its own promotion never completed", () => {
     const member = patch(restarted(), { mac: macOf({ timeline: 2 }) });
     const { furthest } = member.state.durable;
     expect(listTasks(wait(member, 12_000, () => ({ ...SAME_LOG, ends: [position("0/3000100")] })))).toEqual([]);
@@ -187,7 +187,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     { policy: "manual" },
     { members: ["db1"], electorate: { version: 1, members: ["db1"] } },
     { localReigns: Array.from({ length: 7 }, () => LOCAL) },
-  ])("does not resume automatically with %j", (changes) => {
+  ])("does not become writable again by itself if its agent's stored state has %j", (changes) => {
     expect(listTasks(wait(patch(restarted(), changes), 60_000, () => SAME_LOG))).toEqual([]);
   });
 });
@@ -220,11 +220,11 @@ describe("a member that the last primary asks for a promise, in order to resume 
     [{ policy: "maintenance" }, "operator-decides"],
     [{ mac: macOf({ aside: [{ member: "db2", as: "manually-failed" }] }) }, "operator-decides"],
     [{ mac: macOf({ epoch: 4 }) }, "epoch-superseded"],
-  ])("refuses if its stored state has %j", (changes, refusal) => {
+  ])("refuses if its stored state shows an operator's intervention or a later epoch: %j", (changes, refusal) => {
     expect(askFor(patch(unanswered(), changes), "resume")).toMatchObject({ refusal });
   });
 
-  test("reports its log but promises nothing if the request is only a trial", () => {
+  test("reports its log position but promises nothing if the request is marked as a trial run", () => {
     const member = unanswered();
     expect(askFor(member, "trial")).toMatchObject({ refusal: null, log: { isWhole: true } });
     expect(member.state.durable.promise).toBeNull();
@@ -234,7 +234,7 @@ describe("a member that the last primary asks for a promise, in order to resume 
     [undefined, "closed"],
     [4, "opening"],
   ])(
-    "promises, and then obeys `promote` only if the coordinator knows of the resumed epoch (known epoch: %s, member's phase: %s)",
+    "promises, and then accepts its own promotion only if the coordinator knows the resumed epoch (known: %s, member's phase: %s)",
     (knownLocalEpoch, phase) => {
       const member = unanswered();
       askFor(member, "resume");
@@ -279,7 +279,7 @@ describe("after an operator lets a synchronous primary write without its replica
     expect(listProblems(member)).toEqual([]);
   });
 
-  test("the agent's status counts down until commits stop waiting, and lists no missing promise of the member that was left out", () => {
+  test("the agent's status shows how long commits will still wait, and does not list that replica's promise as missing", () => {
     const member = continued("degrade");
     const { epoch } = member.state.durable.lease!;
     wait(member, 30_000);
@@ -289,7 +289,7 @@ describe("after an operator lets a synchronous primary write without its replica
     expect(status.commits?.releaseInMs).toBeCloseTo(90_000, -4);
   });
 
-  test("the advice to force a failover warns of commits that only a long-silent primary may have", () => {
+  test("the advice to force a failover from that primary, once it is long silent, warns that it may have commits that nobody else has", () => {
     const cluster = runningCluster();
     setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss: "degrade" } });
     cluster.state.durable.identities["db1"]!.protocol = 7;
@@ -311,7 +311,7 @@ describe("after an operator lets a synchronous primary write without its replica
     ["degrade", 100_000, false],
     ["block", 100_000, true],
   ] as const)(
-    "commits count as protected unless `degrade` is set and the primary is long silent (%s, %i ms beyond the lease, protected: %s)",
+    "the coordinator stops counting commits as protected only under `degrade` after a long silence (%s, %i ms, protected: %s)",
     (onLoss, ms, expected) => {
       const cluster = expiredCluster();
       setDurable(cluster, { durability: "sync", syncPolicy: { k: 1, onLoss } });
@@ -344,7 +344,7 @@ describe("the coordinator", () => {
   );
 
   // Spec: ALONE-15
-  test("learns from a replica of an epoch that the primary began on its own, and renews the primary's lease in that epoch", () => {
+  test("accepts a replica's report that the primary began a new epoch on its own, and then grants the primary a lease in that epoch", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", {
       protocol: 7,
@@ -372,7 +372,7 @@ describe("the coordinator", () => {
     [0, true],
     [1, false],
   ])(
-    "may elect a member that is not listed as electable only if the last primary knew of it (joined %i changes later, electable: %s)",
+    "treats an unlisted member as electable only if it joined before the primary's last update (joined %i changes later, electable: %s)",
     (ahead, expected) => {
       const cluster = runningCluster();
       const { electorate, identities, version } = cluster.state.durable;

@@ -67,7 +67,7 @@ test("a recovery does not unfreeze a replica that was frozen because the synchro
   expect(cluster.state.durable.commands["db2"]).toMatchObject({ kind: "freeze" });
 });
 
-test("a failover from a silent synchronous primary gets an operation number no lower than that of a recovery begun meanwhile", () => {
+test("a failover that overtakes a member's recovery gets an operation number at least as high as the recovery's", () => {
   const cluster = suspected();
   const { op } = recovering(cluster);
   for (const host of ["db3", "db4"]) talk(cluster, host, frozenPatch(cluster));

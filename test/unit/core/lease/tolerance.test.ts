@@ -36,7 +36,7 @@ function tolerant(cluster = runningCluster()): Cluster {
 }
 
 // Spec: LEASE-7
-test("the lease is renewed every second, even after an extra poll, and the other agents are told to poll just after the renewal", () => {
+test("an extra poll does not shift the lease's renewal every second, and replicas are told to poll just after each renewal", () => {
   const cluster = tolerant();
   pass(cluster, 800);
   expect(poll(cluster, "db1", { leaseRemainingMs: 11_200 }).answer).toMatchObject({
@@ -53,15 +53,18 @@ test("the lease is renewed every second, even after an extra poll, and the other
 test.each([
   [12_000, 500],
   [60_000, 5_300],
-])("under a lease of %i ms, the primary asks its peers for promises when a reply is %i ms late", (ttlMs, lateMs) => {
-  const member = memberPhases.open();
-  give(member, replyWith(member, { lease: { ...(leaseOf(4) as Lease), ttlMs } }));
-  const dueMs = member.atMs + 1_000 + lateMs;
-  expect([dueMs - 1, dueMs].map((ms) => isCoordinatorOverdue(member.state, clocksAt(ms)))).toEqual([false, true]);
-});
+])(
+  "under a lease of %i ms, the primary asks the other members for promises once the coordinator's reply is %i ms late",
+  (ttlMs, lateMs) => {
+    const member = memberPhases.open();
+    give(member, replyWith(member, { lease: { ...(leaseOf(4) as Lease), ttlMs } }));
+    const dueMs = member.atMs + 1_000 + lateMs;
+    expect([dueMs - 1, dueMs].map((ms) => isCoordinatorOverdue(member.state, clocksAt(ms)))).toEqual([false, true]);
+  },
+);
 
 // Spec: PROOF-7
-test("a coordinator back from an outage declares the lease expired only on a member's fresh poll, not a queued or connector-only one", () => {
+test("after its own outage, the coordinator ends the lease only on a fresh poll from a member, not on a queued poll or a connector's", () => {
   const cluster = runningCluster();
   const waited = nextPoll(cluster, "db2");
   pass(cluster, 9_000);
@@ -100,7 +103,7 @@ describe("a silent synchronous primary", () => {
   test.each([
     ["nobody", []],
     ["all replicas, as a packet filter may,", REPLICAS],
-  ])("whose port refuses %s is suspected of having failed after 12 s, and no sooner", (_, hosts) => {
+  ])("whose port refuses connections from %s is suspected of having failed after 12 s, and no sooner", (_, hosts) => {
     const cluster = settled();
     for (const host of hosts) poll(cluster, host, refused);
     passWithout(cluster, 11_999, ["db1"]);
@@ -144,7 +147,7 @@ test.each([
     "reigning",
   ],
 ])(
-  "a rebooted primary's release ends its epoch at once only if it comes from the same machine and no promise is running (from %s)",
+  "a failover starts at once when a rebooted primary releases its epoch, but only from the same machine with no promise running (%s)",
   (_, machine, promises, kind) => {
     const cluster = tolerant();
     passWithout(cluster, 4_000, ["db1"]);
