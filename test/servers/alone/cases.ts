@@ -188,7 +188,7 @@ export function testAlone(database: Database): void {
   );
 
   test(
-    "with `degrade` and no coordinator, an operator can let commits continue without the replica, until the replica returns",
+    "with `degrade`, while coordinator and replica are down, `rex agent continue` lets the primary commit alone until the replica returns",
     TIMEOUT,
     async () => {
       const alone = await Alone.start(database, 2);

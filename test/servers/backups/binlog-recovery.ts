@@ -101,7 +101,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     if (left.length > 0) throw new Error(`left behind: ${left.join(", ")}`);
   });
 
-  test("a dropped table is recovered completely, even if the primary rotated its binary log while it was still a lagging replica", async () => {
+  test("a point-in-time restore has all rows of a dropped table, even if the primary rotated its binary log back when it was a lagging replica", async () => {
     await write(10);
     await story.rex("backup");
     await story.rex("switch to db2");

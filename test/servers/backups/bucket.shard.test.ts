@@ -108,7 +108,7 @@ function openArchive(systemId: string): ArchiveStore {
   return openStore("s3:backups/log", { format: {} as BinlogFormat, systemId, unlogged: "", onProgress: () => {} });
 }
 
-test("a growing log file in the bucket survives a failed upload, and stays readable under its earlier name after a rename", async () => {
+test("an archived log file in a bucket survives a failed append, and can still be read under its earlier name after a rename", async () => {
   const [writer, reader] = [openArchive("1"), openArchive("1")];
   expect(await reader.list()).toEqual([]);
   const first = await writer.write({ partial: "" }, chunks("one "), SEGMENT);

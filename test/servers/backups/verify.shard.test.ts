@@ -96,7 +96,7 @@ test("`cancel` or a switch aborts a verification without marking the backup as b
   });
 });
 
-test("a scheduled verification finds a damaged backup, which is then not used to restore a replica", async () => {
+test("a scheduled verification detects a damaged backup, and restoring a replica from that backup is refused", async () => {
   const [row] = await story.sql("SELECT pg_relation_filepath('orders') AS path");
   const file = openSync(join(backup.label, "data", String(row?.["path"])), "r+");
   writeSync(file, "damage".repeat(100), 0);

@@ -225,7 +225,7 @@ test("a WAL segment is archived again if pgBackRest dropped it, or if one reposi
 });
 
 // Spec: SLOT-2
-test("a segment whose file is empty is archived again", async () => {
+test("a WAL segment is archived again if its copy in the archive is an empty file", async () => {
   await story.untilWhole();
   for (const name of ["db1", "db2"]) await keepLog(name, "1GB");
   const [file, last] = [await endSegment(), await endSegment()];

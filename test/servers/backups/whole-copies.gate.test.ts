@@ -74,7 +74,7 @@ test.each([
   expect([pair.directories, await pair.rowsOfReplica()]).toEqual([before, 500]);
 });
 
-test("a backup fails on damaged pages; if it was made without checksum verification, its restore fails instead", async () => {
+test("a backup fails on damaged pages, and restoring a backup that skipped the checksum verification of such pages fails too", async () => {
   for (const more of ["", "; true"]) await expect(pair.backUp(command(more))).rejects.toThrow(DAMAGED);
   const keys = command('--no-verify-checksums; cd "$INTERREX_TARGET_DIRECTORY/pg_tblspc"; ln -sfn ../../data.space *');
   await pair.backUp(keys);

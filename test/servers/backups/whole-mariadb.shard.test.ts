@@ -99,7 +99,7 @@ test.each([
   ["its own", () => copies.place("later")],
   ["another", onAnotherDisk],
 ])(
-  "a restore handles tables with a DATA DIRECTORY, and the member's old tables on %s disk can be created again afterwards",
+  "after a restore, the member's former tables with a DATA DIRECTORY on %s disk are set aside, so that they can be created again",
   async (_, place) => {
     const outside = place();
     const creations = ["InnoDB", "MyISAM"].map(
@@ -131,7 +131,7 @@ test("provisioning from an encrypted server uses this host's keys, and is refuse
   expect(await copies.refusal(() => copies.provision())).toMatch(/--prepare.*encryption keys/);
 });
 
-test("a MEMORY table causes a warning, unless its comment allows it to be empty", async () => {
+test("backing up or cloning a MEMORY table causes a warning, which the table comment 'interrex: may be empty' silences", async () => {
   await copies.fill("brief", "ENGINE = MEMORY");
   const warnings = [expect.stringContaining("app.brief (MEMORY)")];
   await copies.backUp();

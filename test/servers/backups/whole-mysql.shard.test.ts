@@ -31,7 +31,7 @@ test("tables of engines other than InnoDB are reported by --check, and make Inte
   expect(await lineOf("tables without transactions")).toMatch(/Backups and copies are refused.*app.of_myisam/);
 });
 
-test("a version 0.3 backup without the rows of non-InnoDB tables fails provisioning and verification; `restore` only warns", async () => {
+test("a backup by Interrex 0.3 that lacks non-InnoDB rows cannot rebuild a member and fails verification; `restore --to` only warns", async () => {
   await asReleased(copies, (data) => sql(copies.source, `CLONE LOCAL DATA DIRECTORY = '${data}'`));
   expect(await copies.refusal(() => copies.restore())).toContain(NAMED);
   const server = copies.source.config.server!;
@@ -72,7 +72,7 @@ test("a table outside the data directory is reported, and blocks backups and clo
   expect(await lineOf("tablespaces")).toBeUndefined();
 });
 
-test("all kinds of InnoDB tables are restored from a compressed backup, and from one of version 0.3", async () => {
+test("all kinds of InnoDB tables are restored from a compressed backup, and from a backup made by Interrex 0.3", async () => {
   await sql(copies.source, "CREATE TABLESPACE general ADD DATAFILE 'general.ibd'");
   await copies.fill("shared", "TABLESPACE general");
   await copies.fill("parts", "PARTITION BY HASH (n) PARTITIONS 2");

@@ -73,7 +73,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   );
 
   test.each([kind].filter((one) => one === "mariadb"))(
-    "a second GTID domain is reported, and does not affect the position once it is deleted",
+    "a second GTID domain is reported, and the server has a log position again once the printed remedy has deleted that domain",
     async () => {
       await db2.sql("SET gtid_domain_id = 7, gtid_seq_no = 5000", insert());
       const seen = await untilSeen(db1, "it has no position", ({ position }) => position === null);

@@ -155,7 +155,7 @@ test("the replication filters of a named channel are reported", async () => {
   });
 });
 
-test("a host without data is told to provision, and to enable the binary log", async () => {
+test("on a host without data, --check tells the operator to enable the binary log and to provision the member", async () => {
   write("skip-log-bin");
   const dataDirectory = join(member.dataDirectory, "..", "empty");
   mkdirSync(dataDirectory);

@@ -72,7 +72,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 );
 
 test(
-  "a report of writes lost in a failover names where they are saved, also after the coordinator is restored from a backup",
+  "the warning about writes lost in a failover names the files that preserve them, even after the coordinator is restored from a backup",
   { timeout: 400_000 },
   async () => {
     const stage = await Stage.open(() => {}, POSTGRES);

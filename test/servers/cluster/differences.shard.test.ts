@@ -100,7 +100,7 @@ test("PostgreSQL: a switch is refused while the target's pg_hba.conf would rejec
 });
 
 test.for([MARIADB, MYSQL])(
-  "$title: a switch to a member that would reject clients needs force",
+  "$title: a switch needs --force if the target's settings differ from the primary's in a way that could reject clients",
   LONG,
   async (database) => {
     const { cluster, run } = await pairOf(database);

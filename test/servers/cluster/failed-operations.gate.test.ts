@@ -69,7 +69,7 @@ async function linkHolding(text: string) {
 }
 
 // Spec: SWITCH-9
-test("a switch whose target dies is not reported as rolled back until the primary accepts sessions again, even if its orders arrive late", async () => {
+test("when a switch's target dies, `switch` reports the rollback only once the primary accepts sessions, even if a poll reply is delayed", async () => {
   const link = await linkHolding('"kind":"shut"');
   const starts = async () => (await eventsOf("agent-started")).length;
   const before = await starts();
@@ -115,7 +115,7 @@ test("if a crashed primary's server restarts read-only before its agent is back,
 });
 
 // Spec: FENCE-8
-test("a primary whose postmaster is suspended is reported while old sessions still write, and is replaced", async () => {
+test("a primary with a suspended postmaster is reported as not accepting connections, and is replaced once the policy is AUTOMATIC", async () => {
   const { primary, epoch } = await cluster.untilOnline();
   const host = cluster.host(primary ?? "");
   expect(await cluster.rex(["set", "policy", "manual"])).toMatchObject({ status: 0 });

@@ -9,7 +9,7 @@ import { runScenario } from "../../support/harness/scenarios/scenario.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 
 test.each([POSTGRES, MARIADB, MYSQL])(
-  "$title: a killed primary is replaced, and its datasource names the new primary",
+  "$title: a replica replaces a killed primary without losing a write, and `ls` shows which member took over",
   async (database) => {
     const stage = await stageForTest(database);
     const cluster = await stage.cluster();

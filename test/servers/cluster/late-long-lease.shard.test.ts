@@ -32,7 +32,7 @@ async function slowWayTo(url: string, beforeReply: (text: string) => void): Prom
   return `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
 }
 
-test("the guardian honours the whole longer lease that is granted for an agent restart, even if the grant arrives late", async ({
+test("the guardian keeps the server running for the whole extended lease of an agent restart, even if that lease was granted late", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster();

@@ -134,7 +134,7 @@ test("`set durability sync` is refused with synchronous_commit = local, and succ
 });
 
 // Spec: WATCH-1
-test("after ALTER SYSTEM RESET ALL the agent makes commits wait again, and records the unprotected time in an event", async () => {
+test("after ALTER SYSTEM RESET ALL the agent restores synchronous replication, and an event says for how long it was off", async () => {
   const before = (await eventsOf(shared)).length;
   // Between the two steps the agent would put the file right, and there would be no gap.
   const agent = await freezeAll("the agent of db1", () => [shared.host("db1").agentPid].filter((pid) => pid !== null));
@@ -165,7 +165,7 @@ test("after ALTER SYSTEM RESET ALL the agent makes commits wait again, and recor
 });
 
 // Spec: SYNC-10
-test("a copied replica that streams under the original's name is reported, and cannot acknowledge a commit alone", async () => {
+test("a copy of a replica that streams under the original's name is reported, and its acknowledgement alone completes no commit", async () => {
   const software = serverOf(shared, "db3");
   const copy = await copyOfReplica(shared);
   appendFileSync(join(copy.dataDirectory, "postgresql.auto.conf"), "primary_slot_name = ''\n");

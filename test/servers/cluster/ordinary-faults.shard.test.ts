@@ -190,7 +190,7 @@ describe("`recover`", () => {
   afterAll(() => cluster?.end());
 
   // Spec: ID-10, ID-13, RECOVER-3
-  test("rebuilds a primary whose machine was cloned, but only with --force; until then `ls` reports the clone", async ({
+  test("needs --force to rebuild a former primary whose machine was cloned, and `ls` tells the operator so", async ({
     stage,
   }) => {
     const db1 = cluster.host("db1");

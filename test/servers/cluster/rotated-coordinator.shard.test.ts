@@ -66,7 +66,7 @@ function coordinatorIn(directory: string, port: number, ...more: string[]) {
 
 // Spec: TOKEN-9
 test(
-  "`rex rotate` gives coordinator and standby new secrets, and can withhold them from a coordinator that was stolen",
+  "`rex rotate` gives the coordinator and its standby new secrets, and can exclude a stolen coordinator from the new secrets",
   { timeout: 280_000 },
   async ({ ownStage }) => {
     const cluster = await ownStage.cluster({ count: 2 });

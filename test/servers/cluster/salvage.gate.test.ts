@@ -75,7 +75,7 @@ test("after the primary's server dies, every acknowledged row reaches the new pr
   );
 });
 
-test("an old primary whose unsent log was fetched in the failover is recovered as a replica without a rebuild", async () => {
+test("a former primary rejoins as a replica without a rebuild if its successor fetched its unsent log during the failover", async () => {
   const { last } = await cluster.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
   const { status, stderr, stdout } = await cluster.rex(["datasource", FIRST_PRIMARY, "recover"]);
   expect([status, stderr, stdout]).toEqual([0, "", expect.any(String)]);

@@ -133,19 +133,23 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     },
   );
 
-  test("a value applied without a trial run is rolled back if the server refuses it", slow, async () => {
-    const good = documentOf({ lock_wait_timeout: "90" });
-    await applyOn(engine, good);
-    const outcome = await applyOn(
-      engine,
-      documentOf({ lock_wait_timeout: "91", wait_timeout: "500", time_zone: "Nowhere" }),
-    );
-    expect(outcome).toMatchObject({ code: "invalid-setting" });
-    expect([engine.config?.document, await shown("lock_wait_timeout", "wait_timeout")]).toEqual([
-      good,
-      ["90", "28800"],
-    ]);
-  });
+  test(
+    "if the server refuses one value of a new configuration, the agent restores all values of the previous configuration",
+    slow,
+    async () => {
+      const good = documentOf({ lock_wait_timeout: "90" });
+      await applyOn(engine, good);
+      const outcome = await applyOn(
+        engine,
+        documentOf({ lock_wait_timeout: "91", wait_timeout: "500", time_zone: "Nowhere" }),
+      );
+      expect(outcome).toMatchObject({ code: "invalid-setting" });
+      expect([engine.config?.document, await shown("lock_wait_timeout", "wait_timeout")]).toEqual([
+        good,
+        ["90", "28800"],
+      ]);
+    },
+  );
 
   test("the previous configuration is restored if the server does not start with the new one", slow, async () => {
     const good = engine.config?.document;

@@ -177,7 +177,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
   );
 
   test(
-    "values are also read back from a standby whose default isolation is serializable",
+    "a setting can be applied and confirmed on a standby where a serializable default isolation makes ordinary queries fail",
     { timeout: STEP_MS },
     async () => {
       const session = await connect(replica.member, {
@@ -192,7 +192,7 @@ describe.each(newestOnly)("with its files in the data directory of PostgreSQL $m
     },
   );
 
-  test("a value applied without a trial run is rolled back if the server refuses it", async () => {
+  test("if the server refuses a value of a new configuration, the agent restores the previous configuration", async () => {
     const good = documentOf({ work_mem: "9MB" });
     await applyOn(replica.engine, good);
     for (const [name, value, code] of [

@@ -159,7 +159,7 @@ describe("PostgreSQL", () => {
     },
   );
 
-  test("a statement that ignores a cancel and succeeds returns its result, as long as the session does not suppress warnings", async () => {
+  test("a statement that ignores a cancel request and succeeds returns its result through the connector", async () => {
     const victim = await connect();
     const answer = victim.query("select stubborn() + $1 as n", [1]);
     await untilWaiting("PgSleep");

@@ -168,14 +168,20 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   test.each([
     ["the server", false, { allowPublicKeyRetrieval: true }],
     ["the client", true, TLS],
-  ])("a session can change its user when only %s uses TLS with the connector", async (_side, endsTls, given) => {
-    const [user, other] = [await account(), await account()];
-    const rig = await start(endsTls ? { ...terminate, server_tls: "disable" } : {}, []);
-    const client = await connect(rig, user, given);
-    await client.changeUser({ user: other, password: PASSWORD });
-    expect([await value(client, "select current_user()"), await isEncrypted(client)]).toEqual([`${other}@%`, !endsTls]);
-    await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
-  });
+  ])(
+    "COM_CHANGE_USER works through the connector when only the connection to %s uses TLS",
+    async (_side, endsTls, given) => {
+      const [user, other] = [await account(), await account()];
+      const rig = await start(endsTls ? { ...terminate, server_tls: "disable" } : {}, []);
+      const client = await connect(rig, user, given);
+      await client.changeUser({ user: other, password: PASSWORD });
+      expect([await value(client, "select current_user()"), await isEncrypted(client)]).toEqual([
+        `${other}@%`,
+        !endsTls,
+      ]);
+      await expect(client.changeUser({ user, password: "wrong" })).rejects.toMatchObject(DENIED);
+    },
+  );
 
   test("after a password change, an account's older sessions survive a switch if a client has logged in with the new password", async () => {
     const [rig, user] = [await start(terminate), await account()];

@@ -40,7 +40,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: KEEP-1, KEEP-2
-  test("a session moves with its database, variables, role, statements and id", async () => {
+  test("a session that the connector moves in a switch keeps its database, variables, role, prepared statements and id", async () => {
     const { connect, switchOver } = keeping;
     const client = await connect({ supportBigNumbers: true, multipleStatements: true });
     await client.query("set role clerk");
@@ -111,7 +111,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   // Spec: KEEP-3
-  test("sessions that cannot move are cut and reported", async () => {
+  test("a switch cuts the sessions that the connector cannot move to the new primary, and prints their count for each reason", async () => {
     const { connect, switchOver } = keeping;
     await expect(connect({ password: "wrong", allowPublicKeyRetrieval: true })).rejects.toMatchObject({ errno: 1_045 });
     const plain = await connect();

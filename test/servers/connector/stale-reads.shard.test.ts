@@ -156,7 +156,7 @@ test.each([POSTGRES, MARIADB])(
 );
 
 // Spec: READ-5
-test("while a switch waits for a silent connector, `ls` names that connector and warns against starting the old primary", async () => {
+test("while a switch waits for an unresponsive connector, `ls` names that connector and warns not to start the old primary by hand", async () => {
   const cluster = await startCluster(POSTGRES);
   const agent = await freezeAll("pausing the agent", () => [cluster.host(ROUTER).agentPid ?? []].flat());
   const switched = cluster.rex(["switch"]);
@@ -170,7 +170,7 @@ test("while a switch waits for a silent connector, `ls` names that connector and
 });
 
 // Spec: READ-4
-test("`set durability sync` warns that reads can be stale with the timing `medium`", async () => {
+test("if the timing is `medium`, `set durability sync` warns that reads can be stale for up to 3 s", async () => {
   const cluster = await startCluster(POSTGRES, { create: { durability: "async" } });
   await cluster.rex(["set", "timing", "medium"]);
   expect((await cluster.rex(["set", "durability", "sync", "1"])).stderr).toContain("can then be stale for up to 3 s");

@@ -13,7 +13,7 @@ afterAll(() => story.close());
 describe("the primary's server is killed", () => {
   beforeAll(() => story.calm());
 
-  it("shows db1(master:SHUNNED(FAILED-OVER-TO-db2)), its replicator DEGRADED, its server STOPPED, and db2 as the master", async () => {
+  it("`ls` shows db2 as the master, and the former primary as db1(master:SHUNNED(FAILED-OVER-TO-db2)) with its server STOPPED", async () => {
     await story.cluster.host("db1").kill();
     await story.untilPage("failed-over");
     await story.sql("insert into story values (101)");
@@ -21,7 +21,7 @@ describe("the primary's server is killed", () => {
   });
 
   // Spec: STATE-4
-  it("shows the server ONLINE once it is started by hand, read-only, and db1 still SHUNNED", async () => {
+  it("if the former primary's server is started by hand after the failover, it refuses writes and the member stays SHUNNED", async () => {
     await story.cluster.host("db1").launchServer();
     await story.untilPage("failed-over-and-back");
     expect(await story.refusesWrites("db1")).toBe(true);
@@ -49,7 +49,7 @@ describe("a former primary and a shunned replica are out of service", () => {
   beforeAll(() => story.calm());
 
   // Spec: RECOVER-4
-  it("one `recover` brings both back, and prints their count", async () => {
+  it("a single `recover` brings both members back, and prints how many it has recovered", async () => {
     await story.type("datasource db3 shun");
     await story.cluster.host("db1").kill();
     await story.untilPage("two-out");
@@ -73,19 +73,19 @@ describe("no primary is left", () => {
   });
 
   // Spec: RECOVER-4
-  it("refuses `recover`: the dataservice DOES NOT HAVE AN ACTIVE PRIMARY", async () => {
+  it("`recover` is refused with the message DOES NOT HAVE AN ACTIVE PRIMARY", async () => {
     expect(await story.play("no-active-primary")).toBe(1);
     const { status, stdout } = await story.cluster.rex(["recover"]);
     expect(status).toBe(1);
     expect(stdout).toMatch(/^DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY$/m);
   });
 
-  it("refuses `welcome` without force", async () => {
+  it("without force, `welcome` refuses to return a shunned replica to service", async () => {
     expect(await story.play("welcome-refused")).toBe(1);
     expect(isIn(await story.cluster.status(), "db3", "shunned")).toBe(true);
   });
 
-  it("with `set force true`, `welcome` puts db3 OFFLINE, and then all members go ONLINE automatically with db3 as master", async () => {
+  it("with force, `welcome` returns the shunned replica db3 to service; db3 becomes the primary, and all members go ONLINE", async () => {
     expect(await story.play("welcome-by-force")).toBe(0);
     await story.untilPage("db3-master");
     await story.sql("insert into story values (102)");

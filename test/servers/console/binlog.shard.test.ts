@@ -51,7 +51,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       await story.untilPage("db3-master");
     });
 
-    it("without a primary `recover` fails, and a forced `welcome` of one member brings all members ONLINE", async () => {
+    it("without a primary `recover` fails, but returning one member to service with a forced `welcome` brings all members ONLINE", async () => {
       expect(await story.play("shun-primary-by-force")).toBe(0);
       await story.untilPage("primary-shunned");
       expect(await story.play("no-active-primary")).toBe(1);

@@ -26,11 +26,11 @@ describe("in MAINTENANCE the primary's server is killed", () => {
     await story.during(3_000, "nothing happens", (status) => isIn(status, "db1", "online") && status.epoch === epoch);
   });
 
-  it("refuses `failover` of a primary that is not FAILED", async () => {
+  it("`failover` is refused until the primary has been marked as FAILED", async () => {
     expect(await story.play("failover-of-a-healthy-primary")).toBe(1);
   });
 
-  it("asks before `expert`, then `datasource db1 fail` sets db1 to FAILED(MANUALLY-FAILED), with the REASON", async () => {
+  it("`expert` mode asks for confirmation, and in that mode `datasource db1 fail` marks the primary as FAILED(MANUALLY-FAILED)", async () => {
     expect(await story.play("fail-in-expert-mode")).toBe(0);
     await story.untilPage("manually-failed");
   });
@@ -54,7 +54,7 @@ describe("in MAINTENANCE the operator restarts the primary's server", () => {
   beforeAll(() => story.calm());
 
   // Spec: POLICY-5
-  it("makes the server writable again in a new epoch without any command, and keeps the policy", async () => {
+  it("the server becomes writable again in a new epoch without any command, and the policy stays MAINTENANCE", async () => {
     const { epoch } = await story.cluster.status();
     await story.type("set policy maintenance");
     const host = story.cluster.host("db1");

@@ -100,7 +100,7 @@ describe.each([...ENGINES, MYSQL])("$title", (database) => {
     expect(Number(await job.count())).toBe(0);
   });
 
-  it("a transaction that outlasts the drain rolls back a switch with --no-kill, and is terminated and named by a plain switch", async () => {
+  it("if a transaction stays open too long, `switch --no-kill` is rolled back, while a plain `switch` terminates and names the transaction", async () => {
     const job = await beginJob(2);
     await story.type("set transaction_wait_ms 0 drain 300ms flush 2s");
     expect((await story.type("switch --no-kill")).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");

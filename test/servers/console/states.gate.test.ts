@@ -42,7 +42,7 @@ describe("a replica is shunned by hand", () => {
     expect((await story.cluster.status()).primary).toBe("db2");
   });
 
-  it("`welcome` sets it to OFFLINE, and AUTOMATIC brings it ONLINE as a replica of the new primary", async () => {
+  it("after a failover, `welcome` returns the shunned replica to service, and it goes ONLINE and follows the new primary", async () => {
     expect(await story.play("welcome-shunned")).toBe(0);
     await story.cluster.untilOnline(() => ["db1"]);
     await story.sql("insert into story values (402)");
@@ -77,28 +77,31 @@ describe("a replica is taken OFFLINE", () => {
   beforeEach(() => story.calm());
 
   // Spec: POLICY-1
-  it("comes back by itself in AUTOMATIC", async () => {
+  it("the replica returns to ONLINE by itself under the policy AUTOMATIC", async () => {
     const after = await story.lastEvent();
     expect(await story.play("offline")).toBe(0);
     await story.until("db3 is ONLINE again", (status) => isIn(status, "db3", "online"));
     expect(await statesOf("db3", after)).toEqual(["offline", "online"]);
   });
 
-  it.each(["manual", "maintenance"])("stays OFFLINE in %s, STATUS [WARN], until `online`", async (policy) => {
-    await story.type(`set policy ${policy}`);
-    expect(await story.play("offline")).toBe(0);
-    await story.untilPage(`offline-in-${policy}`);
-    await story.during(WATCH_MS, "db3 stays OFFLINE", (status) => isIn(status, "db3", "offline"));
-    expect(await story.play("online")).toBe(0);
-    expect(isIn(await story.cluster.status(), "db3", "online")).toBe(true);
-  });
+  it.each(["manual", "maintenance"])(
+    "under the policy %s, `ls` shows the replica as OFFLINE with STATUS [WARN] until the operator runs `online`",
+    async (policy) => {
+      await story.type(`set policy ${policy}`);
+      expect(await story.play("offline")).toBe(0);
+      await story.untilPage(`offline-in-${policy}`);
+      await story.during(WATCH_MS, "db3 stays OFFLINE", (status) => isIn(status, "db3", "offline"));
+      expect(await story.play("online")).toBe(0);
+      expect(isIn(await story.cluster.status(), "db3", "online")).toBe(true);
+    },
+  );
 });
 
 // Spec: POLICY-1
 describe("a replica's server is killed", () => {
   beforeEach(() => story.calm());
 
-  it("is FAILED, started again and ONLINE by itself in AUTOMATIC", async () => {
+  it("under the policy AUTOMATIC, the replica becomes FAILED, is restarted, and returns to ONLINE without an operator", async () => {
     const after = await story.lastEvent();
     await story.cluster.host("db3").kill();
     await until("db3 was FAILED", async () => (await statesOf("db3", after)).includes("failed"));
@@ -106,7 +109,7 @@ describe("a replica's server is killed", () => {
     expect(await statesOf("db3", after)).toEqual(["failed", "online"]);
   });
 
-  it("shows FAILED(DATASERVER 'db3@alpha' STOPPED), STATUS [CRITICAL] and REASON in MANUAL, until `recover`", async () => {
+  it("under the policy MANUAL, `ls` shows the replica as FAILED, with STATUS [CRITICAL] and a reason, until the operator runs `recover`", async () => {
     await story.type("set policy manual");
     await story.cluster.host("db3").kill();
     await story.untilPage("replica-failed");

@@ -91,7 +91,7 @@ describe.each(ENGINES)("$title", (database) => {
     });
 
     // Spec: SWITCH-1
-    it("is rolled back when the target hangs: db1 is still the master in the same epoch, and writes continue", async () => {
+    it("a switch is rolled back when its target hangs: db1 stays the primary in the same epoch, and writes continue", async () => {
       const before = await story.cluster.status();
       const sinceMs = performance.now();
       const typed = story.type("switch to db2");

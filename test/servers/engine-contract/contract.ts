@@ -298,7 +298,7 @@ export function describeContract(name: string, lab: Lab): void {
       { what: "what it has received", hasTail: false },
       { what: "the end of its primary's log", hasTail: true },
     ])(
-      "promotes a delayed replica at once with $what, and restores its delay when it follows again",
+      "promotes a delayed replica at once, applying $what, and restores the delay when that member is a replica again",
       async ({ hasTail }) => {
         const [primary, replica] = [node(0), node(2)];
         await lab.setDelay(replica.member, DELAY_S);

@@ -123,7 +123,7 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
     expect(await checked("require")).toMatchObject({ ok: false });
   });
 
-  test("relies on the firewall of a server with a socket in a shared directory only if the firewall is set to `require`", async () => {
+  test("trusts the firewall only under the setting `require` if other users can reach the server's Unix socket", async () => {
     writeFileSync(join(directory, "data/postgresql.conf"), `unix_socket_directories = '${tmpdir()}'\n`);
     expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     const why = expect.stringContaining(`${tmpdir()} can be entered by others`) as string;
@@ -152,7 +152,7 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
     expect(await begun("require")).toContain("another network namespace");
   });
 
-  test("relies on a firewall that would also close another program's port only if the firewall is set to `require`", async () => {
+  test("trusts the firewall only under the setting `require` if another program listens on the server's port", async () => {
     const other = createServer().listen(0, "127.0.0.1");
     await once(other, "listening");
     ({ port } = other.address() as AddressInfo);

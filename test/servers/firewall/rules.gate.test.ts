@@ -397,7 +397,7 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     await isKeptIn(line);
   });
 
-  test("cannot be reopened by an extension once they have expired", async () => {
+  test("refuse a lease extension that arrives after they have expired", async () => {
     const passage = { kind: "timed", forMs: 1, untilWallMs: Date.now() + 60_000 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
     expect(await nft(installScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({

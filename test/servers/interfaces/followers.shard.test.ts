@@ -213,7 +213,7 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
     { service: "events", words: ["events", "--follow"], shows: (policy: string) => `to=${policy}` },
     { service: "watch", words: ["watch"], shows: (policy: string) => policy.toUpperCase() },
   ])(
-    "`rex $service` sends few requests when idle or while the coordinator fails, and shows what it missed",
+    "`rex $service` sends few requests when idle or during a coordinator outage, and afterwards shows the changes that it missed",
     async ({ service, words, shows }, context) => {
       const proxy = await startProxy(context);
       const child = spawn(process.execPath, [QUICK_REX, "--service", service, ...words], {

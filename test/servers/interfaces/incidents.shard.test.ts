@@ -67,7 +67,7 @@ test("when a write is lost with the primary's host, the incident report gives a 
   expect((await last()).loss.text).toMatch(/db1 was rebuilt by .*1 commit.* is kept in .* acknowledged by admin\.$/);
 });
 
-test("if replication hung before the primary crashed, the incident report does not date the outage from the hang", async () => {
+test("if replication hung some time before the primary crashed, the incident report does not count that time as a certain outage", async () => {
   const { cluster, last } = await start(POSTGRES);
   const clients = new WritingClients({ connectorPort: cluster.connectorPort, holdTimeoutMs: 30_000, everyMs: 100 });
   onTestFinished(() => clients.abandon());

@@ -123,7 +123,7 @@ function snapshot(): Record<string, number> {
 
 describe("a self-hosted coordinator", () => {
   // Spec: ID-8
-  it("keeps acknowledged changes through a SIGKILL of workerd, and restarts with the next generation number", async () => {
+  it("keeps acknowledged changes when workerd is killed with SIGKILL, and counts the restart in its `generation`", async () => {
     const first = await start();
     const created = await create(first.url);
     expect(created.tokens).toHaveLength(2);
@@ -139,7 +139,7 @@ describe("a self-hosted coordinator", () => {
     expect(events.map(({ data: told }) => told)).toEqual([{ by: "admin" }, { generation: 1 }, { generation: 2 }]);
   });
 
-  it("is refused on a folder in use, naming folder and holder, and changes nothing there", async () => {
+  it("refuses to start on a folder in use, names the folder and the process that uses it, and changes nothing there", async () => {
     const first = await start();
     await create(first.url);
     const before = snapshot();
@@ -151,7 +151,7 @@ describe("a self-hosted coordinator", () => {
     expect(await ask<Status>(first.url, "/v1/dataservices/alpha")).toMatchObject({ coordinator: { generation: 1 } });
   });
 
-  it("continues serving when its console is killed, and the next start says who holds the folder", async () => {
+  it("keeps serving when its parent `rex coordinator` is killed, and a second start is refused with the pid of the serving process", async () => {
     const first = await start();
     await create(first.url);
     await end(first.child, "SIGKILL");
@@ -184,7 +184,7 @@ describe("a self-hosted coordinator", () => {
 
 describe("a self-hosted coordinator that cannot write into its folder", () => {
   // Spec: ID-8
-  it("reports that, stops its workerd and unlocks the folder", async () => {
+  it("exits with an error that names the file, stops its workerd and unlocks the folder", async () => {
     const path = join(data(), "coordinator.json");
     mkdirSync(path, { recursive: true });
     const { status, words } = await refusal();

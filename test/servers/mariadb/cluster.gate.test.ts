@@ -181,7 +181,7 @@ test("a new member with an empty data directory is provisioned from another memb
 });
 
 // Spec: PROVISION-1
-test("a replica with an unlogged change stops at a replication error, and the remedy fixes it", async () => {
+test("a replica whose replication fails on a row inserted there without binary logging is reported, and the printed remedy repairs it", async () => {
   const { primary } = await cluster.status();
   const insert = `INSERT INTO ${CLIENT}.old VALUES (3)`;
   await run(cluster.member("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);

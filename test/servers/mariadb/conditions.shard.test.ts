@@ -80,20 +80,23 @@ test.each([
   ["enabled = 0", "rpl_semi_sync_master_enabled is 0"],
   ["wait_no_slave = 0", "rpl_semi_sync_master_wait_no_slave is 0"],
   ["timeout = 1", "Rpl_semi_sync_master_status is OFF"],
-])("commits wait again after SET GLOBAL rpl_semi_sync_master_%s", async (change, said) => {
-  await freeze();
-  const { orders } = primary;
-  primary.orders = null;
-  await primary.run(`SET GLOBAL rpl_semi_sync_master_${change}`);
-  expect(await (await write()).end).toBe("acknowledged");
-  expect(await primary.complaints()).toEqual(["semi-sync-changed"]);
-  expect(await primary.untilRepaired(["semi-sync-changed"], async () => (primary.orders = orders))).toContain(said);
-  const written = await write();
-  expect(await written.soon()).toBe("waits");
-  await follow();
-  expect(await written.end).toBe("acknowledged");
-  await primary.untilTroubles();
-});
+])(
+  "the agent makes commits wait for a replica again after somebody runs SET GLOBAL rpl_semi_sync_master_%s",
+  async (change, said) => {
+    await freeze();
+    const { orders } = primary;
+    primary.orders = null;
+    await primary.run(`SET GLOBAL rpl_semi_sync_master_${change}`);
+    expect(await (await write()).end).toBe("acknowledged");
+    expect(await primary.complaints()).toEqual(["semi-sync-changed"]);
+    expect(await primary.untilRepaired(["semi-sync-changed"], async () => (primary.orders = orders))).toContain(said);
+    const written = await write();
+    expect(await written.soon()).toBe("waits");
+    await follow();
+    expect(await written.end).toBe("acknowledged");
+    await primary.untilTroubles();
+  },
+);
 
 test("a commit whose wait for a replica was ended by KILL QUERY is reported as a problem until a replica has the commit", async () => {
   await freeze();
@@ -109,7 +112,7 @@ test("a commit whose wait for a replica was ended by KILL QUERY is reported as a
   await untilValue(replica.member, `SELECT COUNT(*) FROM ${CLIENT}.kept WHERE id = ${lastId}`, "1");
 });
 
-test("the agent restores the primary's wait point and the replica's semi-sync settings", async () => {
+test("the agent restores semi-synchronous replication settings that somebody has changed on the primary and on the replica", async () => {
   const point = primary.untilRepaired(["semi-sync-changed"], () =>
     primary.run("SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC"),
   );
@@ -124,7 +127,7 @@ test("the agent restores the primary's wait point and the replica's semi-sync se
   expect(await (await write()).end).toBe("acknowledged");
 });
 
-test("settings that the operator owns are reported, also by `--check`, and each remedy fixes its problem", async () => {
+test("unsafe settings such as sync_binlog = 0 are reported by the agent and by `--check`, and the printed remedies fix them", async () => {
   const changes = {
     "sync-binlog": "sync_binlog = 0",
     "innodb-flush-log-at-trx-commit": "innodb_flush_log_at_trx_commit = 2",
@@ -213,7 +216,7 @@ test("--check warns of an account whose roles let it write on replicas, until th
   expect(await line()).toMatchObject({ level: "ok" });
 });
 
-test("XA PREPARE waits for no replica, and `--check` says so where XA is in use", async () => {
+test("`--check` warns where XA transactions are in use, because XA PREPARE does not wait for a replica's acknowledgement", async () => {
   await freeze();
   const client = await session(primary.member);
   for (const sql of ["XA START 'x'", "INSERT INTO kept VALUES (-1)", "XA END 'x'", "XA PREPARE 'x'"])

@@ -193,7 +193,7 @@ test("a clone fails with the error of mariadb-backup if that fails midway", asyn
   expect(stream.writableEnded).toBe(false);
 });
 
-test("two empty hosts request a clone at the same time, and both become replicas, whatever `rebuild` is set to", async () => {
+test("two empty hosts that clone the primary at the same time both become replicas with every row", async () => {
   const progress: CopyProgress[] = [];
   const copying = { ...UNWATCHED_COPY, onProgress: (each: CopyProgress) => progress.push(each) };
   const copies = [db2, db3].map(({ engine }) => engine.provision(db1.engine.endpoint, STEP_MS, copying));

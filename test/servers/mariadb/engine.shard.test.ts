@@ -178,7 +178,7 @@ test("stopping the primary for a switch first sends the replica the rest of the 
   expect(received).toBe(lsn);
 });
 
-test("a statement is killed when its connection is abandoned, without affecting the next connection", async () => {
+test("when the agent discards a connection, its pending statement fails, and a statement on the next connection succeeds", async () => {
   const at = { socketPath: getSocketPath(members[0] as RealMember) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   await connection.connect();
@@ -413,7 +413,7 @@ test("an administrator's scheduled event runs only on the primary, and is report
   await sql(1, `DROP EVENT ${CLIENT}.e`);
 });
 
-test("a promotion starts the event scheduler if the option files enable it, and no second server process is detected meanwhile", async () => {
+test("a promotion starts the event scheduler if the option files enable it, and the agent sees only one server process throughout", async () => {
   const member = members[0] as RealMember;
   const options = readFileSync(optionFilePath(member));
   appendFileSync(optionFilePath(member), "event_scheduler = ON\n");
@@ -676,7 +676,7 @@ test("a rebuild that fails leaves the server as it was", async () => {
 });
 
 // Spec: FOUND-2
-test("a server restarted and made writable by hand is reported, and after a proper promotion its replica is at the same position", async () => {
+test("a server that was restarted and made writable by hand is reported, and the problem clears once the agent promotes that server", async () => {
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   await launchMariadb(members[1] as RealMember, { binDirectory: mariadbDirectory(), account: await demoAccount() });
   await sql(1, "SET GLOBAL read_only = 0");
@@ -724,7 +724,7 @@ test("a replica's position excludes transactions that it applied while its binar
   await follow(replica);
 });
 
-test("a primary that cannot rotate its binary log is reported, refuses a switch, and its log is not treated as complete", async () => {
+test("a primary whose binary logging stopped at a failed rotation is reported, refuses a switch, and reports no log position", async () => {
   const { report } = await engineOf(0).observe();
   const primary = report.state === "running" && report.writable ? 0 : 1;
   const logOf = async () => (await sql(primary, "SHOW MASTER STATUS"))[0]?.["File"];

@@ -12,7 +12,7 @@ import { createEngines } from "../../support/harness/test-servers.ts";
 const STEP_MS = 30_000;
 
 // Spec: CHOOSE-4
-test("a probe during a former primary's change to a replica reports the same position, and detects a later local write as errant", async () => {
+test("while a former primary is being turned into a replica, its reported position stays the same unless somebody writes to it", async () => {
   const { nodes, close } = await createEngines(MARIADB, { fence: { fastMs: 0, killMs: 0, deadlineMs: STEP_MS } });
   onTestFinished(close);
   const [{ member, engine }] = nodes;

@@ -347,7 +347,7 @@ test("writes that wait because binary logging has stopped complete once no ackno
   expect(await written.end).toBe("acknowledged");
 });
 
-test("with binary logging stopped, writes do not wait if only an operator, not Interrex, has enabled semi-synchronous replication", async () => {
+test("a primary whose binary logging has stopped completes writes if an operator, not Interrex, enabled semi-synchronous replication", async () => {
   await runAsAgent(members[0] as RealMember, "SET GLOBAL rpl_semi_sync_master_enabled = 1");
   await engines[0].observe();
   await pause(WAIT_MS);

@@ -93,7 +93,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   });
 
   describe.each(Object.entries(FAILOVERS))(
-    "in a failover, a session has the outcome %s in this case:",
+    'a failover either keeps a session unchanged ("same") or cuts it for a reason; expecting %s in this case:',
     (outcome, histories) => {
       test.each(Object.entries(histories))("%s", async (_, history) => {
         expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
@@ -191,7 +191,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   test(
-    "randomly generated sessions behave as on a direct connection despite failovers, and enough of them are moved",
+    "randomly generated sessions behave as on a direct connection despite failovers, and the connector moves them over 50 times",
     { timeout: 600_000 },
     async () => {
       const { tally, differences } = await sample(subject, 150, DISTURBANCES.failover);

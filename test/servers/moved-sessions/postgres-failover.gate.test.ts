@@ -166,7 +166,7 @@ const FAILOVERS: Record<string, Record<string, Step[]>> = {
 };
 
 describe.each(Object.entries(FAILOVERS))(
-  "in a failover, a session has the outcome %s in this case:",
+  'a failover either keeps a session unchanged ("same") or cuts it for a reason; expecting %s in this case:',
   (outcome, histories) => {
     test.each(Object.entries(histories))("%s", async (_, history) => {
       expect(await describeOutcome(subject, history, ONE_FAILOVER)).toBe(outcome);
@@ -223,7 +223,7 @@ test("a session moves in a failover even while the connector's catalog query on 
   await reading;
 });
 
-test("randomly generated sessions behave as on a direct connection despite failovers, and enough of them are moved", async () => {
+test("randomly generated sessions behave as on a direct connection despite failovers, and the connector moves them over 20 times", async () => {
   const { tally, differences } = await sample(subject, 60, DISTURBANCES.failover);
   expect(differences).toEqual([]);
   expect(tally.moves).toBeGreaterThan(20);

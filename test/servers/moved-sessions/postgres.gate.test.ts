@@ -204,13 +204,16 @@ test.each(
   Object.entries(HISTORIES).flatMap(([outcome, histories]) =>
     Object.entries(histories).map(([title, history]) => [title, outcome, history] as const),
   ),
-)('in the case "%s", a session\'s outcome in a switch is: %s', async (_, outcome, history) => {
-  const verdict = await compare(subject, history);
-  const found = verdict.kind === "different" ? differenceText(subject, { history, verdict }) : verdict.kind;
-  expect("reason" in verdict ? `${found} ${verdict.reason}` : found).toBe(outcome);
-});
+)(
+  'in the case "%s", a switch either keeps the session unchanged ("same") or cuts it for a reason; expected: %s',
+  async (_, outcome, history) => {
+    const verdict = await compare(subject, history);
+    const found = verdict.kind === "different" ? differenceText(subject, { history, verdict }) : verdict.kind;
+    expect("reason" in verdict ? `${found} ${verdict.reason}` : found).toBe(outcome);
+  },
+);
 
-test("randomly generated sessions behave as on a direct connection despite switches, and enough of them are moved", async () => {
+test("randomly generated sessions behave as on a direct connection despite switches, and over 15 of 60 survive uncut", async () => {
   const { tally, differences } = await sample(subject, 60);
   expect(differences).toEqual([]);
   expect(tally.counts.same).toBeGreaterThan(15);

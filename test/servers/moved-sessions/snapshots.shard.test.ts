@@ -54,7 +54,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
         ];
 
   test.each(limited)(
-    "the connector reports that a failover would cut a session because no login is possible, while its account has %s",
+    "while an account has %s, the connector predicts that a failover would cut its session, with the reason `no-login`",
     async (_, history) => {
       // A new connector has read no catalog yet.
       const rig = await subject.rig.startAnother();

@@ -37,7 +37,7 @@ test("the agent restores super_read_only on a replica, and the persisted setting
   expect(comparePersisted(replica.member.dataDirectory)).toEqual({ contrary: {}, missing: [] });
 });
 
-test("settings that the operator owns are reported, also by `--check`, and each remedy fixes its problem", async () => {
+test("unsafe settings such as sync_binlog = 0 are reported by the agent and by `--check`, and the printed remedies fix them", async () => {
   const changes = {
     "sync-binlog": "sync_binlog = 0",
     "innodb-flush-log-at-trx-commit": "innodb_flush_log_at_trx_commit = 2",

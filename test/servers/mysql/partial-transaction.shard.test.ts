@@ -100,7 +100,7 @@ test("a replica with half a transaction gets all of it from the dead primary's l
   await untilValue(primary, "SELECT timeline FROM interrex.service", 3);
 });
 
-test("a replica with half a transaction is promoted without any of it", async () => {
+test("a replica that has received half a transaction can be promoted, and has none of that transaction's rows", async () => {
   await receiveHalf(primary, replica);
   expect(await primary.engine.promote(4, SOON_MS)).toEqual(OK);
   expect(await valueOn(primary, COUNT)).toBe(3 * ROWS);

@@ -95,7 +95,7 @@ async function write({ member: { host, port } } = db1) {
   return { id: lastId, session: client.threadId, end, soon: () => Promise.race([end, pause(WAIT_MS, "waits")]) };
 }
 
-test("plugins and accounts are created without binary logging, and replicas get super_read_only back", async () => {
+test("setting up synchronous replication logs no transaction on the replicas, and leaves their super_read_only on", async () => {
   expect(await (await write()).end).toBe("acknowledged");
   await untilValue(db1, status("clients"), "2");
   for (const replica of [db2, db3]) {
@@ -159,7 +159,7 @@ test("a waiting commit completes when fewer acknowledgements are required", asyn
 });
 
 // Spec: WATCH-1
-test("changed semi-sync settings are restored, and too few acknowledgements or those of a non-member are reported", async () => {
+test("the agent restores changed semi-sync settings, and reports waiting commits and acknowledgements from outside the sync set", async () => {
   const set = setOf(["db2"], 1);
   db1.orders = { ...BEFORE_BOOTSTRAP, role: "primary", sync: set };
   db2.orders = { ...BEFORE_BOOTSTRAP, role: "replica", sync: set, upstream: db1.engine.endpoint };
@@ -189,7 +189,7 @@ test("changed semi-sync settings are restored, and too few acknowledgements or t
   await db1.untilTroubles();
 });
 
-test("a member's own replication account takes over a changed password of the shared replication account", async () => {
+test("a password change of the shared replication account is copied to the member's own replication account", async () => {
   const own = `SELECT HEX(authentication_string) FROM mysql.user WHERE user = '${REPLICATOR}.db2'`;
   await db1.run("SET sql_log_bin = 0", `ALTER USER ${REPLICATOR} IDENTIFIED BY 'it''s new'`);
   await sync(db1, ["db2"]);

@@ -73,7 +73,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 });
 
 // Spec: SLOT-2
-describe("with the older segments already archived,", () => {
+describe("a primary's older WAL segments are already archived", () => {
   let cluster: Replicated;
   let primary: Node;
   let successor: Node;
@@ -143,7 +143,7 @@ describe("with the older segments already archived,", () => {
     await cluster.untilSame(primary, successor);
   });
 
-  test("segments that the archive refused are archived later from a spool, but none from after the timeline fork", async () => {
+  test("a dead primary's WAL segments are set aside while the archive is down and archived later, except those after the timeline fork", async () => {
     const file = await endSegment(primary);
     await cluster.untilSame(primary, successor);
     const [row] = await cluster.sql(primary, "SELECT pg_current_wal_lsn()::text AS lsn");
@@ -163,7 +163,7 @@ describe("with the older segments already archived,", () => {
     expect([listSpooled(options), existsSync(inArchive(lost))]).toEqual([[], false]);
   });
 
-  test("a full disk delays archiving, and no segment is dropped without a copy", async () => {
+  test("if a dead primary's WAL cannot be archived or set aside because a disk is full, archiving waits and no segment is lost", async () => {
     const files: string[] = [];
     for (let segment = 0; segment < 4; segment += 1) files.push(await endSegment(primary));
     for (const file of files) writeFileSync(inArchive(file), "", { mode: 0o666 });

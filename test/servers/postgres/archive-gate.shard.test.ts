@@ -43,7 +43,7 @@ async function cutOffPrimary(startedBy: string): Promise<[Node, Node]> {
 
 // Spec: CHOOSE-8
 test.each(server.major < 14 ? ["its agent"] : ["its agent", "hand"])(
-  "a standby started by %s follows the new primary instead of replaying the old one's late archive, then regains its restore_command",
+  "a standby started by %s follows the new primary, and does not replay WAL that the old primary archived after being cut off",
   async (startedBy) => {
     const [successor, other] = await cutOffPrimary(startedBy);
     mustBeOk(await other.engine.follow(successor.engine.endpoint, STEP_MS));

@@ -127,7 +127,7 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
 
   // Version 13 reads the setting at a start alone: the agent's next start keeps it from the archive.
   test.skipIf(server.major < 14)(
-    "a standby that was started by hand is also promoted without its restore_command",
+    "a standby that was started by hand with a restore_command is promoted with every row",
     async () => {
       const [primary, successor] = [cluster.node(2), cluster.node(1)];
       mustBeOk(await cluster.fence(successor));

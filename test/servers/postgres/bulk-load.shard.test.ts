@@ -47,7 +47,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     expect(await cluster.count(primary)).toBe(1_000);
   });
 
-  test("a primary that crashed in a bulk load restarts and accepts a freeze, a list of synchronous replicas and a promotion", async () => {
+  test("after a primary crashes in a bulk load and restarts, the agent can still freeze it, set its synchronous replicas and promote it", async () => {
     const primary = cluster.node(0);
     await load(primary);
     await crash(primary);

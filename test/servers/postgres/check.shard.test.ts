@@ -133,7 +133,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(checks.get("restoring a backup")?.remedy).toContain(join(primary.member.dataDirectory, "standby.signal"));
   });
 
-  test("a missing archive_timeout is found in the running server, or else in its files", async () => {
+  test("reports a missing archive_timeout, reading it from the running server or, if that is unreachable, from the configuration files", async () => {
     const timeout = async (node: Node, changes: Partial<PostgresOptions>) =>
       (await found(node, null, changes)).get("archive_timeout")?.code;
     // Nothing answers at that port.

@@ -108,7 +108,7 @@ test.each([
 });
 
 // Spec: WATCH-2
-test("in MAINTENANCE only the sync set is restored, and standby.signal only after MAINTENANCE ends", async () => {
+test("in MAINTENANCE the agent restores synchronous_standby_names, but recreates a deleted standby.signal only after MAINTENANCE", async () => {
   const signal = join(primary.member.dataDirectory, "standby.signal");
   const maintained = { ...PRIMARY, isMaintenance: true };
   await repaired(primary, maintained, "standby-names-changed", () =>
@@ -167,7 +167,7 @@ test("sessions that still have a former synchronous_commit default are reported,
 });
 
 // Spec: WATCH-1
-test("a subscription with default settings is reported, and after the remedy it confirms only rows that the replica has", async () => {
+test("a logical subscription with synchronous_commit off is reported, and after the remedy its commits wait for the replica", async () => {
   const { socketDirectory, port } = primary.member;
   await query(primary.member, "CREATE DATABASE source");
   const source = await connect(primary.member, { database: "source", options: "-c synchronous_commit=local" });
@@ -223,7 +223,7 @@ test("the agent restores a replica's application_name and slot after they were c
 });
 
 // Spec: SYNC-10
-test("if a replica's WAL sender hangs, commits continue, and the report of an unknown stream clears by itself", async () => {
+test("if a replica's WAL sender hangs, the replica gets a new stream, commits complete, and the problem `stranger-streams` clears", async () => {
   const slotted = await query(primary.member, "SELECT pg_create_physical_replication_slot('interrex_db2', true)");
   expect(slotted).toHaveLength(1);
   await type(replica, `ALTER SYSTEM SET primary_slot_name = 'interrex_db2'; ${RELOAD}`);

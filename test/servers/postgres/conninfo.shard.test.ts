@@ -138,7 +138,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     await query(second.member, "INSERT INTO kept VALUES (1)");
   });
 
-  test("the connection options survive further switches", async () => {
+  test("after two more switches, both replicas still stream from the primary with the operator's connection options", async () => {
     const [first, second, third] = nodes;
     newest = await switchOver(second, third, newest);
     newest = await switchOver(third, second, newest);

@@ -156,7 +156,7 @@ describe.each(servers)("the WAL of a killed server of version $major", (server) 
     expect(normalizeLsn(told ?? "")).toBe(endFrom(marks[0] ?? ""));
   });
 
-  test("ends where the server's own recovery finds it, as a standby", async () => {
+  test("ends, by the agent's scan, exactly where the server's replay ends when it is restarted as a standby", async () => {
     const end = endFrom(marks[0] ?? "");
     execFileSync("touch", [join(member.dataDirectory, "standby.signal")]);
     await launchServer(member, { binDirectory, account });

@@ -82,7 +82,7 @@ describe("postgresql.auto.conf", () => {
     { own: "1h", meanwhile: null, after: "1h" },
     { own: "1h", meanwhile: "2h", after: "2h" },
   ])(
-    "has recovery_min_apply_delay ($own) set to 0 while a dead primary's WAL is applied, and to $after at the next start",
+    "overrides recovery_min_apply_delay ($own) with 0 while a dead primary's WAL is applied, and sets it to $after at the next start",
     ({ own, meanwhile, after }) => {
       const name = "recovery_min_apply_delay";
       if (own) writeSetting(directory, { name, value: own });
@@ -130,7 +130,7 @@ describe("timeline history files", () => {
 });
 
 describe("the password file", () => {
-  test("is read as libpq reads it", () => {
+  test("yields the first entry that matches, with libpq's rules for wildcards, escapes and sockets", () => {
     const path = join(directory, "pass");
     writeFileSync(path, "# comment\ndb1:5432:replication:rep:one\nlocalhost:*:*:rep:a\\:b\n*:*:*:*:last\n");
     const query = { port: 5432, database: "replication", user: "rep" };
@@ -140,7 +140,7 @@ describe("the password file", () => {
   });
 });
 
-describe("the end of the WAL", () => {
+describe("the WAL end position that the agent computes", () => {
   const standby: LogFacts = {
     inRecovery: true,
     identified: { timeline: 2, lsn: "0/5000000" },

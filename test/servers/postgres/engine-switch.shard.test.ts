@@ -333,7 +333,7 @@ describe("the block of client sessions during a switch", () => {
     for (const each of [client, other]) await each.end();
   });
 
-  test("is cancelled by an unblock while it still drains, and can then be set again", async () => {
+  test("can be cancelled while it still waits for an open transaction, and can be set again afterwards", async () => {
     const client = await connect(primary);
     await client.query("BEGIN");
     const first = primary.engine.blockSessions(DRAIN);
@@ -399,7 +399,7 @@ describe("the block of client sessions during a switch", () => {
 });
 
 // Spec: UPSTREAM-1
-describe("the probe of an upstream", () => {
+describe("a replica's probe of the server that it replicates from", () => {
   test("reports whether that server accepts writes", async () => {
     const { engine } = replica;
     const writable = await timed("ask upstream", () => engine.probeUpstream(primary.engine.endpoint, STEP_MS));
@@ -483,7 +483,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
 });
 
 // Spec: POLICY-5
-describe("waiting for a server's old processes", () => {
+describe("the agent's wait for the processes of a server's previous run to exit", () => {
   test("returns at once if they are all gone", async () => {
     leftovers.push(listSharedMemory(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);

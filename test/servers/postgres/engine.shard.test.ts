@@ -469,7 +469,7 @@ describe("a primary that somebody else has started", () => {
     expect(await engine.adopt(STEP_MS)).toMatchObject({ ok: false, code: "in-recovery" });
   });
 
-  test("passes every check of the engine", async () => {
+  test("passes all of the agent's configuration checks, such as that of wal_level", async () => {
     const checks = await node(0).engine.check();
     expect(checks.filter(({ ok }) => !ok)).toEqual([]);
     expect(checks.map(({ name }) => name)).toContain("wal_level");

@@ -37,7 +37,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   );
 
   // Spec: SYNC-3
-  test("a hanging archive_cleanup_command does not keep a standby from getting a sync set", async () => {
+  test("the agent can set a standby's list of synchronous replicas while its archive_cleanup_command hangs", async () => {
     const [primary, replica] = [cluster.node(0), cluster.node(1)];
     const { dataDirectory } = replica.member;
     mustBeOk(await cluster.fence(replica));

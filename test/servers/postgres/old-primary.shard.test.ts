@@ -76,14 +76,14 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(await ask()).toEqual({ ok: true, value: "writable" });
   });
 
-  test("an old primary that refuses the login counts as writable", async () => {
+  test("a replica that probes the old primary assumes that it is still writable if it refuses the login", async () => {
     await rule("host replication all 127.0.0.1/32 reject");
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringContaining("pg_hba.conf") });
     await rule("host replication all 127.0.0.1/32 scram-sha-256");
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringMatching(/password/) });
   });
 
-  test("an old primary without a free WAL sender counts as writable", async () => {
+  test("a replica that probes the old primary assumes that it is still writable if it has no free WAL sender", async () => {
     await rule("host replication all 127.0.0.1/32 trust");
     const taken = await takeWalSenders(primary.member);
     expect(await ask()).toMatchObject({ value: "writable", detail: expect.stringContaining("max_wal_senders") });
@@ -146,7 +146,7 @@ const startWithTlsAlone: StartServers = (members, pristine) => {
 };
 
 // Spec: UPSTREAM-1
-test("with TLS-only rules, a primary that writes without its agent is replaced only after it stops, and then rejoins", async ({
+test("a TLS-only primary that keeps writing after its agent is killed blocks the failover until its server is stopped", async ({
   ownStage,
 }) => {
   const cluster = await ownStage.cluster({ startServers: startWithTlsAlone, leaseFirewall: "off" });

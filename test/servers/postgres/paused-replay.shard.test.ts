@@ -58,7 +58,7 @@ test("a standby whose replay is paused fetches and applies what only the dead pr
 });
 
 // Spec: CHOOSE-8
-test("a standby that is paused at a recovery target is not promoted, because it would open without the later rows", async () => {
+test("promoting a standby that is paused at a recovery target is refused, because the new primary would lack the later rows", async () => {
   const standby = cluster.node(3);
   const refusal = { ok: false, code: "replay-paused", detail: expect.stringContaining("recovery_target_name is set") };
   expect(await standby.engine.promote(4, STEP_MS)).toEqual(refusal);

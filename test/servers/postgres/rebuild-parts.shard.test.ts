@@ -150,7 +150,7 @@ describe("a former primary with WAL and tablespaces outside its data directory",
     },
   );
 
-  test("can, once rebuilt by a clone, be the source for provisioning an empty host, also after failed attempts", async () => {
+  test("is rebuilt by a clone and can then be the source for provisioning an empty host, even after failed provisioning attempts", async () => {
     const [old, next] = await make();
     await diverge(old, next);
     mustBeOk(await rebuild(old, next, { kind: "clone", command: CLONE_COMMAND } as RebuildOptions));

@@ -434,7 +434,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   });
 
   // Spec: RECOVER-1
-  test("without server.rebuild nothing is rebuilt, and the server is not even stopped", async () => {
+  test("without the setting `server.rebuild`, a rebuild is refused, and the server keeps running with its data", async () => {
     await bringDown("read-only");
     const pids = serverProcesses(scene.old.dataDirectory);
     const engine = engineOfOld(null);
@@ -509,7 +509,7 @@ describe("with pg_rewind and pg_basebackup", () => {
   });
 
   test.each(["left as it is", "emptied"])(
-    "provision after an interrupted pg_rewind restores the host's configuration, if the directory is %s",
+    "provisioning after an interrupted pg_rewind restores the host's configuration files, if the data directory was %s",
     async (how) => {
       await bringDown("stopped");
       const { reigning, old } = scene;
@@ -626,7 +626,7 @@ describe("on the newest PostgreSQL", () => {
   });
 
   // Spec: RECOVER-1
-  test("the default command clones a primary that is written to", async () => {
+  test("the default clone command rebuilds a former primary while clients write to the new primary", async () => {
     await bringDown("read-only");
     const { reigning, keepDirectory } = scene;
     await run(reigning, "CREATE TABLE load (filler text)");

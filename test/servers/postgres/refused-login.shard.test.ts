@@ -74,7 +74,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     }
   }
 
-  test("a standby that refuses the agent's login is not promoted if its replay may be paused, or if the agent may no longer allow writes", async () => {
+  test("a standby that refuses the agent's login is not promoted if its replay may be paused, or if the lease firewall is not ready", async () => {
     expect(await tryTo({ mayOpen: true })).toBe("28000");
     expect(await tryTo({ mayOpen: true, isPaused: true })).toBe("replay-paused");
     expect(await tryTo({ mayOpen: false, isPaused: false })).toBe("no-door");
@@ -82,7 +82,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   });
 
   // Spec: SLOT-2
-  test("promoting a standby that refuses the agent's login times out while replay stalls, but still marks received WAL as archived", async () => {
+  test("a promotion that times out on a standby that refuses the agent's login still marks the received WAL as archived", async () => {
     // As if its receiver had been restarted after this segment.
     const mark = markOf(holds[0]?.segment ?? "");
     rmSync(mark);

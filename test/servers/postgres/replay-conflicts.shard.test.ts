@@ -54,7 +54,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 
   // Spec: CHOOSE-8
   test.each(CONFLICTS)(
-    "a promotion terminates only the reader that blocks the replay, where %s",
+    "a promotion terminates only the reader that blocks the replay because %s",
     async (_, statements) => {
       const inTheWay = await read("kept");
       const idle = await cluster.connect(replica);
@@ -74,7 +74,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
 
   // Spec: CHOOSE-10
   test.each(CONFLICTS)(
-    "a standby terminates a blocking reader to apply a dead primary's remaining WAL, in which %s",
+    "while applying a dead primary's remaining WAL, a standby terminates a reader that blocks the replay because %s",
     async (_, statements) => {
       const inTheWay = await read("kept");
       const idle = await cluster.connect(replica);

@@ -33,7 +33,7 @@ async function isAccepted(): Promise<boolean> {
 const codeOf = (outcome: EngineOutcome) => (outcome.ok ? "ok" : outcome.code);
 
 // Spec: FREEZE-2
-test("freezing a standby started by hand disables restore_command or reports that it cannot; after a start by the agent it succeeds", async () => {
+test("a standby with a restore_command can be frozen if the agent started it, and from PostgreSQL 14 on also if it was started by hand", async () => {
   await launchServer(node.member, cluster);
   expect(await isAccepted()).toBe(canReload);
   expect(codeOf(await node.engine.freeze(STEP_MS))).toBe(canReload ? "ok" : "restore-command-active");

@@ -74,7 +74,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: SLOT-1
-  test("a member that was down during a switch finds its WAL on the new primary", async () => {
+  test("a replica that was down during a switch streams from the new primary, whose slot has kept the WAL that it needs", async () => {
     const [first, second, third] = nodes;
     await query(first.member, "SELECT pg_create_physical_replication_slot('backup', true)");
     await keep(third);
@@ -98,7 +98,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     expect(active).toEqual(["interrex_db1", "interrex_db3"]);
   });
 
-  test("a backup's slot is dropped from the former primary if the operator has configured that", async () => {
+  test("after a switch, the agent drops a backup tool's slot from the former primary if it is configured to drop foreign slots", async () => {
     await keep();
     expect(await untilSlots(nodes[0], ["interrex_db2", "interrex_db3"])).not.toContain("backup");
   });
@@ -141,53 +141,56 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   });
 });
 
-test.runIf(newestOnly.some(({ major }) => major >= 17))("a logical slot continues after a switch", async () => {
-  const tested = newestOnly.find(({ major }) => major >= 17);
-  if (!tested) return;
-  // From version 19 on, the slot raises the level.
-  const level = tested.major >= 19 ? "replica" : "logical";
-  const stage = await createEngines(POSTGRES, {
-    count: 2,
-    binDirectory: tested.binDirectory,
-    settings: [`wal_level = ${level}`, "sync_replication_slots = on"],
-  });
-  try {
-    await setOptions(stage, { memberSlots: true });
-    const [first, second] = stage.nodes as [Node, Node];
-    await replicate(stage);
-    await query(first.member, "CREATE TABLE kept (n int)");
-    await query(first.member, "CREATE PUBLICATION changes FOR TABLE kept");
-    await query(first.member, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', false, false, true)");
-    const keep = async () => {
-      for (const [node, other] of [
-        [first, second],
-        [second, first],
-      ] as const) {
-        const { position } = await other.engine.observe();
-        node.engine.keepLog([{ member: other.member.name, from: position?.lsn ?? null }]);
-      }
-    };
-    const untilCopied = (node: Node, source: Node) =>
-      until("the copy", POLL_LIMITS, async () => {
-        await keep();
-        await query(source.member, "INSERT INTO kept VALUES (1)");
-        // It needs a record of the running transactions, which the server writes by itself only every 15 s.
-        await query(source.member, "SELECT pg_log_standby_snapshot()");
-        // The copy begins where the consumer has come to, and so needs one that continues.
-        await query(source.member, CONSUME_SQL);
-        const rows = await query(node.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
-        return rows.length === 1;
-      });
-    await untilCopied(second, first);
-    await mustSucceed(first.engine.fence(FENCE));
-    await mustSucceed(second.engine.promote(3, STEP_MS));
-    await query(second.member, "INSERT INTO kept VALUES (2)");
-    const changes = await query(second.member, CONSUME_SQL);
-    expect(changes.length).toBeGreaterThan(0);
-    await mustSucceed(first.engine.start(STEP_MS));
-    await mustSucceed(first.engine.follow(second.engine.endpoint, STEP_MS));
-    await untilCopied(first, second);
-  } finally {
-    await stage.close();
-  }
-});
+test.runIf(newestOnly.some(({ major }) => major >= 17))(
+  "a logical failover slot keeps delivering changes on the new primary after a switch",
+  async () => {
+    const tested = newestOnly.find(({ major }) => major >= 17);
+    if (!tested) return;
+    // From version 19 on, the slot raises the level.
+    const level = tested.major >= 19 ? "replica" : "logical";
+    const stage = await createEngines(POSTGRES, {
+      count: 2,
+      binDirectory: tested.binDirectory,
+      settings: [`wal_level = ${level}`, "sync_replication_slots = on"],
+    });
+    try {
+      await setOptions(stage, { memberSlots: true });
+      const [first, second] = stage.nodes as [Node, Node];
+      await replicate(stage);
+      await query(first.member, "CREATE TABLE kept (n int)");
+      await query(first.member, "CREATE PUBLICATION changes FOR TABLE kept");
+      await query(first.member, "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput', false, false, true)");
+      const keep = async () => {
+        for (const [node, other] of [
+          [first, second],
+          [second, first],
+        ] as const) {
+          const { position } = await other.engine.observe();
+          node.engine.keepLog([{ member: other.member.name, from: position?.lsn ?? null }]);
+        }
+      };
+      const untilCopied = (node: Node, source: Node) =>
+        until("the copy", POLL_LIMITS, async () => {
+          await keep();
+          await query(source.member, "INSERT INTO kept VALUES (1)");
+          // It needs a record of the running transactions, which the server writes by itself only every 15 s.
+          await query(source.member, "SELECT pg_log_standby_snapshot()");
+          // The copy begins where the consumer has come to, and so needs one that continues.
+          await query(source.member, CONSUME_SQL);
+          const rows = await query(node.member, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary");
+          return rows.length === 1;
+        });
+      await untilCopied(second, first);
+      await mustSucceed(first.engine.fence(FENCE));
+      await mustSucceed(second.engine.promote(3, STEP_MS));
+      await query(second.member, "INSERT INTO kept VALUES (2)");
+      const changes = await query(second.member, CONSUME_SQL);
+      expect(changes.length).toBeGreaterThan(0);
+      await mustSucceed(first.engine.start(STEP_MS));
+      await mustSucceed(first.engine.follow(second.engine.endpoint, STEP_MS));
+      await untilCopied(first, second);
+    } finally {
+      await stage.close();
+    }
+  },
+);

@@ -48,7 +48,7 @@ test("a clone streams WAL with the operator's wal_sender_timeout, not the short 
   expect(execFileSync(join(cluster.binDirectory, "psql"), words, { encoding: "utf8" })).toBe("0\n");
 });
 
-test("the wal_sender_timeout that an earlier Interrex set for the whole server is removed, but one that is set later stays", async () => {
+test("the agent removes the server-wide wal_sender_timeout that an earlier Interrex version wrote, but keeps one that is set later", async () => {
   const { engine, member } = cluster.node(1);
   mustBeOk(await cluster.fence(cluster.node(1)));
   const file = join(member.dataDirectory, "postgresql.auto.conf");

@@ -57,7 +57,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
   }
 
   // Spec: SLOT-1
-  test("a replica streams through its slot although the primary was slow to answer", async () => {
+  test("a replica is configured to stream through its slot even if the primary hangs when the replica is told to follow it", async () => {
     const { pid } = findRunningPostmaster(first.member.dataDirectory)!;
     await mustSucceed(second.engine.freeze(STEP_MS));
     await until("the end of the stream", POLL_LIMITS, async () => {

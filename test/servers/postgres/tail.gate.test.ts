@@ -41,7 +41,7 @@ describe.each(newestOnly)("the unsent WAL of a killed primary of version $major"
   const killWithTail = (...statements: string[]) => cluster.killWithTail(pair, statements);
   const fetch = (range: TailRange) => pair.primary.engine.readTail(range);
 
-  test("is refused by a replica that still streams, and by a primary", async () => {
+  test("cannot be fetched into a replica that still streams, or into a primary", async () => {
     const { primary, replica } = pair;
     const at = (await primary.engine.observe()).position as Position;
     const beyond = { timeline: at.timeline, lsn: "F/0" };
@@ -94,7 +94,7 @@ describe.each(newestOnly)("the unsent WAL of a killed primary of version $major"
     expect(await cluster.count(primary)).toBe(2_001);
   });
 
-  test("is fetched again after the replica died during the fetch and restarted read-only", async () => {
+  test("can be fetched in a second attempt after the replica was killed during the first attempt and restarted", async () => {
     const { primary, replica } = pair;
     await killWithTail("INSERT INTO kept SELECT generate_series(3001, 4000)");
     const { tail } = await primary.engine.observe();

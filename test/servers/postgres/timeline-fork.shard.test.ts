@@ -171,7 +171,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     expect(historyOf(second, 7)).not.toMatch(/^4\t/m);
   });
 
-  test("is recognized as having reached the fork, although its WAL has a partial record after the fork", async () => {
+  test("has its incomplete first segment of the new timeline repaired, even if a partial WAL record follows the fork", async () => {
     const { member } = first;
     const senders =
       "SELECT max(pid) AS count FROM pg_stat_activity WHERE backend_type = 'walsender' AND application_name = 'db2'";
@@ -210,7 +210,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a ti
     expect(repairFork(dataDirectory, known)).toEqual({ unreached: 3 });
   });
 
-  test("reports from its control file how far its WAL has reached", async () => {
+  test("has a minimum recovery point in its control file that is not beyond its reported position", async () => {
     mustBeOk(await cluster.fence(second));
     const file = readControlFile(second.member.dataDirectory);
     expect(file?.minRecovery?.timeline).toBe(2);

@@ -47,7 +47,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   /** With so many records in a segment, the padding of those before it does not count. */
   const writeMuch = () => query(primary.member, "INSERT INTO kept SELECT generate_series(1, 5000)");
 
-  test("the rest of a segment after a WAL switch counts as padding, on the primary and on a replica", async () => {
+  test("after pg_switch_wal, the agents of primary and replica report the unused rest of the segment as padding", async () => {
     await writeMuch();
     const padding = await endSegment();
     expect(padding).toBeGreaterThan(0);
@@ -62,7 +62,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   });
 
   // Spec: CHOOSE-6
-  test("the padding of several nearly empty WAL segments is reported as one total, counted from where the first padding begins", async () => {
+  test("after several nearly empty WAL segments in a row, the agent reports the sum of their unused bytes as padding", async () => {
     await writeMuch();
     let paddingBytes = await endSegment();
     const firstBegins =
@@ -100,7 +100,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect(oldest).toEqual({ file: segmentFile(2, number, SEGMENT_BYTES) });
   });
 
-  test("a clean shutdown also ends a segment with padding", async () => {
+  test("after a clean shutdown, the agent reports the unused rest of the last WAL segment as padding", async () => {
     await writeMuch();
     const before = endOf(await primary.engine.observe());
     await stopServer(primary.member, "fast");
@@ -114,7 +114,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     expect(seen.health.logStart).not.toBeNull();
   });
 
-  test("the padding is still reported after a crash right after a WAL switch", async () => {
+  test("if the server crashes right after pg_switch_wal, the agent still reports the unused rest of the segment as padding", async () => {
     await mustSucceed(primary.engine.start(STEP_MS));
     await mustSucceed(primary.engine.promote(3, STEP_MS));
     // Those of the promotion would write into the next segment.

@@ -70,7 +70,7 @@ describe.each(RELEASED)("version %s", (version) => {
     },
   );
 
-  test("the current agent requests a clone from that release's agent only if its peer channel is encrypted", async () => {
+  test("the current agent refuses to request a clone from that release's agent if that release does not encrypt traffic between agents", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
     const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";

@@ -179,7 +179,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       await expectWrites();
     });
 
-    test("makes setup ask for an agent restart when the content of agent.toml has changed", async () => {
+    test("is left serving by a repeated setup, which asks for an agent restart only if the content of agent.toml has changed", async () => {
       const path = join(host.configuration, "agent.toml");
       const [earlier, later] = [new Date(0), new Date(Date.now() + 10_000)];
       utimesSync(path, later, later);

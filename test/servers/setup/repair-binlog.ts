@@ -84,7 +84,7 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     await expectData();
   });
 
-  test("loading a dump of all databases removes Interrex's accounts, and setup on the primary restores them", async () => {
+  test("setup on the primary restores Interrex's accounts after loading a dump of all databases has removed them", async () => {
     const [primary] = await pair.untilHealthy();
     load(primary, old(), "--all-databases");
     written = 0;

@@ -213,7 +213,7 @@ async function trial(): Promise<void> {
 
 // Spec: TRIAL-3, FOUND-13, FOUND-14
 test.skipIf(!CAN_RUN)(
-  "Interrex watches beside repmgrd, and then takes over (skipped without root and repmgr)",
+  "Interrex only observes a failover by repmgrd, and then takes over the servers (skipped without root and repmgr)",
   trial,
   400_000,
 );

@@ -50,7 +50,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
   );
 
   test(
-    "a switch flushes and stops the old primary if it has a prepared XA transaction or a pending restart",
+    "a switch stops the old primary's server, and says why, if it has a prepared XA transaction or a setting that needs a restart",
     TIMEOUT,
     async () => {
       const lines = [

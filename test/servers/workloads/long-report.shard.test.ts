@@ -31,7 +31,7 @@ async function failOverDuringReport(create: CreateOptions) {
   return { cluster, report, other };
 }
 
-test("a long query that blocks replay is terminated if commits need its replica, and an event says so", async () => {
+test("a long query that blocks a replica's replay is terminated, with an event, if synchronous commits wait for that replica", async () => {
   const { cluster, report, other } = await failOverDuringReport(SYNC_1);
   await expect(report.query("SELECT 1")).rejects.toThrow(/connection/);
   await other.query("COMMIT");
@@ -42,7 +42,7 @@ test("a long query that blocks replay is terminated if commits need its replica,
   );
 });
 
-test("with asynchronous commits, a long query that blocks a replica's replay in a failover may finish, and the replica then follows", async () => {
+test("with asynchronous commits, a failover spares a long query that blocks a replica's replay, and the replica rejoins afterwards", async () => {
   const { cluster, report } = await failOverDuringReport({ durability: "async" });
   await until("db3 is out", async () => {
     const { datasources } = await cluster.status();

@@ -10,7 +10,7 @@ import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
 test(
-  "a switch stops MariaDB if a privileged client is connected, and loses no write made through a privileged routine",
+  "a switch stops the old primary's MariaDB if a privileged client is connected, and loses no write made by a privileged routine",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, {});
@@ -33,7 +33,7 @@ test(
 );
 
 test(
-  "a switch does not restart MariaDB for a client that calls a routine defined by root, and reports a dump that it ends on the target",
+  "a switch does not restart MariaDB while a client calls a routine defined by root, and lists the readers terminated on the target",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, { count: 2 });

@@ -134,7 +134,7 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$title", (database) => {
     if (!keepsSessions) return;
 
     test.each(["write", "begin, write, commit"])(
-      "workers that share a pool lose no transaction: %s",
+      "switches cause no error for workers that share a pool and, within a transaction, use a second session for: %s",
       TIMEOUT,
       async (second) => {
         const { seen, stop } = startSharedPool(cluster, second.split(", "));

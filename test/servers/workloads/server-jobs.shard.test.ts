@@ -125,41 +125,45 @@ describe.each([
 test.each([
   { title: "PostgreSQL", database: POSTGRES, lines: [] },
   { title: "MariaDB", database: MARIADB, ...EVENTS },
-])("$title: --no-kill spares a job that starts during the drain", TIMEOUT, async ({ database, lines }) => {
-  const cluster = await clusterOf(database, { count: 2, lines });
-  const { sql, count, type, switchUntil } = operate(cluster);
-  const isPostgres = database === POSTGRES;
-  for (const text of [...TABLES, isPostgres ? CRON_JOB[0]! : EVENT]) await sql(text);
-  const starter = await clientAt(database, cluster.connectorPort);
-  const watcher = await clientAt(database, cluster.connectorPort);
-  if (!isPostgres) await watcher.query("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-  for (const client of [starter, watcher]) await client.query("BEGIN");
-  await starter.query("INSERT INTO wanted VALUES (1)");
-  await watcher.query("INSERT INTO finished VALUES (0)");
-  await type("set transaction_wait_ms 0 flush 20s");
+])(
+  "$title: `switch --no-kill` is rolled back rather than terminate a scheduled job that starts while sessions are draining",
+  TIMEOUT,
+  async ({ database, lines }) => {
+    const cluster = await clusterOf(database, { count: 2, lines });
+    const { sql, count, type, switchUntil } = operate(cluster);
+    const isPostgres = database === POSTGRES;
+    for (const text of [...TABLES, isPostgres ? CRON_JOB[0]! : EVENT]) await sql(text);
+    const starter = await clientAt(database, cluster.connectorPort);
+    const watcher = await clientAt(database, cluster.connectorPort);
+    if (!isPostgres) await watcher.query("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    for (const client of [starter, watcher]) await client.query("BEGIN");
+    await starter.query("INSERT INTO wanted VALUES (1)");
+    await watcher.query("INSERT INTO finished VALUES (0)");
+    await type("set transaction_wait_ms 0 flush 20s");
 
-  // Both clients stay busy, so that the switch does not take them for stalled.
-  const sleep = isPostgres ? "SELECT pg_sleep(0.1)" : "DO SLEEP(0.1)";
-  const isStarted = until("the job", { deadlineMs: 120_000, everyMs: 1 }, async () => {
-    await watcher.query(sleep);
-    return (await watcher.query("SELECT n FROM steps")).rows.length > 2;
-  });
-  const switching = switchUntil("switch --no-kill", "sessions-purging");
-  const isDraining = switching.then(() => pause(1_500, true));
-  while (!(await Promise.race([isDraining, pause(1, false)]))) await starter.query(sleep);
-  await starter.query("COMMIT");
-  if (isPostgres) {
-    // pg_cron cannot start a job at a chosen second, so this connects as it does.
-    const job = new Client({ ...cluster.member("db1"), user: "postgres", application_name: "pg_cron" });
-    job.on("error", () => {});
-    onTestFinished(() => job.end());
-    await job.connect();
-    job.query("CALL job()").catch(() => {});
-  }
-  await isStarted;
-  await watcher.query("COMMIT");
+    // Both clients stay busy, so that the switch does not take them for stalled.
+    const sleep = isPostgres ? "SELECT pg_sleep(0.1)" : "DO SLEEP(0.1)";
+    const isStarted = until("the job", { deadlineMs: 120_000, everyMs: 1 }, async () => {
+      await watcher.query(sleep);
+      return (await watcher.query("SELECT n FROM steps")).rows.length > 2;
+    });
+    const switching = switchUntil("switch --no-kill", "sessions-purging");
+    const isDraining = switching.then(() => pause(1_500, true));
+    while (!(await Promise.race([isDraining, pause(1, false)]))) await starter.query(sleep);
+    await starter.query("COMMIT");
+    if (isPostgres) {
+      // pg_cron cannot start a job at a chosen second, so this connects as it does.
+      const job = new Client({ ...cluster.member("db1"), user: "postgres", application_name: "pg_cron" });
+      job.on("error", () => {});
+      onTestFinished(() => job.end());
+      await job.connect();
+      job.query("CALL job()").catch(() => {});
+    }
+    await isStarted;
+    await watcher.query("COMMIT");
 
-  expect(await (await switching).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");
-  await sql("DELETE FROM wanted");
-  await until("the end of the job", async () => (await count("finished")) === 2);
-});
+    expect(await (await switching).screen).toContain("ROLLED BACK WHILE DRAINING: OPEN TRANSACTIONS");
+    await sql("DELETE FROM wanted");
+    await until("the end of the job", async () => (await count("finished")) === 2);
+  },
+);
