@@ -28,7 +28,7 @@ function seedsWith(text: string, among = outcomes): number {
   return among.filter(({ trace }) => trace.some((line) => line.includes(text))).length;
 }
 
-describe("the simulated runs", () => {
+describe("simulated runs with random faults and operator commands", () => {
   test("include failovers and lost writes, and most of the runs end with a working primary", () => {
     expect(outcomes.reduce((sum, { epochs }) => sum + epochs, 0)).toBeGreaterThan(300);
     expect(outcomes.filter(({ rest }) => rest.kind === "reigning").length).toBeGreaterThan(120);
@@ -46,14 +46,14 @@ describe("the simulated runs", () => {
     '"proof":"expired"',
     "possible-loss",
     "withheld",
-  ])("include a run whose trace contains %s", (text) => {
+  ])("include at least one run whose trace contains the text %s", (text) => {
     expect(seedsWith(text)).toBeGreaterThan(0);
   });
 });
 
 describe("the simulated runs in which operators use force", () => {
   test.each(['"proof":"asserted"', "recovery-failed", "failover-aborted"])(
-    "include several whose trace contains %s",
+    "include at least two runs whose trace contains the text %s",
     (text) => {
       expect(seedsWith(text, byForce)).toBeGreaterThan(1);
     },

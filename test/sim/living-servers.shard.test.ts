@@ -72,7 +72,7 @@ describe("a simulated server", () => {
     expect(primary.view()).toMatchObject({ report: { state: "unresponsive" }, health: { troubles: [refusal] } });
   });
 
-  test("reports the skipped rest of a WAL segment that it closed early as padding, until its next write", () => {
+  test("that switches to a new WAL segment early reports the unused rest of the old segment as padding, until it writes again", () => {
     const { primary, pass } = twoServers();
     primary.endLogFile();
     expect(primary.view()).toMatchObject({ position: { lsn: "0/4000000" } });

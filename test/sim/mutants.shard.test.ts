@@ -110,12 +110,16 @@ describe("state machines with one safety rule removed", () => {
     });
   }
 
-  test("have a control: the unmodified machines violate no invariant in the same scenarios", { timeout: 0 }, () => {
-    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
-    expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
-  });
+  test(
+    "are compared with the unmodified state machines, which violate no invariant in the same scenarios",
+    { timeout: 0 },
+    () => {
+      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
+    },
+  );
 });
 
 describe("a simulation with one safeguard removed", () => {

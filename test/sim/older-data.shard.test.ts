@@ -39,7 +39,7 @@ function runAll(machines: Machines) {
 }
 
 test(
-  "a server that was reset to older data is never made primary, and no other server is reported as reset",
+  "a server whose data was rolled back to an older state never becomes the primary, and no intact server is reported as rolled back",
   { timeout: 0 },
   () => {
     const { told, broken } = runAll({ cluster, member });

@@ -68,7 +68,7 @@ test(
 );
 
 test(
-  "if the coordinator ignores the members' promises, members refuse some promotions, and there is no split brain",
+  "if the coordinator is altered to elect members despite their promises to the old primary, they refuse promotion, and no split brain occurs",
   { timeout: 0 },
   () => {
     const { refusals, broken } = runAll({ cluster: deaf, member });

@@ -5,7 +5,7 @@ import { runSeed } from "./simulator/run.ts";
 import { firstBroken } from "./sound.ts";
 
 test(
-  "with synchronous replication and the timing `medium`, the simulator finds a stale read on the connector's write port",
+  "the timing `medium` allows stale reads: the simulator finds one through the connector's write port, despite synchronous replication",
   { timeout: 0 },
   () => {
     expect(firstBroken({ from: 1, seeds: 20 }, { scenario: STALE_READS })).toMatchObject({ rule: "G9" });

@@ -12,7 +12,7 @@ test.each(Object.keys(STATES))("requests stay within Cloudflare's free plan whil
 });
 
 test(
-  "the simulator reports an excessive request rate if the coordinator is altered to forget how often its hosts have polled",
+  "the simulator reports too many requests if the coordinator is altered to lose its count of each host's extra polls",
   { timeout: 0 },
   () => {
     const { cluster } = REAL_MACHINES;

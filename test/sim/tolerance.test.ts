@@ -8,7 +8,7 @@ import { firstBroken } from "./sound.ts";
 const SEEDS = { from: 1, seeds: 10 };
 
 test(
-  "the simulator finds needless harm to clients if disturbances last longer than the timing tolerates",
+  "the simulator reports harm to clients if a temporary disturbance lasts longer than the timing `medium` tolerates",
   { timeout: 0 },
   () => {
     const scenario = { course: "disturbances", settings: MEDIUM_SETTINGS, maxDisturbanceMs: 10_000 } as const;
@@ -18,7 +18,7 @@ test(
 
 // Spec: ALONE-8
 test(
-  "the simulator finds harm to clients in long coordinator outages if the replicas' promises are altered never to grow longer",
+  "the simulator reports harm to clients in a long coordinator outage if the replicas' promises to the primary are altered to stay short",
   { timeout: 0 },
   () => {
     const { member } = REAL_MACHINES;

@@ -135,8 +135,8 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     await expectWhole("stop of the primary", ["db1"]);
   });
 
-  describe.each(["primary", "replica", "router", "coordinator"])("the %s", (role) => {
-    test("comes back after a crash", async () => {
+  describe.each(["primary", "replica", "router", "coordinator"])("the container of the %s", (role) => {
+    test("restarts after kill -9, and the dataservice is healthy again", async () => {
       const service = serviceOf(role);
       const pid = await inspect(service, "{{.State.Pid}}");
       // After `podman kill` the restart policy does not apply.
@@ -148,7 +148,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
       await expectWhole(`crash of the ${role}`, [service]);
     });
 
-    test("comes back in a new container, at a new address", async () => {
+    test("can be removed and created again at a new IP address, and the dataservice is healthy again", async () => {
       const service = serviceOf(role);
       const address = await addressOf(service);
       await podman.type(`podman rm --force --time 0 ${containerOf(service)}`);
@@ -179,7 +179,7 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
   });
 
   // Spec: ONE-1
-  test("after `down` and `up` the coordinator continues without a takeover, but one on a copy of its volume reports TAKING-OVER", async () => {
+  test("the coordinator resumes normally after compose `down` and `up`, but a coordinator started on a copy of its volume reports TAKING-OVER", async () => {
     for (const line of commandsBelow("End it")) await project.type(line);
     await podman.type(`podman volume create copy
       podman volume export interrex_coordinator | podman volume import copy -

@@ -40,7 +40,7 @@ test.skipIf(whyNoChaos() !== null)(
 );
 
 test.skipIf(whyNoChaos() !== null)(
-  "in a chaos run, a pair loses no write, waits only briefly for its replica, and reports what its clients see",
+  "under a series of faults, a pair loses no write, commits wait only briefly for the replica, and the status matches what clients see",
   async ({ signal }) => {
     const episodes = "replica:cut-replication,primary:power-off,crashes-in-turn,coordinator:evict";
     const report = await runChaos(["--only", episodes], signal);

@@ -84,7 +84,7 @@ describe("two members, with the coordinator on wrangler dev", { timeout: 900_000
     expect((await two.settled()).primary.name).toBe("db1");
   });
 
-  test("without `degrade`, commits wait after a failover until the former primary is back", async () => {
+  test("with `durability sync 1 block`, commits on the new primary wait after a failover until the former primary is back as a replica", async () => {
     await two.rex("set durability sync 1 block");
     await two.losesNothing("two members, kill -9 with block", async () => {
       await two.at.db1.type("kill -9 $(head -1 /var/lib/postgresql/17/main/postmaster.pid)");

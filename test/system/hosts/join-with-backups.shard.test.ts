@@ -8,7 +8,7 @@ onHosts(
   "joining with backups",
   "mariadb",
   (get) => {
-    test("`setup --join --backups` leads to a verified backup, but is refused on a connector-only host or without the storage directory", async () => {
+    test("`setup --join --backups` produces a verified backup, and is refused on a connector-only host or if the backup directory is missing", async () => {
       const company = get();
       const { mon1, db1, db2 } = company.at;
       await Promise.all([

@@ -59,7 +59,7 @@ onInstalledHosts("a virtual address before two connectors, and a hook", (get) =>
     expect((await holderIn(company)).name).not.toBe(holder.name);
   });
 
-  test("the virtual address stays on its host in a failover, and the hooks run", async () => {
+  test("keepalived's virtual IP address stays on the same host in a database failover, and the hook scripts mark only the new primary's host", async () => {
     const company = get();
     const [holder, { primary }] = [await holderIn(company), await company.settled()];
     await company.losesNothing("the primary's server is killed", async () => {

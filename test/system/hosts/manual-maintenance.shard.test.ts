@@ -29,7 +29,7 @@ onInstalledHosts(
       await company.shows(mon1, "rex ls", /AUTOMATIC:ONLINE/);
     }, 900_000);
 
-    test("a lost coordinator is restored on a new host", async () => {
+    test("after the coordinator's host is lost, the manual's steps restore the coordinator from its backup on a new host, and no write is lost", async () => {
       const company = get();
       await company.settled();
       await run(company, "coordinator-backup");
@@ -71,7 +71,7 @@ onInstalledHosts(
       expect(await company.moves()).toEqual([]);
     }, 900_000);
 
-    test("a joining host can keep its own server settings, and after its removal can join again with a token file", async () => {
+    test("a new host can join without copying the primary's server settings, and after its removal can join again with a token file", async () => {
       const company = get();
       const { db4 } = company.at;
       await db4.type(

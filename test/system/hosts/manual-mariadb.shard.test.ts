@@ -57,7 +57,7 @@ onHosts(
       expect((await company.settled()).primary.name).toBe("db1");
     });
 
-    test("a compressed backup is taken after a MEMORY table is converted, and a recovery from it can skip one table's changes", async () => {
+    test("the manual's steps take a compressed backup, and recover from it to a point in time while skipping one table's changes", async () => {
       const company = get();
       const { db1 } = company.at;
       await db1.type("install -d -o mysql /mnt/backups/alpha; mariadb", "DROP USER mysql@localhost");

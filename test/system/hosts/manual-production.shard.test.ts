@@ -49,7 +49,7 @@ onInstalledHosts(
       expect(await run(company, "verify-here")).toContain("SUCCESSFUL");
     });
 
-    test("`config set` changes server settings, with a restart where needed, but shared_preload_libraries only with config_allow", async () => {
+    test("`config set` changes server settings, with a restart if needed, and refuses shared_preload_libraries until config_allow permits it", async () => {
       const company = get();
       expectSample(await run(company, "config-set"), "config-changed");
       await company.losesNothing("a restart for a setting", () => run(company, "config-restart"));
@@ -83,7 +83,7 @@ onInstalledHosts(
         expect(Object.keys(JSON.parse(await mon1.type(`cat ${file}`))).length).toBeGreaterThan(3);
     });
 
-    test("setup on a replacement host configures the pgBackRest stanza, even without the option --backups", async () => {
+    test("setup on a host that replaces a lost member configures pgBackRest for the existing backups, even without the option --backups", async () => {
       const company = get();
       await company.at.db3.powerOff();
       const host = await company.hosts.replace("db3");

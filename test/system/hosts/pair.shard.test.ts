@@ -22,7 +22,7 @@ describe("a pair, with the coordinator on a small host", { timeout: 900_000 }, (
 
   afterAll(() => pair?.remove());
 
-  test("is ready for production after 16 commands", async () => {
+  test("passes the production check after the 16 commands of the manual's installation page", async () => {
     onTestFinished(startReceiver(pair));
     await pair.typePage("1.");
     await pair.typePage("2.", { only: "mon1" });
@@ -35,7 +35,7 @@ describe("a pair, with the coordinator on a small host", { timeout: 900_000 }, (
     expect(await pair.typePage("Connect")).toContain(pair.at.db1.address);
   });
 
-  test("is unchanged if setup is run again with the same join line, and setup refuses a backup directory that does not exist", async () => {
+  test("a second run of setup with the same arguments changes nothing, and a run with a missing backup directory is refused", async () => {
     const { db1 } = pair.at;
     const join = (storage: string) =>
       db1.run(`rex agent setup --join --backups ${storage} --apply`, pair.findJoinLine("db1"));

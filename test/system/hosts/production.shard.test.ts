@@ -16,7 +16,7 @@ onHosts(
   `${engine} in production`,
   engine as Engine,
   (get) => {
-    test("eight commands make the dataservice ready for production, without editing a file", async () => {
+    test("eight commands, and no edit of a file, make a basic installation pass `validate --production`", async () => {
       const company = get();
       const { mon1, app1, db1 } = company.at;
       for (const host of [mon1, app1]) await host.type(ALLOW_RECEIVER);

@@ -65,7 +65,7 @@ onInstalledHosts(
       expect(await company.rex("site ls")).toMatch(/^east\(ACTIVE/);
     });
 
-    test("with sync_site local, the possible loss is stated before a site failover", async () => {
+    test("if commits wait only for replicas in their own site (sync_site local), a failover to the other site is first refused: writes may be lost", async () => {
       const company = get();
       await loseEast(company);
       await expect(company.follow(PAGE, "The active site")).rejects.toThrow(/acknowledged writes may be lost/);

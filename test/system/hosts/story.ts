@@ -75,7 +75,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
   const exe = `readlink /proc/$(pgrep -ox ${program})/exe`;
   onHosts(`${engine} on Debian 13`, engine, (get) => {
     // Spec: FOUND-11
-    test("is installed by three commands on the coordinator's host, and two on every other host", async () => {
+    test("a dataservice is installed with three commands on the coordinator's host, and two on every other host", async () => {
       const company = get();
       await company.follow("install/postgresql.md", "1.");
       const said = await company.follow(page, "2.");
@@ -95,7 +95,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       expect(await company.rex("validate")).not.toMatch(/plain http/i);
     }, 900_000);
 
-    test("fails over, and the old primary rejoins", async () => {
+    test("killing the primary's server causes a failover without a lost write, and the manual's steps make the old primary the primary again", async () => {
       const company = get();
       const between = () => company.shows(company.at.mon1, "rex operations", /failover automatic succeeded/);
       await company.losesNothing("kill -9, recover, switch", () => company.follow(page, "4.", { between }));
@@ -183,7 +183,7 @@ export function story(engine: keyof typeof ENGINES, more: (company: () => Compan
       );
     });
 
-    test("setup refuses a join line that is meant for another host, and keeps this host's token", async () => {
+    test("`rex agent setup --join` refuses credentials that were issued for another host, and keeps this host's token", async () => {
       const { at, lines } = get();
       const token = await at.db3.type("cat /etc/interrex/token");
       const { status, output } = await at.db3.run("rex agent setup --join --host db2 --apply", lines);

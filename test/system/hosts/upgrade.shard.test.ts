@@ -47,7 +47,7 @@ onHosts("an upgrade from npm to the packages", "postgres", (get) => {
     expect(await db1.type("rex --version")).toBe("0.2.0\n");
   }, 1_200_000);
 
-  test("the manual's steps from npm to packages restart no server, and the application keeps writing", async () => {
+  test("the manual's steps replace an npm installation by system packages without restarting the primary's server or losing a write", async () => {
     const company = get();
     const { primary } = await company.settled();
     const pid = await primary.type("pgrep -ox postgres");

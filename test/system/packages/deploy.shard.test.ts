@@ -122,7 +122,7 @@ describe("npm run deploy", { timeout: 300_000 }, () => {
     expect([getSecrets(), readStored()]).toEqual([EXISTING, null]);
   });
 
-  test("when run by Cloudflare's deploy button, uses the Worker name from the button, and neither changes nor creates a secret", async () => {
+  test("when run by Cloudflare's deploy button, deploys under the Worker name that Cloudflare passes in, and changes or creates no secret", async () => {
     const build = { WORKERS_CI: "1", WRANGLER_CI_OVERRIDE_NAME: "renamed", WRANGLER_CI_MATCH_TAG: "renamed" };
     addWorker({ ADMIN_TOKEN: EXISTING.ADMIN_TOKEN }, "renamed");
     const result = await deploy(build);

@@ -286,7 +286,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(said).toContain("Nothing is signed, and no repository was made");
   });
 
-  test("the connector's forwarding thread (the carrier) finds its native module", async () => {
+  test("contain the native module that the connector's forwarding thread needs to start", async () => {
     const tree = join(prefixOf("rpm"), "lib/interrex");
     // With no time to idle, it ends as soon as it is ready.
     const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });

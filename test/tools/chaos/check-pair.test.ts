@@ -48,7 +48,7 @@ const PASSES = /^$/;
 const BEFORE = writes("db1", 0, 50);
 type Case = [title: string, verdict: RegExp, parts: (Entry | Entry[])[]];
 
-describe("the chaos checker correctly accepts or rejects a failover forecast", () => {
+describe("the chaos checker compares a forecast of `rex why` with what then happened, and gives the right verdict on a forecast", () => {
   const why = (at: number, successor: string | null, detail = ""): Entry => ({
     kind: "forecast",
     atMs: at * 1_000,
@@ -84,7 +84,7 @@ describe("the chaos checker correctly accepts or rejects a failover forecast", (
   ])("%s", (_, verdict, parts) => expect(judge("wrong-forecast", [BEFORE, ...parts])).toMatch(verdict));
 });
 
-describe("with no writes from second 50 to 70, the chaos checker correctly accepts or rejects a run in which", () => {
+describe("given a recorded run with no writes from second 50 to 70, the chaos checker gives the right verdict if", () => {
   const OUTAGE = [BEFORE, writes("db2", 70)];
 
   test.each<Case>([
@@ -148,7 +148,9 @@ describe("with no writes from second 50 to 70, the chaos checker correctly accep
     ["omits the coordinator's absence", /100000 ms .* count as observed/, [away, report(50, [])]],
     ["counts the absence as available", /given as 90%/, [away, report(50, [span(100, 200)], 90)]],
     ["counts only the observed time", PASSES, [away, report(50, [span(100, 200)], 80)]],
-  ])("`incidents` %s", (_, verdict, parts) => expect(judge("wrong-report", [...OUTAGE, ...parts])).toMatch(verdict));
+  ])("the report of `rex incidents` %s", (_, verdict, parts) =>
+    expect(judge("wrong-report", [...OUTAGE, ...parts])).toMatch(verdict),
+  );
 
   test.each<Case>([
     ["for the replica", /waited for 20 s/, [fault("stalled-disk", "replica", 50, 90)]],
@@ -172,7 +174,7 @@ describe("with no writes from second 50 to 70, the chaos checker correctly accep
       /every disk was intact/,
       [fault("slow-crash", "replica", 48, 54), fault("slow-crash", "primary", 50, 60)],
     ],
-  ])("an asynchronous row is lost %s", (_, verdict, parts) => {
+  ])("an asynchronously replicated row is lost %s", (_, verdict, parts) => {
     expect(judge("lost-write", [...OUTAGE, ...parts], [49_500])).toMatch(verdict);
   });
 
@@ -182,7 +184,7 @@ describe("with no writes from second 50 to 70, the chaos checker correctly accep
     ["while degraded, with its host", PASSES, [degraded, fault("power-off", "primary", 50, 90)]],
     ["while degraded, with its disk intact", /1 acknowledged rows/, [degraded, fault("slow-crash", "primary", 50, 60)]],
     ["while protected", /1 acknowledged rows/, [page(49, "good"), fault("power-off", "primary", 50, 90)]],
-  ])("a synchronous row is lost %s", (_, verdict, parts) => {
+  ])("a row written under synchronous durability is lost %s", (_, verdict, parts) => {
     expect(judge("lost-write", [...OUTAGE, ...parts], [49_500], false)).toMatch(verdict);
   });
 });
@@ -208,7 +210,7 @@ test("the chaos checker does not report two writers for a write whose server is 
   expect(judge("two-writers", [BEFORE, writes("db2", 70), moved])).toMatch(PASSES);
 });
 
-describe("the chaos checker correctly accepts or rejects the agents' requests if they", () => {
+describe("the chaos checker gives the right verdict on the agents' rate of requests to the coordinator if the requests", () => {
   const sent = (from: number, to: number, count: number): Entry[] =>
     range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
 

@@ -49,6 +49,9 @@ test.each([
   ["a refusal through the connector", [refusal("connector")], 1],
   ["a refusal by a member that then lets it in", [refusal("db2"), login("db1", 2), login("db2", 2), well(3)], 0],
   ["no recent login on a member when all is well", [login("db2", 2), login("db1", 60), well(61)], 1],
-])("the chaos checker counts wrongly refused logins, given %s", (_, entries, count) => {
-  expect(refusedLogins([START, ...entries])).toHaveLength(count);
-});
+])(
+  "the chaos checker finds the expected number of wrongly refused database logins in a run with %s",
+  (_, entries, count) => {
+    expect(refusedLogins([START, ...entries])).toHaveLength(count);
+  },
+);

@@ -182,7 +182,7 @@ describe("for the chaos checker, an outage", () => {
     ["whose second fault comes too late", [fault(2), fault(32.5, 100)], 32],
     ["after an earlier episode beyond L1", [fault(0.1, 100), fault(2)], 32],
     ["in which only direct clients write", [fault(2), write("db2", 20, { via: "db2" })], 32],
-  ])("%s is a violation only after its time limit", (_, between, due) => {
+  ])("%s passes up to its time limit, and fails the run if it lasts one second longer", (_, between, due) => {
     const endingAt = (at: number) => failed(whole([write("db1", 1), ...between, write("db2", at)]));
     expect([endingAt(due), endingAt(due + 1)]).toEqual([[], ["outage"]]);
   });
@@ -194,7 +194,7 @@ describe("for the chaos checker, an outage", () => {
     ["twelve", 12, 60],
     ["five, of which two are outside the window", 5, 1, 22],
   ])(
-    "gets a longer time limit because repeated failovers are delayed (earlier changes of primary: %s)",
+    "may last longer after several recent changes of primary, because Interrex delays repeated failovers (earlier changes: %s)",
     (_, changes, delay, last = changes) => {
       const before = Array.from({ length: last + 1 }, (__, at) =>
         write("db1", at, { life: `${Math.min(at, changes)}` }),
@@ -215,11 +215,11 @@ test.each([
   ["a member stays out of service", whole(FAILOVER, { online: ["db2"], rows: { db1: [1] } })],
   ["a member cannot be read", whole(FAILOVER).slice(0, -1)],
   ["the run was cut short", [START, ...FAILOVER]],
-])("the chaos checker reports the cluster as not healed if %s", (_, history) => {
+])("the chaos checker fails a run as `not-healed` (the cluster did not recover by itself) if %s", (_, history) => {
   expect(failed(history)).toEqual(["not-healed"]);
 });
 
-describe("with a webhook receiver, the chaos checker decides whether the alerts were right for", () => {
+describe("the chaos checker gives the right verdict on the webhook alerts of a run that has", () => {
   const alarm = (to: Alarm["to"], at: number, more: Partial<Alarm> = {}): Alarm => ({
     kind: "alarm",
     atMs: at * 1_000,

@@ -37,7 +37,7 @@ test("every kind of fault occurs in the first round of some chaos plan", () => {
 });
 
 test.each(Object.keys(PLANTED) as Check[])(
-  "the deliberate bug that the chaos check %s must catch can be planted in the source, and its faults last long enough",
+  "the deliberate bug for the chaos check %s still applies to the source code, and its run injects a fault long enough to expose it",
   (check) => {
     expect(() => patched(check)).not.toThrow();
     const { members, only } = PLANTED[check];

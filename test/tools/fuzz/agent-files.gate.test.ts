@@ -85,7 +85,7 @@ test("state.json with mutated values is either refused with its file name, or re
 });
 
 // Spec: ID-3
-test("state.json is refused if it has an epoch above the highest seen, or an empty name", () => {
+test("the agent refuses a state.json with an empty name, or with an epoch higher than the file's own highest seen epoch", () => {
   const { state } = filesOf(KEPT);
   for (const wrong of [{ attempted: 6 }, { released: 6 }, { ownEpoch: 6 }, { dataservice: "" }, { host: "" }]) {
     writeFileSync(path("state.json"), JSON.stringify({ ...(JSON.parse(state) as object), ...wrong }));

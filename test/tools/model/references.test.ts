@@ -39,7 +39,7 @@ describe.for(MODELS)("%s.pml", (name) => {
     );
   });
 
-  test("has its rules listed in the manual", () => {
+  test("has every one of its safety rules listed in docs/internals/model.md", () => {
     const page = readFileSync(join(ROOT, "docs/internals/model.md"), "utf8");
     expect(rules.filter(({ id }) => !page.includes(id))).toEqual([]);
   });

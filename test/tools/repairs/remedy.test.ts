@@ -17,7 +17,7 @@ test("the simulated operator types a remedy's --force command only if the test a
   expect(parse(remedy, ["failover --force"], true)).toEqual([{ kind: "console", line: "failover --force" }]);
 });
 
-test("the simulated operator runs a remedy's SQL or `kill` on the member that it names, by default on the member with the problem", () => {
+test("the simulated operator runs a remedy's SQL or `kill` on the member named in the remedy, or else on the member that has the problem", () => {
   expect(parse("Run `STOP REPLICA; START REPLICA` there.")).toEqual([
     { kind: "sql", member: "db2", statements: ["STOP REPLICA", "START REPLICA"] },
   ]);

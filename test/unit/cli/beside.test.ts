@@ -11,7 +11,7 @@ function durable(patch: Partial<Status["durability"]>): string {
   return renderStatusNotes({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
 }
 
-it("`ls` prints no notes for a healthy asynchronous dataservice", () => {
+it("`ls` prints no notes about problems or durability for a healthy asynchronous dataservice", () => {
   expect(renderStatusNotes(RECOVERED, WIDTH)).toBe("");
 });
 

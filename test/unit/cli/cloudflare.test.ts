@@ -33,7 +33,7 @@ test.each<[string, string, number, Record<string, string>, string]>([
   ["neither a Worker nor a server", "npm run deploy", 523, {}, "error code: 523"],
   ["not the coordinator's (status 502)", "cloudflarestatus", 502, EDGE, "<html>"],
 ])(
-  "the console and the agent explain a Cloudflare error as '%s', and advise '%s'",
+  "the console and the agent recognise a Cloudflare error page: their message contains '%s', and their remedy '%s'",
   async (detail, remedy, status, headers, body) => {
     const url = await serve(status, headers, body);
     const said = { detail: expect.stringContaining(detail), remedy: expect.stringContaining(remedy) };

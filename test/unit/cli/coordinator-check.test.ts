@@ -51,7 +51,7 @@ test.each([
   ["warning", pollsOf([100, 301])],
   ["warning", pollsOf([95, 10], [5, 501])],
   ["failed", pollsOf([94, 10], [6, 501])],
-])("the check of poll latency gives the verdict %s", (verdict, polls) => {
+])("the coordinator check gives the verdict '%s' for a given set of measured poll latencies", (verdict, polls) => {
   expect(lineOf("poll", { polls })?.verdict).toBe(verdict);
 });
 
@@ -67,7 +67,7 @@ test("the remedy for slow polls is a named timing if one fits, and otherwise a c
   expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
 });
 
-test("the coordinator check can read its start time back from its temporary dataservice's name, and finds none in other names", () => {
+test("the name of the coordinator check's temporary dataservice encodes the check's start time, and other names yield no time", () => {
   expect(parseCheckStartTime(buildCheckDataserviceName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
   expect(["alpha", "rex-check", "rex-check-2026"].map(parseCheckStartTime)).toEqual([
     Number.NaN,

@@ -100,7 +100,7 @@ test.each([
     { id: 7, isEnded: false },
   ],
 ] as const)(
-  "a standby coordinator correctly decides whether its pairing has ended if the other coordinator %s",
+  "a standby coordinator correctly decides whether it is still the standby of the other coordinator if that coordinator %s",
   (_, role, stored, expected) => {
     const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
     expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });

@@ -134,7 +134,7 @@ test("`coordinator restore` advises setting up a standby again only if the backu
   expect(await said(pair)).not.toContain("standby");
 });
 
-test("a standby cannot be set up from a backup that was made at a standby coordinator", async () => {
+test("setting up a standby coordinator refuses a backup that was taken at another standby, and names the active coordinator instead", async () => {
   const [first, standby] = [await coordinator(), await coordinator()];
   first.side = side("deciding", pairOf(first, standby));
   standby.side = side("superseded", pairOf(standby, first));
@@ -161,7 +161,7 @@ test("if a move to a new coordinator is rolled back, the error names the members
   );
 });
 
-describe("takeover", () => {
+describe("the command that makes a standby coordinator take over", () => {
   const WAITING = standing("taking-over", ["db2", "db3"]);
 
   test.each<[string, Status[], string[], number, string]>([

@@ -18,7 +18,7 @@ async function listRequests(kept: string): Promise<string[]> {
   return requests;
 }
 
-test("a standby coordinator that can only use full copies of the state waits for a change before it requests the next copy", async () => {
+test("a standby coordinator that already has the newest state lets its next request wait for a change, even if it stores only full copies", async () => {
   expect(await listRequests("")).toEqual(["since '' within 3000", "since 'newest' within 3000"]);
   expect(await listRequests("newest")).toEqual(["since '' within 3000"]);
 });

@@ -55,7 +55,7 @@ test.each([
   ["a,b", ["--sync", "1"], { k: 1, onLoss: "block" }],
   ["a,b", ["--loss", "block"], { k: 1, onLoss: "block" }],
 ])(
-  "create --production with members %s and flags %j keeps the timing, and sets the sync policy %j",
+  "`create --production` with members %s and flags %j asks for synchronous replication with %j, and still applies --timing",
   async (members, flags, sync) => {
     const options = ["--members", members, "--primary", "a", "--production", "--timing", "economy", ...flags];
     const { asked } = await typed("create", "alpha", ...options);

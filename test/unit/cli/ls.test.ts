@@ -89,11 +89,11 @@ describe("the section of one datasource in `ls`", () => {
     [{ kind: "needs-provision" }, "db2(slave:SHUNNED(NEEDS-PROVISION))"],
     [{ kind: "diverged" }, "db2(slave:SHUNNED(DIVERGED FROM THE PRIMARY'S LOG))"],
     [{ kind: "none" }, "db2(slave:SHUNNED)"],
-  ])("formats the reason %o", (reason, head) => {
+  ])("shows in its first line why the member is shunned, for the reason %o", (reason, head) => {
     expect(headOf(statuses.datasource("db2", { state: "shunned", status: "shunned", reason }))[0]).toBe(head);
   });
 
-  it("explains a failure by the status field `cause` in preference to the older `reason`, and omits a cause that it does not know", () => {
+  it("explains a failed member from the status field `cause` rather than the older field `reason`, and prints no unknown cause", () => {
     const failed = { state: "failed", status: "critical" } as const;
     const removed = { ...failed, reason: { kind: "needs-provision" }, cause: "log-removed" } as const;
     expect(headOf(statuses.datasource("db2", removed))).toEqual([
@@ -107,7 +107,7 @@ describe("the section of one datasource in `ls`", () => {
     expect(headOf(statuses.datasource("db2", { ...failed, cause: "of-a-later-version" }))[0]).toBe("db2(slave:FAILED)");
   });
 
-  it("shows a stopped server with STATUS OK in MAINTENANCE", () => {
+  it("shows STATUS OK together with state=STOPPED if the server has stopped but the member is still ONLINE, as under the policy MAINTENANCE", () => {
     const down = statuses.datasource("db2", {
       role: "primary",
       replicator: { role: "primary", state: "online", upstream: null },

@@ -37,9 +37,12 @@ test.each([
   [["2099-01-01 00:00"], "in the future"],
   [["2025-03-14", "09:26"], "in quotes"],
   [["latest", "--detach"], "--detach does not apply"],
-])("--to %j is refused", async ([to = "", ...more], why) => {
-  expect(await restore(to, ...more)).toMatchObject({ status: 1, said: expect.stringContaining(why) });
-});
+])(
+  "a restore from a backup with the target --to %j is refused, and the error says why",
+  async ([to = "", ...more], why) => {
+    expect(await restore(to, ...more)).toMatchObject({ status: 1, said: expect.stringContaining(why) });
+  },
+);
 
 test("`backup` rejects an option that belongs to restore", async () => {
   expect(await backup("--to", "latest")).toMatchObject({ status: 1, said: expect.stringContaining("belongs to") });

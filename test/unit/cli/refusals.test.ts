@@ -145,9 +145,12 @@ describe("an operation that failed", () => {
   };
   const unknown = operationRemedy("a-newer-word", 7);
 
-  it.each(Object.keys(CODES))("with the code %s has a specific remedy", (code) => {
-    expect(operationRemedy(code, 7)).not.toBe(unknown);
-  });
+  it.each(Object.keys(CODES))(
+    "with the code %s gets a remedy of its own, not the general one for unknown codes",
+    (code) => {
+      expect(operationRemedy(code, 7)).not.toBe(unknown);
+    },
+  );
 
   it("with an unknown code points to `rex operations`", () => {
     expect(unknown).toContain("`rex operations 7`");

@@ -58,7 +58,7 @@ function firstError(err: string): { code: string; detail: string; remedy: string
 }
 
 describe("ls", () => {
-  it("prints the reference screen to a pipe, for the token's dataservice", async () => {
+  it("prints the expected status screen of the token's dataservice when the output is a pipe", async () => {
     expect(await run(["ls"])).toEqual({ status: 0, out: SCREEN, err: "" });
     expect(api.requests).toEqual(["GET /v1/dataservices/alpha"]);
     expect([...api.userAgents]).toEqual([USER_AGENT.console]);
@@ -233,7 +233,7 @@ describe("failover", () => {
     expect(api.requests).toEqual([]);
   });
 
-  it("exits with 1 and the operation's code when the operation failed", async () => {
+  it("exits with 1 and prints the error code if the failover fails", async () => {
     api.operation = [
       operation("running", []),
       operation("failed", ["NO\u001b[31m ELIGIBLE SLAVE"], { code: "no-candidate" }),
@@ -243,7 +243,7 @@ describe("failover", () => {
     expect(err).toContain("operation 7 (failover) failed: no-candidate");
   });
 
-  it("with --json prints only the finished operation", async () => {
+  it("with --json prints only the operation's final result, and no progress", async () => {
     const ended = operation("failed", ["A"], { code: "no-candidate" });
     api.operation = [operation("running", []), ended];
     const { status, out, err } = await run(["failover", "--yes", "--json"]);
@@ -260,7 +260,7 @@ describe("failover", () => {
     expect(await run(["failover", "--yes"])).toMatchObject({ status: 0, out: "DONE\n" });
   });
 
-  it("stops following when --wait expires, and says how to see the operation", async () => {
+  it("stops printing progress when the time given by --wait is over, and says how to look at the operation later", async () => {
     api.operation = [operation("running", [])];
     api.override = (request) =>
       request.startsWith("GET") ? { status: 200, body: operation("running", []) } : undefined;
@@ -298,13 +298,16 @@ describe("datasource", () => {
     ["online", "DataSource 'db2@alpha' is now ONLINE"],
     ["offline", "DataSource 'db2@alpha' is now OFFLINE"],
     ["recover", "RECOVERY OF 'db2@alpha' WAS SUCCESSFUL"],
-  ] as const)("%s prints the transcript of its operation", async (action, line) => {
-    api.operation = [operation("succeeded", [line], { kind: `datasource-${action}` })];
-    expect(await run(["datasource", "db2", action, "--yes"])).toEqual({ status: 0, out: `${line}\n`, err: "" });
-    expect(api.requests).toEqual([
-      `POST /v1/dataservices/alpha/commands {"command":"datasource-${action}","member":"db2"}`,
-    ]);
-  });
+  ] as const)(
+    "`datasource db2 %s` sends that command to the coordinator, and prints the operation's progress lines",
+    async (action, line) => {
+      api.operation = [operation("succeeded", [line], { kind: `datasource-${action}` })];
+      expect(await run(["datasource", "db2", action, "--yes"])).toEqual({ status: 0, out: `${line}\n`, err: "" });
+      expect(api.requests).toEqual([
+        `POST /v1/dataservices/alpha/commands {"command":"datasource-${action}","member":"db2"}`,
+      ]);
+    },
+  );
 
   it("asks for confirmation of `fail` and `welcome`, but not of `shun`", async () => {
     for (const action of ["fail", "welcome"])
@@ -323,7 +326,7 @@ describe("datasource", () => {
 });
 
 describe("switch and recover", () => {
-  it("follow their operation by long polling", async () => {
+  it("print the operation's progress, which they fetch from the coordinator by long polling", async () => {
     const lines = ["SET POLICY: AUTOMATIC => MAINTENANCE", "SWITCH TO 'db3@alpha' WAS SUCCESSFUL"];
     const running = operation("running", lines.slice(0, 1), { kind: "switch" });
     api.operation = [running, running, operation("succeeded", lines, { kind: "switch" })];
@@ -407,7 +410,7 @@ describe("the command `set`", () => {
     expect(api.requests).toEqual([]);
   });
 
-  it("can be replaced by the flag --force, which forces a single command and needs confirmation", async () => {
+  it("is not needed to force one command: the flag --force does that, and requires confirmation", async () => {
     expect((await run(["datasource", "db1", "shun", "--force"])).err).toContain("add --yes");
     expect(api.requests).toEqual([]);
     api.operation = [operation("succeeded", [], { kind: "failover" })];
@@ -579,7 +582,7 @@ describe("settings", () => {
   });
 
   it.each([["auto_rejoin"], ["autoRejoin"], ["AUTO-REJOIN"]])(
-    "accepts the spelling %s for a setting's name",
+    "`set` accepts %s as a spelling of the setting auto_rejoin",
     async (name) => {
       expect(await run(["set", name, "True"])).toEqual({ status: 0, out: "auto_rejoin is now true\n", err: "" });
       expect(api.requests).toEqual(['PATCH /v1/dataservices/alpha/settings {"autoRejoin":true}']);
@@ -788,7 +791,7 @@ const oldNode = (process.env["PATH"] ?? "")
   );
 
 describe.skipIf(oldNode === undefined)("under an old Node", () => {
-  it("rex runs through tsx, and passes on exit status, signals and streams", async () => {
+  it("rex runs through the TypeScript loader tsx, and its exit status, signals, input and output still work", async () => {
     const node = oldNode as string;
     expect(await run(["ls"], { node })).toEqual({ status: 0, out: SCREEN, err: "" });
     expect((await run([], { node, input: "ls\nphysical\n" })).status).toBe(1);

@@ -82,7 +82,7 @@ test.each([
   },
 );
 
-test("different defaults and plugins on another server version count as minor, unless the setting was chosen or the plugin is needed", () => {
+test("between server versions, a different default or plugin is a minor difference, unless the user set that value or logins need the plugin", () => {
   const plugin = "plugin:mysql_native_password";
   const old = { values: { sql_mode: "A", removed: "1", [plugin]: "loaded" } };
   const upgraded = { version: "2", values: { sql_mode: "B", added: "1" } };
@@ -90,7 +90,7 @@ test("different defaults and plugins on another server version count as minor, u
   expect(effects("mysql", { ...old, chosen: ["sql_mode"], needed: [plugin] }, upgraded)).toBe("logins,results");
 });
 
-test("a pg_ident.conf line that a member lacks is classed as breaking logins only if a pg_hba.conf rule uses that line's map", () => {
+test("a pg_ident.conf line that is missing on a member counts as breaking logins only if a pg_hba.conf rule uses that line's map", () => {
   const values = { "ident:people CN=anna app": "" };
   const rules = rulesOf("hostssl all all all cert map=people");
   expect([effects("postgres", { values, rules }, { rules }), effects("postgres", { values }, {})]).toEqual([
@@ -99,7 +99,7 @@ test("a pg_ident.conf line that a member lacks is classed as breaking logins onl
   ]);
 });
 
-test("it is only a minor difference if a member lacks pg_hba.conf rules for the Unix socket or for replication", () => {
+test("pg_hba.conf rules for the Unix socket or for replication that are missing on a member count as a minor difference from the primary", () => {
   const rules = rulesOf("local all app  md5; host replication barman 10.0.0.9/32 md5");
   expect(effects("postgres", { rules }, {})).toBe("minor,minor");
 });

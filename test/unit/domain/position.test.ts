@@ -206,7 +206,7 @@ describe("a log that is counted in transactions (MariaDB, MySQL)", () => {
     expect(isNearlyCaughtUp(at(1, "0/3000000"), Number(parseLsn("0/3000000")) - 1_048_576)).toBe(true);
   });
 
-  test("counts as diverged after a direct write on a replica, although that replica still counts as caught up with the primary", () => {
+  test("has diverged from the primary's if a replica was written to directly, but that replica still counts as caught up", () => {
     const written = log(200, { own: "0-3-201" });
     expect(comparePositions(written, log(200))).toBe("diverged");
     expect(comparePositions(log(150), written)).toBe("diverged");

@@ -74,7 +74,7 @@ describe("a former primary", () => {
   test("of an unknown epoch does not fit the cluster's history", () => {
     expect(belongsToLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
   });
-  test("fits the cluster's history if no fork point is known, because its successor became primary without a promotion", () => {
+  test("fits the cluster's history if its successor became primary without a promotion, so that the timeline never forked", () => {
     expect(
       belongsToLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK }),
     ).toBe(true);
@@ -101,7 +101,7 @@ describe("a server that was promoted by hand", () => {
   test("fits the cluster's history if it was already the cluster's most recent primary", () => {
     expect(belongsToLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
   });
-  test("fits the cluster's history if the primary has the same timeline, forked at the same position, and not if the forks differ", () => {
+  test("fits the cluster's history if its new timeline has the same number and fork position as the primary's, but not with another fork", () => {
     const position = at(2, "0/3000100", AFTER);
     expect(belongsToLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
     expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
@@ -171,21 +171,21 @@ describe("the list of an epoch's ancestors", () => {
   });
 });
 
-describe("the epochs whose promotion was never reported", () => {
+describe("the list of recent epochs whose primary was never seen writable", () => {
   const founded = reign(1, "db1", 0, null);
 
-  test("are those since the last epoch whose primary was seen writable, newest first", () => {
+  test("holds the epochs after the last one with a writable primary, newest first", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db2", 2, FORK, false)];
     expect(listUnopenedEpochs(reigns, 3)).toEqual([3, 2]);
   });
-  test("are empty if the newest epoch was seen writable", () => {
+  test("is empty if the newest epoch's primary was seen writable", () => {
     expect(listUnopenedEpochs([founded, reign(2, "db2", 1, FORK)], 2)).toEqual([]);
   });
-  test("include only ancestors of the given epoch", () => {
+  test("leaves out an abandoned epoch that is not an ancestor of the given epoch", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK, false)];
     expect(listUnopenedEpochs(reigns, 3)).toEqual([3]);
   });
-  test("include a bootstrap that was never seen writable", () => {
+  test("includes the first epoch if its primary was never seen writable", () => {
     expect(listUnopenedEpochs([reign(1, "db1", 0, null, false)], 1)).toEqual([1]);
   });
 });

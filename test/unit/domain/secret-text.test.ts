@@ -4,13 +4,16 @@ import { redactPasswords, redactSecrets } from "#shared/domain/secret-text.ts";
 
 const tokenOf = (dataservice: string): string => `rex_operator_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
 
-it.each(["alpha", "shop-1", "shop.example.com"])("the token of %s is removed, and the text around it stays", (name) => {
-  const token = tokenOf(name);
-  expect(redactSecrets(`token: "${token}" is refused`)).toBe('token: "rex_operator_..." is refused');
-  expect(redactSecrets(`give another than ${token}, or ${token}.`)).toBe(
-    "give another than rex_operator_..., or rex_operator_....",
-  );
-});
+it.each(["alpha", "shop-1", "shop.example.com"])(
+  "a token of the dataservice %s is masked in a message, and the text around it stays",
+  (name) => {
+    const token = tokenOf(name);
+    expect(redactSecrets(`token: "${token}" is refused`)).toBe('token: "rex_operator_..." is refused');
+    expect(redactSecrets(`give another than ${token}, or ${token}.`)).toBe(
+      "give another than rex_operator_..., or rex_operator_....",
+    );
+  },
+);
 
 it("a token is removed even if its dataservice name is mistyped", () => {
   expect(redactSecrets(tokenOf("shop..example.com"))).toBe("rex_operator_...");

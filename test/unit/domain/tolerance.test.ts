@@ -19,7 +19,7 @@ test.each([
   ["medium", "async", 8, 0, "medium", ["default"]],
   ["fast", "sync", 1, 3_000, "default", ["default"]],
 ] as const)(
-  "with timing %s and durability %s, if the longest host silence in %i days was %i ms, the fastest suitable timing is %s",
+  "with timing %s, durability %s and %i days in which no host was silent for more than %i ms, the fastest suitable timing is %s",
   (timing, durability, days, ms, affordable, offered) => {
     const router = { ...member(0, 25_000), host: "app1", isMember: false };
     const commands = offered.map((name) => `set timing ${name}`);

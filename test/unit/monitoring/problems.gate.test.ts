@@ -74,7 +74,7 @@ function textOf(node: unknown): string {
   return node instanceof Object ? textOf((node as { props: { children: unknown } }).props.children) : "";
 }
 
-test("the list of problems that the monitoring tests use includes no-candidate, writes-lost and backup-failed", () => {
+test("the monitoring tests' sample problems include no-candidate, writes-lost and backup-failed", () => {
   expect(ALL.map(({ code }) => code)).toEqual(expect.arrayContaining(["no-candidate", "writes-lost", "backup-failed"]));
 });
 

@@ -172,13 +172,17 @@ describe.each<[string, Partial<Scenario>]>([
   ["async and economy", { durability: "async" }],
   ["degrade and the default timing", { settings: DEFAULT_SETTINGS }],
 ])("the incident reports of a two-host cluster with %s are accurate", (_, shape) => {
-  test.each(Object.keys(COORDINATORS))("if the coordinator %s", { timeout: 120_000 }, (name) => {
-    const errors = Object.entries(FAULTS).flatMap(([what, fault], index) => {
-      const deeds = what === "nothing" && name === "stays" ? [] : [COORDINATORS[name], fault];
-      return listErrors(index + 1, shape, deeds).map((error) => `${what}: ${error}`);
-    });
-    expect(errors).toEqual([]);
-  });
+  test.each(Object.keys(COORDINATORS))(
+    "after each kind of simulated fault, if meanwhile the coordinator %s",
+    { timeout: 120_000 },
+    (name) => {
+      const errors = Object.entries(FAULTS).flatMap(([what, fault], index) => {
+        const deeds = what === "nothing" && name === "stays" ? [] : [COORDINATORS[name], fault];
+        return listErrors(index + 1, shape, deeds).map((error) => `${what}: ${error}`);
+      });
+      expect(errors).toEqual([]);
+    },
+  );
 
   test.each(Object.keys(LONG_OUTAGES))("if servers restart while the coordinator %s", { timeout: 120_000 }, (name) => {
     const errors = Object.entries(RESTARTS).flatMap(([what, fault], index) =>

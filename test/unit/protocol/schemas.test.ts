@@ -177,14 +177,17 @@ describe("a poll", () => {
     expect(zPoll.parse(POLL)).toEqual(POLL);
   });
 
-  it.each(leaves(POLL))("with junk in %s is refused at that very path", (path) => {
+  it.each(leaves(POLL))("with junk in the field %s is refused, and the error names exactly that field", (path) => {
     expect(complaints(zPoll, withField(POLL, path, { junk: true }))).toEqual([path]);
   });
 
-  it.each(Object.keys(POLL).filter((key) => key !== "place"))("without %s is refused at that path", (key) => {
-    const { [key as keyof Poll]: _, ...rest } = POLL;
-    expect(complaints(zPoll, rest)).toEqual([key]);
-  });
+  it.each(Object.keys(POLL).filter((key) => key !== "place"))(
+    "without the field %s is refused, and the error names that field",
+    (key) => {
+      const { [key as keyof Poll]: _, ...rest } = POLL;
+      expect(complaints(zPoll, rest)).toEqual([key]);
+    },
+  );
 
   it("with an unknown field is refused", () => {
     expect(zPoll.safeParse({ ...POLL, mood: "good" }).error?.issues).toMatchObject([
@@ -215,7 +218,7 @@ describe("a poll", () => {
     ["server.position.systemId", "abc"],
     ["server.endpoint.port", 65_536],
     ["mac", "f".repeat(2_049)],
-  ])("with %s = %s is refused at that path", (path, value) => {
+  ])("whose field %s has the invalid value %s is refused, and the error names that field", (path, value) => {
     expect(complaints(zPoll, withField(POLL, path, value))).toEqual([path]);
   });
 });
@@ -232,7 +235,7 @@ describe("a reply", () => {
   });
 
   it.each(leaves(REPLY).filter((path) => path !== "commands"))(
-    "with junk in %s is refused at that very path",
+    "with junk in the field %s is refused, and the error names exactly that field",
     (path) => {
       expect(complaints(zReply, withField(REPLY, path, { junk: true }))).toEqual([path]);
     },

@@ -81,7 +81,7 @@ function recovered(op: number, member: string, primary: string): LogEvent[] {
 }
 
 describe("the transcript that the console prints for an operation", () => {
-  it("covers every event of the state machine that belongs to an operation", () => {
+  it("prints nothing for the kinds of event that are deliberately left out, and has a text for every other event of an operation", () => {
     expect([sameReasons, allReasons]).toEqual([true, true]);
     for (const kind of Object.keys(UNTOLD)) expect(renderTranscript([{ kind }], CONTEXT)).toEqual([]);
   });
@@ -445,7 +445,7 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
 describe("the transcript of a provision or restart", () => {
   const done: LogEvent = { kind: "recovery-completed", op: 5, member: "db4" };
 
-  it("names the member that is copied from, and reports diverged writes that remain only in the old data directory", () => {
+  it("names the member that data is copied from, and says that the rebuilt member's diverged writes remain in its old data directory", () => {
     const own = { fork: { timeline: 1, lsn: "0/3000000" }, end: "0/3002000", bytes: 8_192 };
     const events: LogEvent[] = [
       { kind: "provision-started", op: 5, member: "db4", source: "db2", own },

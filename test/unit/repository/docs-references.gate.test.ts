@@ -38,7 +38,7 @@ describe("the specification", () => {
     expect(tags.filter(({ rule }) => !known.has(rule))).toEqual([]);
   });
 
-  test("says what a member answers to every command", () => {
+  test("lists every command that a member can receive in its table of the member's answers", () => {
     const [, table = ""] = /^## What a member answers ([^]*?)^##/m.exec(SPEC) ?? [];
     const rows = [...table.matchAll(/^\| ((?:`[\w-]+`(?:, )?)+) \|/gm)].flatMap(([, kinds = ""]) =>
       [...kinds.matchAll(/`([\w-]+)`/g)].map(([, kind]) => kind),

@@ -45,7 +45,7 @@ test("a directory that others can write to is refused as the download cache", ()
   expect(cacheDirectory).toThrow(/cannot be the cache: .* INTERREX_CACHE/);
 });
 
-test("the download cache is in the user's cache directory, but for root in /var/cache if other accounts cannot read that directory", () => {
+test("downloads are cached in the user's cache directory, or in /var/cache if the user is root and that directory is private", () => {
   vi.stubEnv("INTERREX_CACHE", "");
   vi.stubEnv("XDG_CACHE_HOME", directory);
   const own = join(directory, "interrex");

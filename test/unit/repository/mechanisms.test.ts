@@ -38,7 +38,7 @@ test("in cli/ and selfhost/ no module but poll.ts sleeps in a loop: use `poll`",
   expect(filesWith(pausesInLoop, CONSOLE)).toEqual(["cli/poll.ts"]);
 });
 
-test("no module has its own reader that ignores errors: use shared/io/read-file.ts", () => {
+test("no module wraps readFileSync in a catch that ignores errors: use shared/io/read-file.ts", () => {
   expect(filesWith((text) => /try \{\s+return readFileSync\(.*\s+\} catch \{/.test(text))).toEqual([]);
 });
 

@@ -100,7 +100,7 @@ describe("the test runner's queue", () => {
   });
 });
 
-test("the test runner records the files that passed without a failure or skip, and can forget a file that is to run again", () => {
+test("the test runner's journal records only files that passed without a failure or skip, and a file can be removed from it", () => {
   const directory = makeTempdir();
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const journal = () => new Journal(join(directory, "passed.json"));
@@ -122,7 +122,7 @@ describe("a test run", () => {
   const skipped = { ...passed, file: "b.test.ts", ms: 9_000, passed: 1, skipped: ["it fails over"] };
   const plain = { isChosen: false, isCi: false, lacking: ["install it"], leftToRoot: [] };
 
-  test("ends with the slowest files, the skipped tests and how to enable them, and the totals", () => {
+  test("ends with a summary: the slowest files, the skipped tests with how to enable them, and the totals", () => {
     expect(buildSummary([passed, skipped], plain)).toEqual({
       isGreen: true,
       lines: [

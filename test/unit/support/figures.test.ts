@@ -52,7 +52,7 @@ test("selecting connection errors by period uses the time at which the connectio
   expect(errorsOpened(errors, { sinceMs: 100, untilMs: 199 }).map(({ n }) => n)).toEqual([2]);
 });
 
-test("the count of connection errors since a moment goes by the time of the error", () => {
+test("connection errors since a given time are counted by when each error occurred", () => {
   expect(countErrorsSince(errors, 102)).toBe(2);
 });
 

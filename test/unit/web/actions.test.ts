@@ -23,13 +23,13 @@ const SHUNNED = status({
 const words = (orders: { commandLine: string }[]) => orders.map((order) => order.commandLine);
 
 describe("the status page offers", () => {
-  it("switch and shun in a healthy dataservice", () => {
+  it("in a healthy dataservice, buttons to switch the primary and to shun a replica", () => {
     expect(words(listServiceActions(HEALTHY))).toEqual(["switch"]);
     expect(words(listMemberActions("db1", HEALTHY))).toEqual([]);
     expect(words(listMemberActions("db2", HEALTHY))).toEqual(["switch to db2", "datasource db2 shun"]);
   });
 
-  it("recover, welcome and online for members that are out of service", () => {
+  it("the buttons `recover` and `welcome` for a shunned member, and `online` for an offline one", () => {
     expect(words(listMemberActions("db2", SHUNNED))).toEqual(["datasource db2 recover", "datasource db2 welcome"]);
     expect(words(listMemberActions("db3", SHUNNED))).toEqual(["datasource db3 online", "datasource db3 shun"]);
     expect(words(listServiceActions(SHUNNED))).toEqual(["switch", "recover"]);
@@ -128,7 +128,7 @@ describe("the status page's summary of lost writes", () => {
       "Writes may have been lost on db1: an unknown amount",
     ],
   ])(
-    "is one line, which also appears in the overview and remains after a later incident without loss: %j",
+    "is one line, is repeated in the headline, and stays after a later incident that lost nothing (loss: %j)",
     (facts, tone, text) => {
       expect(lossLines(withLoss(facts), incident("none", null))).toEqual([{ tone, text }]);
       expect(summarize(withLoss(facts))).toMatchObject({ tone, headline: `Clients can write to db1. ${text}` });
@@ -150,7 +150,7 @@ describe("the status page's summary of lost writes", () => {
     expect(lossLines({ ...HEALTHY, wallMs: 1_000, ...given }, incident("none", 0))).toEqual([]);
   });
 
-  it("says whether the last incident lost writes, until a day after it, if no loss is listed as a problem", () => {
+  it("tells for one day whether the last incident lost writes, when no `writes-lost` problem is listed", () => {
     const now = { ...HEALTHY, wallMs: 100_000_000 };
     expect(lossLines(now, incident("none", 99_820_000))).toEqual([
       { tone: "good", text: "Nothing was lost in the incident 3 min ago" },

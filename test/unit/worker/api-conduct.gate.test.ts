@@ -63,7 +63,7 @@ describe("a paginated list", () => {
     await refusedWith(await ask(`${ALPHA}/events?cursor=-1`), "invalid-request");
   });
 
-  it("of dead deliveries comes in pages", async () => {
+  it("of webhook deliveries that failed for good returns every delivery, newest first, across its pages", async () => {
     await createService();
     const webhook = await subscribe({ answers: [500], events: ["token-created"] });
     await causeEvent("one");

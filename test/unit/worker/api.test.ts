@@ -84,7 +84,9 @@ describe("the API's routes", () => {
   });
 
   // Spec: POLICY-6
-  it("accept every console command, and log who gave it and whether it was forced", async ({ service }) => {
+  it("accept an operator's commands such as shun, switch and set-policy, and log who gave each and whether it was forced", async ({
+    service,
+  }) => {
     const operator = await mint("operator");
     const give = async (body: unknown, token = ADMIN): Promise<void> => {
       expect((await ask(`${ALPHA}/commands`, { token, body })).status).toBe(202);
@@ -179,7 +181,7 @@ describe("the API's routes", () => {
   });
 
   // Spec: PROVISION-1
-  it("refuse `provision` if the member's agent is too old, and report an accepted one as a recovery, for the sake of older consoles", async ({
+  it("refuse `provision` (cloning a member again) if its agent is too old, and otherwise report it as a recovery, which older consoles know", async ({
     service,
   }) => {
     const order = () => ask(`${ALPHA}/commands`, { body: { command: "datasource-provision", member: "db3" } });
@@ -198,7 +200,9 @@ describe("the API's routes", () => {
   });
 
   // Spec: PEER-1
-  it("give all agents of a dataservice the same peer key, which differs between dataservices", async ({ service }) => {
+  it("give all agents of a dataservice the same key for talking to each other, and another dataservice a different key", async ({
+    service,
+  }) => {
     const keys = Object.values(service.members).map((member) => member.reply?.peerKey);
     expect(keys[0]).toMatch(/^[0-9a-f]{64}$/);
     expect(new Set(keys).size).toBe(1);
@@ -383,13 +387,13 @@ describe("bad input", () => {
     ["half a JSON", "invalid-request", '{"name":', ["not JSON"]],
     ["nothing", "invalid-request", "", ["not JSON"]],
     ["a list", "invalid-request", [], ["the whole body"]],
-  ])("to a creation is refused: %s", async (_, code, body, words) => {
+  ])("in a request to create a dataservice is refused: %s", async (_, code, body, words) => {
     const detail = await refusedWith(await ask("/v1/dataservices", { body }), code);
     for (const word of words) expect(detail).toContain(word);
     await refusedWith(await ask(ALPHA), "unknown-dataservice");
   });
 
-  it("to a creation is refused: a name that is taken", async () => {
+  it("in a request to create a dataservice is refused: a name that is taken", async () => {
     await createService();
     const before = await stored();
     const detail = await refusedWith(
@@ -468,7 +472,7 @@ describe("bad input", () => {
     expect(told).toEqual(cases.slice(-5).map(([code]) => code));
   });
 
-  it("to a read is refused: unknown resources and out-of-range numbers", async () => {
+  it("in a GET request is refused: unknown resources and out-of-range numbers", async () => {
     await createService();
     expect(await refusedWith(await ask(`${ALPHA}/operations/99`), "unknown-operation")).toContain("99");
     await refusedWith(await ask(`${ALPHA}/operations/first`), "invalid-request");
@@ -524,7 +528,7 @@ it("every request is refused with a remedy while a secret is missing", async () 
   }
 });
 
-it("a poll's reply carries a signature of the coordinator's epoch and state version that is valid for one dataservice, and not stored", async ({
+it("a poll's reply carries the signed epoch and state version; the signature is valid for that dataservice only, and is not stored", async ({
   service,
 }) => {
   const { reply } = service.members.db1;

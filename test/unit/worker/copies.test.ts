@@ -81,7 +81,7 @@ describe("a standby coordinator", () => {
     expect(await status()).toMatchObject({ epoch: 2, coordinator: { standing: "standby" } });
   });
 
-  it("receives the end of a configuration change, even if it has already copied an operation that started later", async () => {
+  it("is sent the result of a `config` operation that ends after the standby has already copied a newer operation", async () => {
     const service = await foundedService();
     for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
     await round(service);
@@ -219,7 +219,7 @@ describe("the alerts of a standby coordinator", { timeout: 120_000 }, () => {
     expect(second?.headers["webhook-id"]).toBe(first?.headers["webhook-id"]);
   });
 
-  it("resolve a PagerDuty incident from the standby's time as the active coordinator, which its successor never knew of", async () => {
+  it("resolve a PagerDuty incident that this coordinator opened while it was active, if its successor does not know that incident", async () => {
     const scene = await active();
     await ask(`${ALPHA}/commands`, { body: { command: "coordinator-takeover", force: true } });
     const [successor, successorsCopy] = [await (await pair()).json<object>(), await give()];
@@ -263,7 +263,7 @@ describe("a coordinator backup", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("with an older schema is migrated when restored, and the restored coordinator starts as taking over, without a standby", async () => {
+  it("with an older schema is migrated when restored, and the restored coordinator starts in the role `taking-over`, with no standby", async () => {
     await foundedService();
     await pair();
     const whole = await give();
@@ -321,7 +321,7 @@ describe("an exported copy of a dataservice's state", () => {
       expect(await parseCopy(inPieces(each, 100), "alpha")).toMatchObject({ code: "invalid-request" });
   });
 
-  it("is not exported if it is too large to be imported", async () => {
+  it("is refused with `payload-too-large` if it would be too large to import again", async () => {
     await foundedService();
     await addLines(MAX_COPY_BYTES / 1_048_576, '"'.repeat(524_288));
     expect(await refusedWith(await ask(COPY), "payload-too-large")).toContain("webhook ls");

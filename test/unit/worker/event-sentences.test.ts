@@ -23,10 +23,13 @@ test("every recorded event is rendered as a complete sentence", () => {
 test.each([
   [{}, true],
   [{ isUnacknowledged: true }, false],
-] as const)("the text of a possible-loss event with %o warns that writes may be lost: %s", (more, isAlarm) => {
-  const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
-  expect(toEventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
-});
+] as const)(
+  "whether the text of a possible-loss event with the fields %o warns that writes may be lost is %s",
+  (more, isAlarm) => {
+    const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
+    expect(toEventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
+  },
+);
 
 it("if the primary loses its lease during the bootstrap, the event says that it was fenced, not that its server stopped", async ({
   unfounded,

@@ -131,7 +131,7 @@ describe("a stream of events", () => {
     await expect.poll(() => reader.end).toBe("complete");
   });
 
-  it("is closed in favour of a new one when there are too many, and its client can resume", async () => {
+  it("that is the oldest is closed when a new one exceeds the limit of open streams, and its client can resume", async () => {
     await createService();
     const readers: Reader[] = [];
     for (let count = 0; count <= MAX_STREAMS; count += 1) readers.push(await Reader.open());

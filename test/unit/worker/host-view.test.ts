@@ -51,7 +51,7 @@ it("GET hosts/HOST is refused to another host's token, and to a viewer's", async
 });
 
 // Spec: LEASE-11
-it("a restart can be announced only by that host's agent", async ({ service: { tokens } }) => {
+it("only a host's own agent can tell the coordinator that the host is restarting", async ({ service: { tokens } }) => {
   await refusedWith(await ask(`${HOSTS}/db1/restart`, { token: tokens["db2"]!, body: {} }), "forbidden");
   expect((await ask(`${HOSTS}/db1/restart`, { token: tokens["db1"]!, body: {} })).status).toBe(202);
 });

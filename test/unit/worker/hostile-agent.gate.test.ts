@@ -124,7 +124,7 @@ describe("a replica's agent that lies", () => {
     }
   });
 
-  it("by claiming that its fence takes over a minute has its poll refused, because that could block every failover", async ({
+  it("by claiming to need over a minute to fence its server has its poll refused, since such a wait could block every failover", async ({
     service,
   }) => {
     const detail = await refusedWith(

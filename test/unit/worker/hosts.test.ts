@@ -63,7 +63,7 @@ describe("a member", () => {
     });
   });
 
-  it("gets a distinguishing tag for its replication stream only if it reuses the name of a removed member", async () => {
+  it("that reuses a removed member's name gets a suffix for its replication name, and a member with a new name gets none", async () => {
     await foundedService();
     const viewOf = async (name: string) => (await ask(`${ALPHA}/hosts/${name}`, await add({ name }))).json();
     expect((await remove("members/db3")).status).toBe(200);

@@ -43,7 +43,9 @@ function watcher(service: Service) {
 }
 
 describe.each(Object.entries(ENDINGS))("%s of the Durable Object", (_, end) => {
-  it("after every round of polls in a bootstrap only delays the bootstrap", async ({ unfounded: service }) => {
+  it("after every round of polls does not stop a new dataservice from getting its first primary", async ({
+    unfounded: service,
+  }) => {
     const watch = watcher(service);
     await roundsUntil(service, () => isWhole(1), {
       between: async () => {
@@ -58,7 +60,7 @@ describe.each(Object.entries(ENDINGS))("%s of the Durable Object", (_, end) => {
   });
 
   // Spec: ID-8
-  it("after every round of polls in a failover only delays the failover", async ({ service }) => {
+  it("after every round of polls does not stop a failover from completing", async ({ service }) => {
     killPrimary(service);
     const watch = watcher(service);
     await roundsUntil(service, () => isWhole(2, ["db1"]), {
@@ -73,7 +75,7 @@ describe.each(Object.entries(ENDINGS))("%s of the Durable Object", (_, end) => {
   });
 
   // Spec: PROOF-5
-  it("at any one round of a failover results in exactly one promotion, in one new epoch", async () => {
+  it("in the middle of a failover, at whichever round of polls, still leads to exactly one new epoch and one new primary", async () => {
     for (const at of [0, 1, 2, 3]) {
       const service = await foundedService();
       killPrimary(service);
@@ -130,7 +132,7 @@ it("an instance of the Durable Object that a newer one has replaced answers 503,
 });
 
 // Spec: ID-8
-it("an old instance of the Durable Object writes nothing into a newer dataservice of the same name", async () => {
+it("an instance of the Durable Object from before a dataservice was deleted and created again cannot write to the new dataservice", async () => {
   await foundedService();
   await runInDurableObject(stub(), async (_, state) => {
     const storedMembers = () => {
@@ -184,7 +186,7 @@ it("the Durable Object sets its alarm again if the alarm was lost during an oper
 });
 
 // Spec: STATE-3
-it("a status request marks silent replicas as failed, even if no host polls", async () => {
+it("when no host polls any more, a request for the status still shows the silent replicas as failed", async () => {
   await foundedService();
   pass(20_000);
   const { datasources } = await status();

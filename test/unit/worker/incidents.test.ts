@@ -44,7 +44,9 @@ async function pausePrimary(service: Service, seconds: number): Promise<void> {
   for (let second = 0; second < seconds; second += 1) await round(service, { silent: ["db1"], apartMs: 500 });
 }
 
-it("neither the bootstrap nor a late agent is an incident", async ({ service }) => {
+it("no incident is recorded for the first start of a dataservice, or for a primary's agent that polls a little late", async ({
+  service,
+}) => {
   await rest(service, 3);
   for (let count = 0; count < 3; count += 1) await round(service, { silent: ["db1"], apartMs: 400 });
   await rest(service, 3);
@@ -88,7 +90,9 @@ it("the incident of a silent primary starts at its last poll, and its last write
   expect(JSON.parse(letter!.body).incident).toMatchObject({ id: 1, durationMs: found.durationMs, loss: found.loss });
 });
 
-it("the sessions that connectors move after a failover are added to its incident", async ({ service }) => {
+it("a failover's incident report says how many client sessions the connectors moved to the new primary, and how many they cut", async ({
+  service,
+}) => {
   const { db3 } = service.members;
   const reportMoves = (moves: Pick<SessionMoves, "parked" | "moved" | "cut">) => {
     const forecast = { keepsSessions: true, wouldCut: [], failover: { kept: 2, cut: [] } };
@@ -159,7 +163,9 @@ it("the incident report still says that writes may be lost if the old primary re
   expect((await report(1)).loss).toMatchObject({ verdict: "possible", text: expect.stringMatching(/not known\.$/) });
 });
 
-it("an incident outlasts the coordinator's restart", async ({ service }) => {
+it("an incident that is open when the coordinator restarts is kept, and is closed when the failover completes", async ({
+  service,
+}) => {
   await rest(service, 2);
   killPrimary(service);
   await round(service, { silent: ["db2", "db3"] });
@@ -169,14 +175,14 @@ it("an incident outlasts the coordinator's restart", async ({ service }) => {
   expect((await list()).incidents).toMatchObject([{ toWallMs: expect.any(Number), cause: { code: "server-died" } }]);
 });
 
-it("time in which no host polled is reported as unobserved", async ({ service }) => {
+it("the availability report counts time in which no host polled as unobserved", async ({ service }) => {
   await rest(service, 2);
   pass(60_000);
   await round(service);
   expect((await list()).availability?.unobservedMs).toBe(60_020);
 });
 
-it("a pause in steady writes is an incident only if a host is disturbed too, and ends when the primary's log grows again", async ({
+it("a pause in steady writes is recorded as an incident only if it coincides with a silent host, and the incident ends when writes resume", async ({
   service,
 }) => {
   await write(service, 5);
@@ -197,7 +203,7 @@ it("a pause in steady writes is an incident only if a host is disturbed too, and
   );
 });
 
-it("a pause in writes with a late poll is not an incident if the applications have paused for that long before", async ({
+it("a pause in writes is not recorded as an incident, even with a late poll, if the applications have made equally long pauses before", async ({
   service,
 }) => {
   await write(service, 5);
@@ -209,7 +215,9 @@ it("a pause in writes with a late poll is not an incident if the applications ha
   expect((await list()).incidents).toEqual([]);
 });
 
-it("polls that only repeat an earlier probe of the server do not count as a pause in writes", async ({ service }) => {
+it("no incident is recorded if the log position seems to stand still only because polls repeat an old probe of the server", async ({
+  service,
+}) => {
   await write(service, 5);
   const repeat: Send = (poll, token) =>
     send({ ...poll, server: poll.server && { ...poll.server, lookedAfter: null } }, token);
@@ -221,7 +229,9 @@ it("polls that only repeat an earlier probe of the server do not count as a paus
   expect((await list()).incidents).toEqual([]);
 });
 
-it("an outage that began while the coordinator was away is counted from the last write", async ({ service }) => {
+it("an incident that began while the coordinator was down is dated from the primary's last write", async ({
+  service,
+}) => {
   await rest(service, 2);
   pass(40_000);
   killPrimary(service);

@@ -12,7 +12,9 @@ const released = [{ name: "fsync", level: "fail" as const, found: "off", remedy:
 const results = released.map((result) => ({ ...result, code: "fsync-off" }));
 
 describe.for([3, 4])("an agent of protocol %i", (protocol) => {
-  it("is given a check and a backup, and reports both", async ({ service }) => {
+  it("receives a requested readiness check and a requested backup in a poll's reply, and the API shows the results that it reports", async ({
+    service,
+  }) => {
     const { db2 } = service.members;
     db2.poll = { ...db2.poll, protocol, backup: TOOL };
     await db2.speak(send);

@@ -61,7 +61,7 @@ function reboot(member: ScriptedMember): void {
   member.poll = { ...member.poll, startCount, seq: 0, nonce: null, nonceClocks: null, place: `boot-${startCount}` };
 }
 
-it("a power failure of all hosts counts as downtime for its whole length, even if the coordinator then restarts with a takeover", async () => {
+it("a power failure of all hosts counts as downtime for its whole length, even if the coordinator has to take over when it restarts", async () => {
   const pair = await foundPair();
   const cutMs = Date.now();
   Object.values(pair.members).forEach(reboot);
@@ -80,7 +80,7 @@ it("a power failure of all hosts counts as downtime for its whole length, even i
   expect((await list()).availability?.unplannedMs).toBeGreaterThan(43_000);
 });
 
-it("an outage that the primary's agent could not report at once is counted from its previous poll", async () => {
+it("if the primary's agent could not reach the coordinator when its server died, the incident is dated from the agent's previous poll", async () => {
   const pair = await foundPair();
   const diedMs = Date.now();
   killPrimary(pair);
@@ -101,7 +101,7 @@ it("an incident in which the primary refuses writes starts at the last poll that
   expect(await report(1)).toMatchObject({ isAtMost: true, fromWallMs: refusedMs - 20 });
 });
 
-it("time without reports is not counted as available, while it lasts and afterwards", async () => {
+it("time in which no member polls does not count as available, neither during the silence nor after polls resume", async () => {
   const pair = await foundPair();
   pass(600_000);
   for (const isOver of [false, true]) {
@@ -162,7 +162,7 @@ for (const [when, isEvicted] of [
   ["restarted", true],
   ["unreachable", false],
 ] as const)
-  it(`an incident report gives no number for the sessions that were cut while the coordinator was ${when}`, async () => {
+  it(`an incident report says that the number of cut sessions is unknown if the primary died while the coordinator was ${when}`, async () => {
     const pair = await foundPair();
     killPrimary(pair);
     if (isEvicted) await evictDurableObject(stub());
@@ -180,7 +180,7 @@ async function loseWrites(): Promise<Service> {
   return pair;
 }
 
-it("the problem `writes-lost` names the time of the lost writes, and advises `recover` before `acknowledge`", async () => {
+it("the problem `writes-lost` says when the lost writes were made, and advises recovering the old primary before acknowledging the loss", async () => {
   await loseWrites();
   const { fromWallMs = 0, toWallMs = 0 } = (await report(1)).loss.window ?? {};
   const problem = (await status()).problems?.find(({ code }) => code === "writes-lost");

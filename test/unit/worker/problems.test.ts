@@ -86,7 +86,7 @@ describe("when all hosts fall silent", { timeout: 120_000 }, () => {
     ]);
   });
 
-  it("because the coordinator itself hangs, nothing is raised and nothing fails over", async ({ service }) => {
+  it("because the coordinator itself hangs, no problem is raised and no failover starts", async ({ service }) => {
     for (let hang = 0; hang < 3; hang += 1) {
       pass(300_000);
       await runDurableObjectAlarm(stub());
@@ -119,7 +119,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual([]);
   });
 
-  it("about a former primary is announced once, however long its recovery takes, and one message announces the member's return", async ({
+  it("about a failed former primary is sent to Slack once, however long the recovery takes, followed by one message that it is back", async ({
     service,
   }) => {
     const slack = await subscribe({ template: "slack" });
@@ -139,9 +139,7 @@ describe("a problem", { timeout: 120_000 }, () => {
   });
 
   // Spec: PROBLEM-5
-  it("saying that no member could replace the primary is listed after a delay, and is sent to Slack", async ({
-    service,
-  }) => {
+  it("is listed after a delay, and sent to Slack, when no member could replace the primary", async ({ service }) => {
     const slack = await subscribe({ template: "slack" });
     const codes = async () => (await status()).problems?.map(({ code }) => code);
     for (const member of ["db2", "db3"]) {
@@ -163,7 +161,9 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await story()).toEqual([]);
   });
 
-  it("of blocked commits opens a PagerDuty incident, and is resolved when commits continue", async ({ service }) => {
+  it("opens a PagerDuty incident when commits are blocked, and is resolved when commits continue", async ({
+    service,
+  }) => {
     await command({ command: "set-durability", durability: "sync" });
     await roundsUntil(service, async () => (await status()).operation === null);
     const [slack, pager] = [await subscribe({ template: "slack" }), await subscribe({ routingKey: ROUTING_KEY })];
@@ -176,7 +176,7 @@ describe("a problem", { timeout: 120_000 }, () => {
     expect(await pages(pager)).toEqual(["trigger 0", "resolve 0"]);
   });
 
-  it("of a primary that is silent in MAINTENANCE is critical", async ({ service }) => {
+  it("is raised as critical if the primary's agent falls silent under the policy MAINTENANCE", async ({ service }) => {
     await command({ command: "set-policy", policy: "maintenance" });
     await run(service, 3);
     await run(service, 22, ["db1"]);

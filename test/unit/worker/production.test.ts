@@ -9,7 +9,7 @@ import { ALPHA, causeEvent, isEmpty, isTried, setAnswers, subscribe, until } fro
 const items = async () => zProduction.parse(await (await ask(`${ALPHA}/production`)).json()).items;
 const lacks = async (topic: string) => (await items()).find((item) => item.topic === topic)?.lacks;
 
-it("the production advice for a new dataservice puts all settings in one command, and lists the primary's backup setup last", async () => {
+it("the commands suggested to make a new dataservice ready for production set all settings at once, and set up backups on replicas first", async () => {
   await foundedService();
   const lines = mergeProductionCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
   expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
@@ -40,7 +40,7 @@ it("a webhook that was never sent anything is reported as untested, not as faili
   expect(await lacks("alerts")).toBe("untested");
 });
 
-it("the production check reports the coordinator's backup as outdated once a token is created, and as missing once a standby is added", async () => {
+it("the production check calls the coordinator's backup outdated after a token is created, and missing after a standby is added", async () => {
   await foundedService();
   const backUp = () => ask("/v1/copies/alpha/backups", { body: {} });
   await ask("/v1/copies/alpha");

@@ -64,7 +64,7 @@ describe("the list of dataservices", () => {
     expect((await listed()).dataservices).toMatchObject([{ name: "alpha" }]);
   });
 
-  it("keeps the newest hundred deletions", async () => {
+  it("keeps a record of only the hundred most recently deleted dataservices", async () => {
     const object = env.REGISTRY.getByName("registry");
     for (let count = 1; count <= 103; count += 1) {
       const deletion = { name: "gone", deletedWallMs: count, by: "admin", hadPrimary: null };

@@ -75,7 +75,7 @@ async function reach(stage: string, agents: Agent[]): Promise<void> {
 
 // Spec: TOKEN-7
 describe("a rotation of secrets", () => {
-  it("replaces tokens and keys even if the coordinator restarts midway, and gives no new secret to a host's unused spare token", async ({
+  it("replaces tokens and keys even if the coordinator restarts midway, and refuses a host's unused second token", async ({
     service,
   }) => {
     const agents = await agentsOf(service);
@@ -101,7 +101,9 @@ describe("a rotation of secrets", () => {
     for (const secret of [db1.token, after.peerKey, after.replicationPassword]) expect(storage).not.toContain(secret);
   });
 
-  it("names a host that is away or too old, and keeps the old secrets valid meanwhile", async ({ service }) => {
+  it("waits for a host that does not poll or whose agent is too old, names that host, and keeps the old secrets valid meanwhile", async ({
+    service,
+  }) => {
     const [db1, db2, db3] = await agentsOf(service);
     const { secrets: _, ...released } = db2.member.poll;
     db2.member.poll = { ...released, protocol: 3 };
@@ -117,7 +119,7 @@ describe("a rotation of secrets", () => {
     expect((await db3.speak()).status).toBe(200);
   });
 
-  it("creates fresh secrets when it is restarted after revoking a host that had already received the new ones", async ({
+  it("that is started again after a host's token was revoked ends with secrets that the revoked host never received", async ({
     service,
   }) => {
     const [db1, db2, db3] = await agentsOf(service);
@@ -134,7 +136,7 @@ describe("a rotation of secrets", () => {
     for (const secret of [peerKey, replicationPassword]) expect(db3.heard).not.toContain(secret);
   });
 
-  it("gives the remaining agents a new key for their peer channel when a host's token is revoked, even if another host never polls", async ({
+  it("replaces the agents' shared key when one host's token is revoked, even if a newly added host has never polled", async ({
     service,
   }) => {
     const [db1, db2, db3] = await agentsOf(service);
@@ -205,7 +207,7 @@ describe("a rotation of secrets", () => {
 });
 
 // Spec: TOKEN-8
-describe("a join line's token", () => {
+describe("the short-lived token with which a new host joins", () => {
   const expire = (token: string) =>
     ask(`${ALPHA}/tokens/${token.split("_")[3]}`, { method: "PATCH", body: { expiresInMs: 60_000 } });
 
@@ -218,7 +220,7 @@ describe("a join line's token", () => {
       expect((await ask(`${ALPHA}/tokens`, { body: { kind: "agent", host: "db2" } })).status).toBe(201);
   });
 
-  it("stays valid while its host reports that it is cloning, and is not revived once expired", async ({
+  it("stays valid as long as the host reports that it is still joining, but such a report does not revive an expired token", async ({
     unfounded: { members },
   }) => {
     const { token } = members.db2;
@@ -234,7 +236,7 @@ describe("a join line's token", () => {
     await refusedWith(await joining("db2"), "unauthorized");
   });
 
-  it("that has expired does not count as valid: when the host's other token is revoked, the agents are told to refuse that host", async ({
+  it("is ignored once expired: revoking the host's only other token makes the other agents refuse that host", async ({
     service,
   }) => {
     const [db1, db2, db3] = await agentsOf(service);

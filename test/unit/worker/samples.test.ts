@@ -10,9 +10,7 @@ const SAMPLES = "/v1/dataservices/alpha/samples";
 const EVERY_MS = 10_000;
 const samplesIn = (sql: SqlStorage): Samples => new Samples(sql, (write) => write());
 
-it("a sample for the status page's charts is taken every ten seconds while agents poll, and only then", async ({
-  service,
-}) => {
+it("a sample for the status page's charts is taken every ten seconds while agents poll", async ({ service }) => {
   for (let count = 0; count < 20; count += 1) await round(service, { apartMs: 500 });
   const { samples } = await (await ask(SAMPLES)).json<Listed>();
   const times = samples.map(({ wallMs }) => wallMs);
@@ -24,7 +22,7 @@ it("a sample for the status page's charts is taken every ten seconds while agent
   expect(Object.keys(last?.latencyMs ?? {})).toEqual(["db2", "db3"]);
 });
 
-it("sampling for the charts continues if the clock is set back a little, and starts over if it is set back far", async () => {
+it("chart samples are kept if the coordinator's clock is set back a little, and are discarded if it is set back far", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {
@@ -38,7 +36,7 @@ it("sampling for the charts continues if the clock is set back a little, and sta
   });
 });
 
-it("chart samples are stored once a minute, and survive a restart except for the last minute", async () => {
+it("samples for the status page's charts are stored once a minute, so a coordinator restart loses only the last minute of them", async () => {
   await createService();
   const seen = await status();
   await runInDurableObject(stub(), (_, { storage: { sql } }) => {

@@ -35,7 +35,7 @@ async function tokenOf(kind: "operator" | "viewer"): Promise<string> {
 }
 
 describe("settings", () => {
-  it("are those given at creation, and auto_rejoin is off by default", async () => {
+  it("of a new dataservice are the defaults, with auto_rejoin off, except for those given at its creation", async () => {
     await createService();
     expect(await settings(ask(SETTINGS))).toEqual({ ...DEFAULT_SETTINGS, autoRejoin: false });
     const beta = { ...CREATE, name: "beta", autoRejoin: true, settings: { budget: 5 } };
@@ -88,7 +88,7 @@ describe("settings", () => {
     },
   );
 
-  it("are changed only once by a repeated request, and each response names the hosts that have not confirmed, even after a restart", async () => {
+  it("are changed once if a request is repeated with the same Idempotency-Key, and each response names the hosts that have not confirmed", async () => {
     const service = await foundedService();
     const withoutOne = { silent: ["db3"], apartMs: 500 };
     for (let count = 0; count < 15; count += 1) await round(service, withoutOne);
@@ -110,7 +110,7 @@ describe("settings", () => {
     expect(await eventsOf("setting-changed")).toHaveLength(1);
   });
 
-  it("are refused with field, value and remedy, and nothing changes", async () => {
+  it("with an invalid value are refused with an error that names field, value and remedy, and no setting changes", async () => {
     await createService();
     const before = await stored();
     expect(await refusedWith(await change({ budget: 0 }), "invalid-settings")).toBe(
@@ -136,7 +136,7 @@ describe("settings", () => {
   });
 
   // Spec: SETTING-1
-  it("that contradict each other are accepted at the creation, and its answer says how to fix them", async () => {
+  it("that contradict each other are accepted when a dataservice is created, and the response warns how to fix them", async () => {
     const body = { ...CREATE, name: "beta", settings: { silentMs: 1_500 } };
     const answer = await ask("/v1/dataservices", { body });
     expect(answer.status).toBe(201);

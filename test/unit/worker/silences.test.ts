@@ -48,10 +48,8 @@ async function kept(): Promise<string[]> {
   );
 }
 
-describe("a host's silence is recorded", () => {
-  it("outside the cluster's state, survives a coordinator restart, and is shown by `validate` and the metrics", async ({
-    service,
-  }) => {
+describe("a pause in a host's polls is recorded for the advice on timeouts", () => {
+  it("and `validate` and the metrics still show it after a coordinator restart", async ({ service }) => {
     const live = await atRest(service);
     const { state } = await stored();
     await live(6_000, { paused: ["db1"] });
@@ -75,7 +73,7 @@ describe("a host's silence is recorded", () => {
     expect(await kept()).toEqual(["db2 8"]);
   });
 
-  it("if all hosts pause, even if the coordinator restarts meanwhile", async ({ service }) => {
+  it("for every host if all hosts pause, even if the coordinator restarts meanwhile", async ({ service }) => {
     const live = await atRest(service);
     await live(6_000, { paused: MEMBERS });
     await evictDurableObject(stub());
@@ -107,7 +105,7 @@ describe("a host's silence is recorded", () => {
   });
 });
 
-describe("no silence of a host is recorded for", () => {
+describe("a pause in a host's polls is not recorded for the advice on timeouts if its cause is", () => {
   it("an outage of the coordinator, even if one host returns later than the others", async ({ service }) => {
     const live = await atRest(service);
     for (const ms of [300, 700, 1_200, 2_500, 9_000]) {
@@ -130,7 +128,7 @@ describe("no silence of a host is recorded for", () => {
     expect(await kept()).toEqual([]);
   });
 
-  it("a pause in its polls that follows a late reply from the coordinator", async ({ service }) => {
+  it("a late reply from the coordinator", async ({ service }) => {
     const live = await atRest(service);
     await service.members.db2.speak(async (poll, token) => {
       const response = await send(poll, token);

@@ -77,7 +77,7 @@ describe("the rows that the coordinator writes to its storage", () => {
     expect(await stored()).toEqual(before);
   });
 
-  it("include one row for each time the alarm is set, as the tests' row counter measures them", async () => {
+  it("are counted by the tests' row counter, which counts setting the Durable Object's alarm as one row", async () => {
     await createService();
     const before = await rowsChanged();
     await runInDurableObject(stub(), (_, { storage }) => storage.setAlarm(Date.now() + 100_000));
@@ -130,7 +130,7 @@ describe("the cached tokens and keyring", () => {
 
 // Spec: POLL-4
 describe("a reply that carries a lease, a command or the end of a lease", () => {
-  it("is sent only after a confirming write to storage, while a reply that changes nothing needs no write", async ({
+  it("is sent only after a storage write confirms that this coordinator is still in charge; a reply with no news needs no write", async ({
     service,
   }) => {
     const seen = { authoritative: 0, other: 0 };
@@ -332,7 +332,7 @@ describe("a state that an earlier version stored", () => {
   });
 
   // Spec: SWITCH-8
-  it("has its pending command to block sessions completed with the switch's target, or dropped if that switch is over", () => {
+  it("gets the switch's target added to a pending command to block sessions, or loses that command if the switch is over", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };
     const plan = { kind: "switch", op: 7, primary: "db1", target: "db2", step: { kind: "draining" } };
     const old = (patch: object) =>

@@ -40,13 +40,13 @@ async function lead(service: Service, primary: string): Promise<void> {
   await round(service);
 }
 
-it("only a dataservice in watch mode can be created without a primary", async () => {
+it("creating a dataservice without a primary is refused outside watch mode", async () => {
   expect(await refusedWith(await ask("/v1/dataservices", { body: WITHOUT_PRIMARY }), "invalid-request")).toContain(
     "primary",
   );
 });
 
-it("in watch mode, a host's details, the status, `validate` and the metrics show that mode and the observed primary", async () => {
+it("in watch mode, the host details, the status, `validate` and the metrics all say that Interrex only watches, and name the primary", async () => {
   const { members, tokens } = await watchedService();
   expect(zReply.parse(members.db1.reply)).toMatchObject({ watched: true, commands: [], lease: null });
   const view = zHostView.parse(await (await ask(`${ALPHA}/hosts/db1`, { token: tokens["db1"]! })).json());
@@ -69,7 +69,7 @@ it("requests that would change a server are refused in watch mode", async () => 
   expect((await ask(`${ALPHA}/rotation`, { body: { secrets: ["peer-key"] } })).status).toBe(202);
 });
 
-it("in watch mode, a change of primary is logged as an event, and `adopt` takes control of the new primary", async () => {
+it("in watch mode, a change of primary is logged as an event, and the command `adopt` then makes Interrex manage the new primary", async () => {
   const service = await watchedService();
   await lead(service, "db3");
   const { events } = await (await ask(`${ALPHA}/events?limit=1000`)).json<Events>();
@@ -101,7 +101,7 @@ it("a loss of the primary in watch mode sends a notification, but pages nobody",
 });
 
 // Spec: SETTING-6
-it("the silences of hosts are measured in watch mode too", async () => {
+it("in watch mode, the data for `validate` names the host with the longest pause between polls", async () => {
   const service = await watchedService();
   for (let count = 0; count < 12; count += 1) await round(service, { silent: ["db1"], apartMs: 200 });
   await round(service);

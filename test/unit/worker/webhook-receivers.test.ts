@@ -59,7 +59,7 @@ it("a heartbeat webhook is called in each minute in which members poll, even if 
   expect(await bodies(webhook, 2)).toEqual([beat, beat]);
 });
 
-it("the delivery of a heartbeat is stored only if its outcome differs from that of the previous one", async ({
+it("a heartbeat webhook's call is added to the stored deliveries only if its outcome differs from that of the previous call", async ({
   service,
 }) => {
   const webhook = await subscribe({ template: "heartbeat", answers: [204, 204, 503, 503, 204, 410] });
@@ -252,7 +252,7 @@ describe("PagerDuty", () => {
   });
 });
 
-test("the template is inferred from the URL and the routing key", () => {
+test("a webhook's message format (Slack, PagerDuty or standard) is inferred from its URL and routing key", () => {
   expect(inferTemplate({ url: "https://hooks.slack.com/services/T/B/X" })).toBe("slack");
   expect(inferTemplate({ url: "https://events.eu.pagerduty.com/v2/enqueue" })).toBe("pagerduty");
   expect(inferTemplate({ url: "https://pager.example.com/", routingKey: "key" })).toBe("pagerduty");

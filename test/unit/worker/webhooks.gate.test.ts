@@ -45,7 +45,7 @@ import {
 
 describe("a webhook", () => {
   // Spec: HOOK-3
-  it("is sent its own creation event, signed, in the documented shape", async () => {
+  it("receives the `webhook-created` event about itself, signed and in the documented shape", async () => {
     await createService();
     const webhook = await subscribe();
     const [letter] = (await received(webhook, 1)).letters;
@@ -121,7 +121,7 @@ describe("a webhook", () => {
     expect((await ask(WEBHOOKS, { body: { url, events: EVENT_KINDS } })).status).toBe(409);
   });
 
-  it("is read by a viewer and changed by an operator only", async () => {
+  it("can be read by a viewer, but only an operator can create one, delete it or retry its deliveries", async () => {
     await createService();
     const webhook = await subscribe();
     const token = async (kind: string): Promise<string> =>
@@ -231,7 +231,7 @@ describe("a webhook receiver that fails", () => {
 // Spec: HOOK-2
 describe("a webhook receiver that hangs", () => {
   it(
-    "delays no poll and no command, and is given up after fifteen seconds",
+    "delays no poll and no command, and the request to it times out after fifteen seconds",
     { timeout: 60_000 },
     async ({ service }) => {
       const webhook = await subscribe({ answers: ["hang"] });
@@ -376,9 +376,9 @@ describe("between storing an event and delivering it to a webhook", () => {
   );
 });
 
-describe("while idle", () => {
+describe("what webhooks store in the coordinator", () => {
   // Spec: HOOK-2
-  it("a webhook causes no storage writes beyond the one row per lease renewal", async ({ service }) => {
+  it("does not grow in an idle cluster: the only storage write is one row per lease renewal", async ({ service }) => {
     const webhook = await subscribe();
     await until(isEmpty, webhook);
     // By then the problems of the bootstrap are cleared, and the alarm has been moved far ahead.
@@ -392,7 +392,7 @@ describe("while idle", () => {
     expect((await rowsChanged()) - before.rows).toBe((await serial()) - before.serial);
   });
 
-  it("the numbers of stored delivered and pending messages are capped", async () => {
+  it("is limited to a fixed number of delivered and of pending messages", async () => {
     await createService();
     const webhook = await subscribe({ answers: ["hang"], events: ["token-created"] });
     await causeEvent("one");
@@ -468,14 +468,14 @@ describe("webhook URLs", () => {
   });
 
   it.each(["http://127.0.0.1:8080/", "http://localhost/", "https://[::1]/", "http://10.0.0.1/"])(
-    "%s is allowed where the operator permits it",
+    "%s is allowed if the coordinator is configured to allow insecure webhooks",
     (url) => {
       expect(refuseUrl(url, true)).toBeNull();
     },
   );
 
   // Spec: HOOK-3
-  it("that are insecure are refused by the Worker before any Durable Object is reached, unless its operator permits them", async () => {
+  it("that are insecure are refused before any Durable Object is reached, unless ALLOW_INSECURE_WEBHOOKS is set", async () => {
     await createService();
     const worker = (await import("../../../worker/index.ts")).default;
     const request = (): Request =>

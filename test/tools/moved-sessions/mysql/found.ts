@@ -128,7 +128,7 @@ export function testHistories(database: Database, own: Histories, seeds: number)
   });
 
   // Spec: DOOR-5
-  test("in a switch, the connector holds an idle session beyond hold_timeout_ms as long as other sessions keep finishing transactions", async () => {
+  test("during a switch, the connector keeps a waiting session beyond hold_timeout_ms as long as other sessions keep finishing transactions", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
     onTestFinished(() => void vi.useRealTimers());
     const rig = await Rig.start({ database, server: subject.server, passwords: ["*:*:*:plain:"] });
