@@ -114,10 +114,13 @@ test.each([
   [{}, "data/a b/it's", "was changed (a b/it's)"],
   [{ backup_restore_command: "true" }, "data/table", "was changed (table)"],
   [{ backup_compression: "zstd" }, "data.tar.zst", "was changed"],
-])("with %j, a restore detects one flipped bit in %s", async (keys, file, said) => {
-  flipByte(join(await backUp(keys), file));
-  await expect(restore(keys)).rejects.toThrow(said);
-});
+])(
+  "with the backup settings %j, a restore fails if one bit of the backup's file %s is flipped",
+  async (keys, file, said) => {
+    flipByte(join(await backUp(keys), file));
+    await expect(restore(keys)).rejects.toThrow(said);
+  },
+);
 
 test("a backup of version 0.3 is listed with its time and position, and restored", async () => {
   const path = at(`backups/${released(1)}`);

@@ -158,7 +158,7 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
   },
 );
 
-test("no backup begins during a promotion", async () => {
+test("an order to make a backup does not start one while the server is being promoted", async () => {
   const runner = await runnerOf(WRITES);
   await runner.giveWayTo("promote", async () => runner.applyOrders({ backup: "1" }));
   expect(runner.report).toBeUndefined();
@@ -179,7 +179,7 @@ test.each([
   ["SIGKILL", "interrupted"],
   ["SIGSTOP", "gave-way"],
 ] as const)(
-  "after %s to the backup process, its tool is killed, no files are left, and the next backup works",
+  "after %s to the backup process, the backup tool is killed, no files are left, and the next backup works",
   async (signal, code) => {
     const runner = await runnerOf(`${WRITES}; test -e ${at("pid")} || { ${hangs()}; }`);
     runner.applyOrders({ backup: "1" });
@@ -202,7 +202,7 @@ test("a backup tool exits when its agent is killed", async () => {
   expect(await until("the end of the command", () => !isAlive(pid))).toBe(true);
 });
 
-test("the agent reports a scheduled backup as due, unless the timer's request for the backup is a day old", async () => {
+test("the agent reports a backup as due once the backup timer has requested one, but not if that request is a day old", async () => {
   const runner = await runnerOf(WRITES);
   const path = at(`state/${DUE_FILE}`);
   writeFileSync(path, "");

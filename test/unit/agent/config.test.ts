@@ -182,11 +182,14 @@ describe("every error in agent.toml names the key, its value and the remedy", ()
 describe("an agent.toml for MySQL", () => {
   const MYSQL = `${GOOD}engine = "mysql"\n`;
 
-  test.each(["", "experimental = true\n", "experimental = false\n"])("needs no further key, and accepts %j", (line) => {
-    expect(readConfig(written(MYSQL + line)).server).toMatchObject({ engine: "mysql", user: "root" });
-  });
+  test.each(["", "experimental = true\n", "experimental = false\n"])(
+    "is valid without the key `experimental`, and with either value of it (added line: %j)",
+    (line) => {
+      expect(readConfig(written(MYSQL + line)).server).toMatchObject({ engine: "mysql", user: "root" });
+    },
+  );
 
-  test("may set socket_name, unlike PostgreSQL", () => {
+  test("may set socket_name, which is refused for PostgreSQL", () => {
     const line = 'socket_name = "mysql.sock"\n';
     expect(readConfig(written(MYSQL + line)).server?.socket_name).toBe("mysql.sock");
     expect(complaintsAbout(GOOD + line).join()).toMatch(/PostgreSQL names its socket after its port/);
@@ -231,7 +234,7 @@ describe("typing mistakes in agent.toml", () => {
     expect(config.state_directory).toBe(join(directory, "~old/state"));
   });
 
-  test("15.000 causes a warning that it is read as 15", () => {
+  test("hold_timeout_ms = 15.000 causes a warning that the value is read as 15", () => {
     const { warnings } = readConfig(written(`${GOOD}[connector]\nport = 1\nhold_timeout_ms = 15.000\n`));
     expect(warnings.at(-1)?.found).toContain("hold_timeout_ms = 15.000 is read as 15");
   });

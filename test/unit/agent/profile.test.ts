@@ -33,7 +33,7 @@ function watching(reading: RawProfile) {
   });
 }
 
-test("the agent sends its server's configuration profile once, and again only if the coordinator has lost it", async () => {
+test("the agent sends its server's settings to the coordinator once, and again only if the coordinator has lost them", async () => {
   const watch = await watching(READING);
   const hear = (digest: string) => watch.handleReply({ profile: { id: 7, digest }, peerKey: "one" });
   const { digest, profile } = watch.report();
@@ -46,7 +46,7 @@ test("the agent sends its server's configuration profile once, and again only if
   expect(watch.report()).toEqual({ id: 7, digest, profile });
 });
 
-test("a configuration profile that would make the coordinator refuse the poll is replaced by a report of failure", async () => {
+test("if a server's settings would make the poll invalid, as with an overlong name, the agent reports a failure instead of the settings", async () => {
   const watch = await watching({ ...READING, values: new Map([["x".repeat(300), ""]]) });
   expect(watch.report()).toEqual({ id: 7, digest: "", failure: expect.any(String) });
 });

@@ -28,7 +28,7 @@ test.each([
   ],
   ["a server whose pid is not known", "", [null], false],
 ])(
-  "the agent decides whether to blame its server's exit on the OOM killer when that has killed %s",
+  "the agent blames its server's exit on the OOM killer only if a process of that server was the victim; the victim is %s",
   (_, log, pids, isBlamed) => {
     const kernelLog = "[245.4] Out of memory: Killed process 70 (postgres) total-vm:4711kB, anon-rss:4096kB, UID:101";
     expect(isOomKilled(kernelLog, { log, pids, programs: ["postgres"] })).toBe(isBlamed);

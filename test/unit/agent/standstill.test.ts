@@ -12,7 +12,7 @@ const standStill = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 
 
 beforeEach(detectPauses);
 
-test("a pause of the agent's process counts neither against deadlines nor as a stall of the server", async () => {
+test("time during which the agent's process is paused does not use up its timeouts, and is not reported as a stall of the server", async () => {
   const commits = new CommitWatch();
   const accepts = new AcceptWatch({ dial: () => () => {}, everyMs: 60_000, isStopped: () => true });
   const primary = { report: { state: "running", writable: true }, health: {} } as Observation;

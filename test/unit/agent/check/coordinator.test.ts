@@ -78,7 +78,7 @@ const refusal = (code: ErrorCode, detail: string) => {
   return { status: body.status, body };
 };
 
-test("--check accepts a valid agent token, and sends the token with only some of its requests to the coordinator", async () => {
+test("--check reports a valid agent token as ok, and contacts the coordinator both with and without that token", async () => {
   answer = { status: 200, body: { ...view(Date.now()), saidByLaterVersions: 1 } };
   asked = [];
   expect(await checked("token")).toMatchObject({ level: "ok", detail: "good for app1 in alpha" });
@@ -104,7 +104,7 @@ test.each([
   },
 );
 
-test("the administrator's token works, but causes a warning", async () => {
+test("--check warns, but does not fail, if the agent is configured with the administrator's token", async () => {
   answer = { status: 200, body: view(Date.now()) };
   expect(await checked("token", configured(undefined, "all-the-rights"))).toMatchObject({ level: "warning", ok: true });
 });
@@ -154,7 +154,7 @@ test("a refused connection to the coordinator is reported with its cause", async
   });
 });
 
-test("a coordinator that accepts but never answers times out, and is named while the check waits", async () => {
+test("if the coordinator accepts the connection but never answers, --check shows what it is waiting for, and fails after 3 s", async () => {
   const silent = createServer(() => {});
   silent.listen(0, "127.0.0.1");
   await once(silent, "listening");

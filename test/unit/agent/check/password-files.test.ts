@@ -26,11 +26,14 @@ test.each([
   ["mysql", "[a]\npassword = s3cret\u00a0\n", "line 2 has a no-break space"],
   ["mariadb", "[a]\npassword = “s3cret”\n", "line 2 has curly quotes"],
   ["mariadb", "[\0a\0]\0\n\0", "line 1 is in UTF-16"],
-])("the %s password file %j is reported without its password: %s", async (engine, text, found) => {
-  const said = await saidOf(engine, text);
-  expect(said).toContain(found);
-  expect(said).not.toContain("s3cret");
-});
+])(
+  "--check finds the formatting mistake in the %s password file %j, and does not show the password: %s",
+  async (engine, text, found) => {
+    const said = await saidOf(engine, text);
+    expect(said).toContain(found);
+    expect(said).not.toContain("s3cret");
+  },
+);
 
 test.each([
   ["postgres", "# “note” \r\n*:*:*:a:two wörds\\: x\r\n\r\n"],

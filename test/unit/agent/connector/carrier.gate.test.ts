@@ -189,7 +189,7 @@ test("two busy sessions are spread over the connector's two forwarding threads",
 });
 
 describe("a connector's forwarding thread (carrier)", () => {
-  test("is not started for a little traffic", async () => {
+  test("is not started for a session that has little traffic", async () => {
     const { carrier, server, readWritePort } = await busy({ ...AT_ONCE, chunks: 4, busyMs: 1 });
     const session = await stage.session(readWritePort, server);
     const threads = readdirSync("/proc/self/task").length;

@@ -73,7 +73,7 @@ function start(config: AgentConfig, more: Partial<CertificateOptions> = {}): Con
   return new ConnectorCertificate({ config, certify: away, mayWait: false, ending: ending.signal, log, ...more });
 }
 
-test("a CA certificate derived from a secret has a valid self-signature, whatever the leading bytes of its numbers", () => {
+test("CA certificates derived from 300 different secrets all have a valid self-signature", () => {
   for (let seed = 0; seed < 300; seed += 1) {
     const certificate = new X509Certificate(derivedCertificate(String(seed), "Test CA"));
     expect([seed, certificate.verify(certificate.publicKey)]).toEqual([seed, true]);

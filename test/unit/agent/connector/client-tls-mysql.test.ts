@@ -122,7 +122,7 @@ test.each([
 );
 
 // Spec: TLS-3
-test("the connector asks a client without TLS for its password only if it is a known local driver that has not hung up on that question", async () => {
+test("a local MySQL client without TLS is asked for its password only if its driver is known and has not hung up when asked before", async () => {
   const isAsked = async (open: Awaited<ReturnType<typeof start>>, version: string): Promise<boolean> => {
     const { client, backend } = await open();
     client.say(packets(1, helloOf("MariaDB Connector/J", version)));
@@ -142,7 +142,7 @@ test("the connector asks a client without TLS for its password only if it is a k
   expect(await isAsked(await start({ acceptProxy: true }), "2.7.6")).toBe(false);
 });
 
-test("in the server's OK packet, the connector removes or replaces the proof of the server's TLS certificate, and changes nothing else", () => {
+test("the connector removes or replaces the TLS certificate's proof in a MariaDB server's OK packet, and keeps the rest of the packet", () => {
   const ok = (more: string): Buffer => Buffer.from(MYSQL_OK + more, "latin1");
   const [voucher, changes] = [`\x41\x01${"A".repeat(64)}`, "\x06\x01\x04\x03app"];
   expect(withCertificateProof(ok(voucher))).toEqual(ok(""));

@@ -89,7 +89,7 @@ const gone = ({ ended, closed }: Peer) => inTime(Promise.race([ended, closed]), 
 
 // Spec: TLS-2
 describe("a client whose TLS ends in the connector", () => {
-  test("is declined GSSAPI encryption, and then given TLS", async () => {
+  test("can still start TLS after the connector has declined its request for GSSAPI encryption", async () => {
     const raw = await stage.client((await start()).port);
     raw.say(Buffer.concat([request(GSS_REQUEST), request(SSL_REQUEST)]));
     expect(await raw.heard(2)).toBe("NS");
@@ -103,7 +103,7 @@ describe("a client whose TLS ends in the connector", () => {
     expect(server.accepted).toEqual([]);
   });
 
-  test("must name the ALPN protocol for direct TLS", async () => {
+  test("is refused if it starts TLS without an SSLRequest and does not name the ALPN protocol 'postgresql'", async () => {
     const { port, server } = await start();
     const nameless = encrypt(await stage.client(port));
     await gone(nameless);
@@ -259,7 +259,7 @@ describe("unauthenticated clients", () => {
   beforeEach(() => void vi.useFakeTimers());
   afterEach(() => void vi.useRealTimers());
 
-  test("have a minute to log in, and the oldest of too many is closed", () => {
+  test("are disconnected after a minute, and the oldest is disconnected at once if there are more than 2,000", () => {
     const closed: number[] = [];
     const ends = Array.from({ length: 2_001 }, (_, number) => beginLogin(() => closed.push(number)));
     expect(closed).toEqual([0]);

@@ -28,7 +28,7 @@ function connectorOf(more: string) {
   return readConfig(path).connector;
 }
 
-test("there is a listener for readers only where its port is given; 0 leaves the port to the system", () => {
+test("the connector's read_only_port is unset by default, and may be a port number or 0", () => {
   expect(connectorOf("")?.read_only_port).toBe(undefined);
   expect(connectorOf("read_only_port = 6433")?.read_only_port).toBe(6_433);
   expect(connectorOf("read_only_port = 0")?.read_only_port).toBe(0);

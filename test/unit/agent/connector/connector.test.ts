@@ -411,7 +411,7 @@ describe("a connector that holds clients until a primary is available", () => {
     ["has sent nothing is closed", "", ""],
     ["has sent something is reset", "startup", "ECONNRESET"],
   ])(
-    "when a client disconnects before any response, the server connection of a client that %s",
+    "if a client disconnects before any response, the connector ends its server connection: that of a client that %s",
     async (_name, said, error) => {
       const { server, port: serverPort } = await stage.server();
       const { connector, port } = await stage.connector();
@@ -501,7 +501,7 @@ describe("a route that tells the connector to hold new clients", () => {
     expect(connector.report().targets).toEqual([{ member: "db1", created: 11, active: 11 }]);
   });
 
-  test("lets a connection attempt in progress finish", async () => {
+  test("does not interrupt the login of a client that is already connected to the server", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -624,7 +624,7 @@ describe("a connector that refuses clients", () => {
   });
 
   // Spec: DOOR-5
-  test("a client is refused at the hold time if its server is connected but the proof has expired", async () => {
+  test("a client whose route proof expires during its login is refused after the hold time, although the server has answered", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 150 });
     connector.setRoute(route(1, serverPort, 500), 1_000);
@@ -639,7 +639,7 @@ describe("a connector that refuses clients", () => {
     await inTime(backend.closed, "the end of the attempt");
   });
 
-  test("a client that has waited past the hold time for a silent server is refused as soon as that server stops being the primary", async () => {
+  test("a client whose server has not answered within the hold time is refused as soon as that server stops being the primary", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.connector({ holdTimeoutMs: 50 });
     connector.setRoute(route(1, serverPort), 1_000);

@@ -52,7 +52,7 @@ test.each([
 );
 
 // Spec: DOOR-5
-test("a waiting client is not refused while others are being admitted, only once admission has stalled", async () => {
+test("a client that waits in the connector past the hold time is refused only once the queue of waiting clients has stopped moving", async () => {
   const { server, port: serverPort } = await stage.server();
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { connector, port } = await stage.connector({ holdTimeoutMs: 1_000 });
@@ -78,7 +78,7 @@ test("a waiting client is not refused while others are being admitted, only once
 });
 
 // Spec: DOOR-5
-test("an admitted client is not refused while its connection to the server is being opened", async () => {
+test("a waiting client is not refused if its hold time ends while the connector is already connecting it to the server", async () => {
   const { server, port: serverPort } = await stage.server();
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const { connector, port } = await stage.connector({ holdTimeoutMs: 1_000 });

@@ -9,7 +9,7 @@ const client = (name: string, firstMs: number, { latestMs = firstMs, followsComm
 const guess = (idleSinceMs: number[], ...waiting: ReturnType<typeof client>[]) =>
   guessSecondSessions(idleSinceMs, waiting).map(({ name }) => name);
 
-test("an idle transaction that delays a switch may depend on a waiting client, so the first to arrive since it went idle is admitted", () => {
+test("for each idle transaction that delays a switch, the connector admits the first client that arrived after the transaction went idle", () => {
   const waiting = [client("late", 900), client("early", 50), client("second", 310), client("first", 120)];
   expect(guess([300, 100], ...waiting)).toEqual(["first", "second"]);
 });
@@ -18,19 +18,19 @@ test("a switch does not admit a waiting client to unblock an idle transaction if
   expect(guess([500], client("early", 100))).toEqual([]);
 });
 
-test("when a switch admits a waiting client to unblock an idle transaction, a client that arrived right after a commit is chosen last", () => {
+test("of the waiting clients that might unblock an idle transaction in a switch, one that arrived right after a commit is admitted last", () => {
   const next = client("next transaction", 110, { followsCommit: true });
   expect(guess([100], next, client("second session", 300))).toEqual(["second session"]);
   expect(guess([100], next)).toEqual(["next transaction"]);
 });
 
-test("when a switch admits a waiting client to unblock an idle transaction, a client that is waiting for the second time is chosen last", () => {
+test("of the waiting clients that might unblock an idle transaction in a switch, one that waits for the second time is admitted last", () => {
   const again = client("held again", 50, { latestMs: 200 });
   expect(guess([100], again, client("second session", 300))).toEqual(["second session"]);
   expect(guess([100], again)).toEqual(["held again"]);
 });
 
-test("if a switch has admitted one waiting client and an idle transaction is still open, the longest-waiting client is admitted next", () => {
+test("if admitting one client has not unblocked an idle transaction during a switch, the longest-waiting client is admitted next", () => {
   const waiting = [client("new", 700), client("held again", 50, { latestMs: 120, followsCommit: true })];
   expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["held again"]);
 });

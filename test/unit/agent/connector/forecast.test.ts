@@ -91,7 +91,7 @@ test("during a switch, the connector counts a session as cut if the server termi
   expect(connector.report().sessions?.cut).toEqual([{ reason: "client-tls", count: 1 }]);
 });
 
-test("a read-only session on the primary is forecast to be cut by any switch, and is counted when it is cut", async () => {
+test("the connector forecasts that a switch would cut a read-only session on the primary, and counts the session as cut after the switch", async () => {
   const { stage, connector, serverPort, readersPort } = await begin();
   const { server, port } = await stage.server();
   connector.setRoutes([readers(2, {}), route(2, port)], stage.nowMs);

@@ -47,7 +47,7 @@ test("the host's session counters do not fall when one of its connector processe
   });
 });
 
-test("when an agent takes over a running connector process, the count of created sessions restarts at the number of open ones", () => {
+test("when an agent takes over a running connector process, its count of created sessions starts at the number of open sessions", () => {
   const counts = { created: 1, active: 1 };
   expect(hostReport([holding], computeCorrection(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
 });

@@ -18,7 +18,7 @@ function seated(
 }
 
 // Spec: COMMIT-1
-describe("the connector's guard against a PostgreSQL commit that reports success after a cancel", () => {
+describe("the connector's protection against a cancelled PostgreSQL commit that falsely reports success", () => {
   const query = (sql: string) => message("Q", `${sql}\0`);
   const parse = (sql: string) => message("P", `\0${sql}\0`, int16(0));
   const bind = (value: Buffer) =>
@@ -45,7 +45,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
     return { ids, seat: idEntry, guard, up: play("toServer"), down: play("toClient") };
   }
 
-  test("forwards no byte of a success followed by the warning that the wait for a replica was cancelled, however the stream is split", () => {
+  test("replaces a success with an error if the server warns that the wait for a replica was cancelled, however the stream is split", () => {
     fc.assert(
       fc.property(sizes, (cuts) => {
         const { up, down } = guarded(cuts);
@@ -61,7 +61,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
     );
   });
 
-  test("holds back no response that a client may be waiting for", () => {
+  test("forwards the responses at once if the client has asked for them with a Flush message", () => {
     for (const rest of [[], [SYNC]]) {
       const { up, down } = guarded();
       up([parse("insert"), bind(NOTHING), EXECUTE, message("H"), ...rest]);
@@ -165,7 +165,7 @@ describe("the connector's guard against a PostgreSQL commit that reports success
 });
 
 // Spec: SIGNAL-1
-describe("a session id in a client's cancel or KILL, after the connector has moved sessions to another server,", () => {
+describe("after sessions have moved to another server, the session id in a client's cancel or KILL", () => {
   const REFUSED = { kind: "refused" };
   const session = (id: number) => ({ kind: "session", id });
 
@@ -192,7 +192,7 @@ describe("a session id in a client's cancel or KILL, after the connector has mov
     },
   );
 
-  test("is refused if it is the old id of two sessions, or if its session is not on the requesting client's server", () => {
+  test("is refused if two sessions once had that id, or if the session with that id is not on the requesting client's server", () => {
     const { ids, moved, asker } = afterSwitch();
     const reader = seated(ids, "db3", 10, { isReader: true });
     ids.move(reader, { member: "db2", id: 21 });
@@ -214,7 +214,7 @@ describe("a session id in a client's cancel or KILL, after the connector has mov
     expect(ids.resolve(10, seated(ids, "db2", 1, { isReader }))).toMatchObject(REFUSED);
   });
 
-  test("is refused if a session had it between two moves and another has it now, but only if the moved session's client has read the id", () => {
+  test("is refused as ambiguous if a session that moved twice has read that id on the server in between, and another session has it now", () => {
     const { ids, moved, asker } = afterSwitch();
     for (const [seat, id] of [
       [moved, 30],

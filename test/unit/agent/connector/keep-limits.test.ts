@@ -92,7 +92,7 @@ describe.each([
       },
     );
 
-    test("stops reading from a client that keeps sending during authentication", async () => {
+    test("stops reading from a client that floods it with data during authentication", async () => {
       expect(await flood((await beginLogin()).client, data)).toBeLessThan(FLOOD_BYTES);
     });
 

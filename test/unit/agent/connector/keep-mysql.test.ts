@@ -101,8 +101,11 @@ test.each([
   ["busy", [packets(0, "\x18\x01\0\0\0\0\0data")]],
   ["stale-statements", [packets(0, "\x03use other"), packets(1, ok("\x02"))]],
   ["not-supported", [packets(0, "\x63"), packets(1, "\xff\x17\x04")]],
-])("an idle MySQL session cannot be moved to another server, and gives the reason %s", (reason, turns) => {
-  const activity = follow();
-  play(activity, [...PREPARE, ...turns]);
-  expect([activity.isIdle, activity.blocker]).toEqual([true, reason]);
-});
+])(
+  "an idle MySQL session with state that cannot be moved to another server is reported as unmovable, with the reason '%s'",
+  (reason, turns) => {
+    const activity = follow();
+    play(activity, [...PREPARE, ...turns]);
+    expect([activity.isIdle, activity.blocker]).toEqual([true, reason]);
+  },
+);

@@ -105,7 +105,7 @@ test.each([
   ["SET TIME ZONE 'UTC'; set seed = 1", ["set timezone", "set seed"]],
   ["update t set seed = b.c; execute 'update t ' || 'set ' || k; q := q || ' set ' || k", []],
   ["execute format('set search_path to %I', s); insert into t values ('set', 'reset', 'show 5%')", []],
-])("the connector finds the settings that are mentioned in %j", (text, mentions) => {
+])("the connector finds which PostgreSQL settings are set or read by the SQL %j", (text, mentions) => {
   expect(findSettingMentions(text).map(({ use, name }) => `${use} ${name}`)).toEqual(mentions);
 });
 

@@ -29,11 +29,14 @@ test.each([
   { isIdle: false },
   { isClientUnaware: false },
   { blocker: "not-saved" as const },
-])("a session cannot be kept through a failover if %o", (doubt) => {
-  const port = { keepsInFailover: true, isForReaders: false, isVacated: false };
-  const sound = { ...port, isIdle: true, isClientUnaware: true, blocker: null };
-  expect([mayOutliveServer(sound), mayOutliveServer({ ...sound, ...doubt })]).toEqual([true, false]);
-});
+])(
+  "the connector does not keep a session through a failover if the session or its port has the property %o",
+  (doubt) => {
+    const port = { keepsInFailover: true, isForReaders: false, isVacated: false };
+    const sound = { ...port, isIdle: true, isClientUnaware: true, blocker: null };
+    expect([mayOutliveServer(sound), mayOutliveServer({ ...sound, ...doubt })]).toEqual([true, false]);
+  },
+);
 
 test.each([
   ["login", new RestartLogin(), "log-in-again"],

@@ -36,8 +36,8 @@ async function reader(port: number, server: Counterparty): Promise<{ client: Pee
   return { client, backend };
 }
 
-describe("with fallback to the primary, a read-only client that has no replica", () => {
-  test("goes to the primary, and waits if there is no primary", async () => {
+describe("a read-only client for which the connector has no replica", () => {
+  test("goes to the primary, or waits until there is one, if fallback to the primary is on", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, null), readers(1, {})], 1_000);
@@ -52,7 +52,7 @@ describe("with fallback to the primary, a read-only client that has no replica",
   });
 
   // Spec: READ-3
-  test("waits while the connector holds new writers for a switch, and then goes to the new primary", async () => {
+  test("waits during a switch, and then goes to the new primary, if fallback to the primary is on", async () => {
     const [old, young] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, old.port), readers(1, {})], 1_000);
@@ -71,7 +71,7 @@ describe("with fallback to the primary, a read-only client that has no replica",
     expect(await client.heard(1)).toBe("R");
   });
 
-  test("goes to the primary when the list of replicas has expired", async () => {
+  test("goes to the primary once the list of replicas has expired, if fallback to the primary is on", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector(FALLBACK);
     connector.setRoutes([route(1, one.port), readers(1, { db2: two.port }, 500)], 1_000);
@@ -81,7 +81,7 @@ describe("with fallback to the primary, a read-only client that has no replica",
   });
 
   // Spec: READ-3
-  test("waits and is refused after the hold time if the fallback is off", async () => {
+  test("waits, and is refused after the hold time, if fallback to the primary is off", async () => {
     const { server, port: serverPort } = await stage.server();
     const { connector, port } = await stage.readOnlyConnector({ holdTimeoutMs: 100 });
     connector.setRoutes([route(1, serverPort), readers(1, {})], 1_000);
@@ -92,7 +92,7 @@ describe("with fallback to the primary, a read-only client that has no replica",
     expect(server.accepted).toEqual([]);
   });
 
-  test("is refused after the hold time if there is no primary either", async () => {
+  test("is refused after the hold time if fallback to the primary is on but there is no primary", async () => {
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 100 });
     connector.setRoutes([route(1, null), readers(1, {})], 1_000);
     const client = await stage.client(port);
@@ -162,7 +162,7 @@ describe("a reader's session on the primary", () => {
     expect(await client.heard(5)).toBe("Rdown");
   });
 
-  test("ends if the writers' proof is not renewed within the hold time, while a session on a replica continues", async () => {
+  test("ends if the primary's route proof is not renewed within the hold time, while a session on a replica continues", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 500), readers(1, {})], 1_000);
@@ -176,7 +176,7 @@ describe("a reader's session on the primary", () => {
     expect(await onReplica.backend.heard(startup().length + 1)).toContain("!");
   });
 
-  test("ends, as does a session on a replica, when the route proofs for both servers have been expired for longer than the hold time", async () => {
+  test("and a session on a replica both end once their route proofs have been expired for longer than the hold time", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector({ ...FALLBACK, holdTimeoutMs: 60_000 });
     connector.setRoutes([route(1, one.port, 1_000), readers(1, {})], 1_000);

@@ -15,7 +15,7 @@ const both = { db2: 2, db3: 3 };
 
 // Spec: READ-1
 describe("a connector's list of replicas for readers", () => {
-  test("permits reads from each of them until it expires, timed from when its request was sent", () => {
+  test("permits reads from each listed replica until the list expires, counted from when the list was requested", () => {
     const state = accept([readers(4, both, 500), 1_000]);
     expect(READ_ONLY.covers(state, destination, 1_499)).toBe(true);
     expect(READ_ONLY.covers(state, destination, 1_500)).toBe(false);
@@ -37,18 +37,18 @@ describe("a connector's list of replicas for readers", () => {
     expect(READ_ONLY.isSuperseded(state, destination)).toBe(true);
   });
 
-  test("of a higher epoch keeps the sessions of the replicas that it names", () => {
+  test("that belongs to a higher epoch does not cut the sessions on replicas that are still listed", () => {
     const state = accept([readers(4, both), 0], [readers(5, { db2: 2 }), 10]);
     expect(READ_ONLY.isSuperseded(state, destination)).toBe(false);
     expect(READ_ONLY.covers(state, destination, 11)).toBe(true);
   });
 
-  test("of a lower epoch is ignored, also when it was sent later", () => {
+  test("that belongs to a lower epoch is ignored, even if it was requested later than the current list", () => {
     const before = accept([readers(5, { db3: 3 }), 0]);
     expect(READ_ONLY.accept(before, readers(4, both), 10)).toEqual({ state: before, change: "ignored" });
   });
 
-  test("that was sent before the newest one is ignored, also when it would run longer", () => {
+  test("that is older than the current list is ignored, even if it would stay valid for longer", () => {
     const before = accept([readers(4, { db3: 3 }, 100), 10]);
     expect(READ_ONLY.accept(before, readers(4, both), 5)).toEqual({ state: before, change: "ignored" });
   });
@@ -66,7 +66,7 @@ describe("a connector's list of replicas for readers", () => {
   });
 });
 
-test("a connector permits reads only by the newest replica list of the highest epoch, in whatever order the lists arrive", () => {
+test("a connector permits reads only from replicas in the newest list of the highest epoch, in whatever order the lists arrive", () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     names: fc.subarray(["db2", "db3"] as const),

@@ -272,7 +272,7 @@ describe("on the readers' port without a replica", () => {
 });
 
 describe("a connector's ports for writers and readers", () => {
-  test("appear in one status report, which has the state of the writers' port and the session counts of both ports added up", async () => {
+  test("share one status report, with the state of the writers' port and the sum of both ports' session counts", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port, readWritePort } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db1: one.port, db2: two.port }), 1_000);
@@ -293,7 +293,7 @@ describe("a connector's ports for writers and readers", () => {
   });
 
   // Spec: ROUTER-2
-  test("send no new reader to a draining replica, whose sessions continue", async () => {
+  test("while a replica is being drained, the readers' port sends it no new client, and its open sessions continue", async () => {
     const [one, two] = [await stage.server(), await stage.server()];
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: one.port }), 1_000);

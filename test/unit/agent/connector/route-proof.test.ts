@@ -40,7 +40,7 @@ describe("a route that a connector receives", () => {
   });
 
   // Spec: DOOR-3
-  test("of a lower epoch is accepted once the higher one has had no proof for a minute", () => {
+  test("with a lower epoch is accepted once the route proof of the higher epoch has been expired for a minute", () => {
     const before = accept([route(4, 1), 0]);
     const endMs = before.proof!.validUntilMs;
     expect(acceptRoute(before, route(3, 2), endMs + 59_999).change).toBe("ignored");
@@ -61,7 +61,7 @@ describe("a route that a connector receives", () => {
     expect(isSuperseded(accept([route(4, 1), 10], [route(4, 2), 5]), destination)).toBe(false);
   });
 
-  test("without a primary in the same epoch holds new connections, while open ones keep their proof", () => {
+  test("with the same epoch but no primary makes new clients wait, while open sessions continue", () => {
     const state = accept([route(4, 1, 500), 0], [route(4, null), 10]);
     expect(findDialableProof(state, 20)).toBe(null);
     expect(isCoveredByProof(state, destination, 499)).toBe(true);
@@ -69,7 +69,7 @@ describe("a route that a connector receives", () => {
   });
 
   // Spec: SWITCH-2
-  test("that was sent before the order to hold does not release the waiting clients", () => {
+  test("does not release waiting clients if it is older than the route that made them wait", () => {
     for (const word of [route(4, null), holding(route(4, 1))]) {
       const held: [ReadWriteRoute, number][] = [
         [route(4, 1, 500), 0],
@@ -80,7 +80,7 @@ describe("a route that a connector receives", () => {
     }
   });
 
-  test("with an order to hold new clients still renews the proof of open sessions, and holds nobody if a newer route came first", () => {
+  test("with an order to hold new clients renews the route proof of open sessions, and the order is ignored if a newer route is known", () => {
     const held = acceptRoute(accept([route(4, 1, 500), 0]), holding(route(4, 1, 500)), 10);
     expect(held.change).toBe("changed");
     expect(isCoveredByProof(held.state, destination, 509)).toBe(true);
@@ -92,7 +92,7 @@ describe("a route that a connector receives", () => {
     expect(findDialableProof(late.state, 20)).toMatchObject({ epoch: 4 });
   });
 
-  test("that holds clients in a new epoch cuts the old sessions and admits no new ones", () => {
+  test("with a new epoch and an order to hold new clients cuts the old primary's sessions, and admits no new client", () => {
     const state = accept([route(4, 1), 0], [holding(route(5, 2)), 10]);
     expect(isSuperseded(state, destination)).toBe(true);
     expect(findDialableProof(state, 20)).toBe(null);
@@ -134,12 +134,12 @@ test("a connector forwards only with a valid route proof of the newest epoch, in
 });
 
 // Spec: DOOR-7
-describe("a primary whose server was found down", () => {
+describe("a primary whose server the connector has found down", () => {
   const dated = { service: "read-write", epoch: 1, target, hold: false, validMs: 5_000, heardMsAgo: 0 } as const;
   const first = READ_WRITE.accept(NO_ROUTE, dated, 0).state;
   const down = READ_WRITE.foundDown?.(first, { epoch: 1, target }, 500) ?? first;
 
-  test("keeps its sessions, but gets no new clients if the route proof rests on a report from before the server went down", () => {
+  test("keeps its sessions, but gets no new clients from a route that is based on a report from before the server went down", () => {
     const { state } = READ_WRITE.accept(down, { ...dated, heardMsAgo: 600 }, 1_000);
     expect(READ_WRITE.dialable(state, 1_000)).toEqual([]);
     expect(READ_WRITE.covers(state, { epoch: 1, target }, 1_000)).toBe(true);

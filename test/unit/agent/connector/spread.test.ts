@@ -41,7 +41,7 @@ test("no replica is chosen for a reader if the list of replicas is empty", () =>
 });
 
 // Spec: SITE-5
-test("a busy replica of this site comes before an idle remote one, unless it fails", () => {
+test("a reader goes to a busy replica at the connector's own site, and to an idle remote one only after the local one has failed", () => {
   spread.remote = new Set(["db1", "db2"]);
   spread.began("db3");
   expect([taken(), taken()]).toEqual(["db3", "db3"]);

@@ -26,7 +26,7 @@ describe("the first packet of a client", () => {
     ["a length shorter than a header", Buffer.from([0, 0, 0, 7, 0, 3, 0, 0]), { kind: "other" }],
     ["nothing", Buffer.alloc(0), { kind: "incomplete" }],
     ["a length only", Buffer.from([0, 0, 0, 8, 4]), { kind: "incomplete" }],
-  ])("is classified: %s", (_name, bytes, expected) => {
+  ])("is recognised by the connector as the right kind of PostgreSQL packet: %s", (_name, bytes, expected) => {
     expect(readFirstPacket(bytes)).toEqual(expected);
   });
 
@@ -41,8 +41,8 @@ describe("the first packet of a client", () => {
   });
 });
 
-describe("the first answer of a server", () => {
-  test.each(["57P01", "57P02", "57P03"])("with SQLSTATE %s means that the connector should retry", (sqlState) => {
+describe("a PostgreSQL server's first response to the connector", () => {
+  test.each(["57P01", "57P02", "57P03"])("with SQLSTATE %s makes the connector retry the connection", (sqlState) => {
     expect(readFirstResponse(errorResponse(sqlState))).toEqual({ kind: "not-now", sqlState });
   });
 
@@ -61,7 +61,7 @@ describe("the first answer of a server", () => {
     expect(readFirstResponse(bytes)).toEqual({ kind: "answer" });
   });
 
-  test("counts as incomplete wherever an error is truncated", () => {
+  test("counts as incomplete if it is an error message that is cut off at any byte", () => {
     const whole = errorResponse("57P03");
     for (let at = 0; at < whole.length; at += 1)
       expect(readFirstResponse(whole.subarray(0, at)).kind).toBe("incomplete");

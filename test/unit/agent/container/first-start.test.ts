@@ -104,7 +104,7 @@ describe("a data volume that the stock database image has created", () => {
 });
 
 describe("the container's command", () => {
-  test("supplies the options with which the agent starts PostgreSQL, and stale lock files are removed before the start", () => {
+  test("supplies PostgreSQL's start options, and the container removes stale lock files before it starts PostgreSQL", () => {
     const volume = volumeWith({
       "server-data/PG_VERSION": "17",
       "agent-config/token": "",
@@ -129,7 +129,7 @@ describe("the container's command", () => {
     },
   );
 
-  test("becomes options of MariaDB and MySQL", () => {
+  test("is parsed into server options for MariaDB and MySQL, and --defaults-file and -p are refused", () => {
     expect(parseCommandOptions(["--a=b=c", "--skip-x", "--max-connections", "9"])).toEqual([
       ["a", "b=c"],
       ["skip-x", null],

@@ -107,7 +107,7 @@ test.each([
 });
 
 // Spec: ALONE-5, ONE-2
-test("of two coordinators, the agent learns to prefer the newer installation even if it is slower, and does not wait for a silent one", async () => {
+test("with two coordinators, the agent comes to prefer the newer one's replies even if they are slower, and does not wait for a silent one", async () => {
   const replyOf = (number: number): PollOutcome => ({
     kind: "reply",
     reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },

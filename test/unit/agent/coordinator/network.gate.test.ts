@@ -395,7 +395,7 @@ test.concurrent.each(Object.keys(ERRORS) as ErrorCode[])(
 describe.each([
   ["straight", straight],
   ["through a peer", throughPeer],
-])("a signed reply of the coordinator takes effect, %s", (_, way) => {
+])("an agent that receives a signed reply from the coordinator (path: %s)", (_, way) => {
   /** Where a good coordinator answers; the peer dials it under another port than the agent. */
   const places: [string, (reply: Partial<Reply>) => Promise<Place>][] = [
     ["without TLS", (reply) => web(answering(reply))],
@@ -403,13 +403,13 @@ describe.each([
   ];
 
   // Spec: POLL-5
-  test.each(places)("%s: a reply that ends the current epoch ends the lease", async (__, place) => {
+  test.each(places)("%s: gives up its lease if the reply ends the lease of the current epoch", async (__, place) => {
     const { loop, events, until } = await holder(await place(ENDED), way);
     await until(() => events.some(({ kind }) => kind === "fencing"));
     expect(loop.state.phase).toMatchObject({ kind: "fencing", releases: EPOCH, cause: "lease-lost" });
   });
 
-  test.each(places)("%s: a reply that ends another epoch does not end the lease", async (__, place) => {
+  test.each(places)("%s: keeps its lease if the reply ends the lease of another epoch", async (__, place) => {
     const { loop, lease, outcomes, until } = await holder(await place({ leaseEnded: { epoch: 1, mac: "mac" } }), way);
     await until(() => outcomes.length >= 2);
     expect(outcomes.map(({ kind }) => kind)).toEqual(outcomes.map(() => "reply"));
@@ -417,7 +417,7 @@ describe.each([
     loop.stop();
   });
 
-  test.each(places)("%s: a reply that grants more time extends the lease", async (__, place) => {
+  test.each(places)("%s: extends its lease if the reply grants more time", async (__, place) => {
     const granted: Lease = { ...(leaseOf(EPOCH) as Lease), ttlMs: 700_000 };
     const { loop, lease, events, until } = await holder(await place({ lease: granted }), way);
     await until(() => events.some(({ kind }) => kind === "lease-extended"));
@@ -486,7 +486,7 @@ test.each(CODES)("the error code %s is classified as %s", (code, cause) => {
   expect(classifyFailure(Object.assign(new Error("words"), { code }))).toBe(cause);
 });
 
-test("whatever value a failed poll throws, it gets a cause and a description", () => {
+test("a failed poll gets a cause and a description, even if the thrown value is not an Error", () => {
   const both = ["ECONNREFUSED ::1", "ECONNREFUSED 127.0.0.1"].map((words) => new Error(words));
   expect(describeFailure(new AggregateError(both))).toBe("ECONNREFUSED ::1; ECONNREFUSED 127.0.0.1");
   expect(describeFailure(new BadAnswer("too-large", "words"))).toBe("words");
@@ -496,7 +496,7 @@ test("whatever value a failed poll throws, it gets a cause and a description", (
   }
 });
 
-test("the tests cover every cause of an unreachable coordinator", () => {
+test("every cause for which the coordinator can be reported as unreachable has a test case in this file", () => {
   const tried = new Set([...ALL.map(([, cause]) => cause), ...CODES.map(([, cause]) => cause)]);
   expect([...tried].toSorted()).toEqual(Object.keys(UNREACHABLE).toSorted());
 });

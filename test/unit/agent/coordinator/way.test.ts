@@ -25,7 +25,7 @@ test.each([
   ["https://localhost", { HTTPS_PROXY: PROXY }, null],
   ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
 ])(
-  "for the coordinator %s and the environment %j, the HTTP proxy's place in the order of attempts is %s (null means unused)",
+  "with the coordinator %s and the environment %j, the agent tries the HTTP proxy %s (null means never)",
   (url, environment, order) => {
     expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
   },
@@ -42,9 +42,14 @@ test.each([
   ["10.1.2.3", "2.3,10.1.2.30,10.2.0.0/16,10.0.0.0/99,::/0", false],
   ["[fd00::1]", "fd00::/8", true],
   ["[fd00::1]", "[fd00::1]:443", true],
-])("%s with NO_PROXY=%s bypasses the proxy: %s", (host, NO_PROXY, isExempt) => {
-  expect(createHttpTarget(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
-});
+])(
+  "whether a connection to the coordinator %s bypasses the HTTP proxy with NO_PROXY=%s is %s",
+  (host, NO_PROXY, isExempt) => {
+    expect(createHttpTarget(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(
+      isExempt,
+    );
+  },
+);
 
 test("the key `proxy` in agent.toml overrides the proxy variables of the environment", () => {
   const environment = { HTTPS_PROXY: "http://other.test", NO_PROXY: "*" };
@@ -105,7 +110,7 @@ test("a request keeps the URL's path prefix, verifies the host name through a pr
   expect(proxy.asked).toHaveLength(3);
 });
 
-test("a joining host fetches the CA that its join line names, also through a proxy, without an HTTP request", async () => {
+test("`setup --join` gets the coordinator's CA certificate without an HTTP request, directly or by proxy, and checks its fingerprint", async () => {
   const [{ url, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   expect(await fetchCa(url, FINGERPRINT)).toBe(AUTHORITY);
   expect(await fetchCa(url, FINGERPRINT, { proxy: proxy.url })).toBe(AUTHORITY);
@@ -117,6 +122,6 @@ test("a joining host fetches the CA that its join line names, also through a pro
 test.each([
   ["that this CA has not signed", STRANGER, "has another CA"],
   ["of another host", ELSEWHERE, "--tls-name"],
-])("a joining host refuses a certificate %s", async (_, keys, why) => {
+])("`setup --join` refuses a coordinator that presents a certificate %s", async (_, keys, why) => {
   await expect(fetchCa((await coordinator(keys)).url, FINGERPRINT)).rejects.toThrow(why);
 });

@@ -32,7 +32,7 @@ test.each([
   ["select name from accounts where id = 730519", "?"],
   ["db1 has failed: Zoë 山田 😀 ann@example.com", "db1 has failed: ?"],
   ["db1 has failed '/var/lib/mysql/ibdata1' '/home/ann/x'", "db1 has failed '/var/lib/mysql/ibdata1' '?'"],
-])("the redaction of diagnostics keeps only the safe parts of %s", (text, kept) => {
+])("the redaction of diagnostics replaces only what may be user data with '?' in the text: %s", (text, kept) => {
   expect(sieveFor(text).text(text)).toBe(kept);
 });
 

@@ -59,11 +59,14 @@ test.for<[EngineName, string, string, string]>([
   ["mysql", "loose_init_file", "a", "refused"],
   ["mysql", "skip_grant_tables", "1", "refused"],
   ["mariadb", "lower_case_table_names", "1", "refused"],
-])("on %s, an order to set %s = %j gets the verdict %s", ([engine, name, value, expected]) => {
-  const task = changeTo({ settings: { [name]: value } });
-  expect(verdict(() => assertAllowed(engine, task, []))).toBe(expected);
-  expect(verdict(() => assertAllowed(engine, task, [name]))).toBe(expected === "refused" ? "refused" : "ok");
-});
+])(
+  "on %s, the agent's verdict on an order to set %s = %j is '%s' ('not-allowed' means: unless the host permits that setting)",
+  ([engine, name, value, expected]) => {
+    const task = changeTo({ settings: { [name]: value } });
+    expect(verdict(() => assertAllowed(engine, task, []))).toBe(expected);
+    expect(verdict(() => assertAllowed(engine, task, [name]))).toBe(expected === "refused" ? "refused" : "ok");
+  },
+);
 
 test.for<[string, string]>([
   ['host "my db", other +apps 10.0.0.0 255.0.0.0 scram-sha-256 # trust', "ok"],
@@ -80,12 +83,15 @@ test.for<[string, string]>([
   ["host all all all md5 # Interrex: end", "refused"],
   ['host all "all all md5', "refused"],
   ["host all all md5", "refused"],
-])("an order to add the pg_hba.conf rule %s gets the verdict %s", ([line, expected]) => {
-  const task = changeTo({ hba: [line] });
-  expect(verdict(() => assertRulesAllowed(task, []))).toBe(expected);
-  const allowed = ["hba:trust", "hba:ldap", "hba:ident"];
-  expect(verdict(() => assertRulesAllowed(task, allowed))).toBe(expected === "refused" ? "refused" : "ok");
-});
+])(
+  "the agent's verdict on an order to add the pg_hba.conf rule %s is '%s' ('not-allowed' means: unless the host permits it)",
+  ([line, expected]) => {
+    const task = changeTo({ hba: [line] });
+    expect(verdict(() => assertRulesAllowed(task, []))).toBe(expected);
+    const allowed = ["hba:trust", "hba:ldap", "hba:ident"];
+    expect(verdict(() => assertRulesAllowed(task, allowed))).toBe(expected === "refused" ? "refused" : "ok");
+  },
+);
 
 function serverWith(rules: Buffer): { dataDirectory: string; hba: string } {
   const dataDirectory = mkdtempSync(join(tmpdir(), "interrex-config-"));

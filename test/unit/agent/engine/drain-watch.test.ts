@@ -12,7 +12,7 @@ test("a switch does not terminate idle sessions until the transactions that were
   expect(spared).toEqual([true, true, false]);
 });
 
-test("in its last round of waiting for transactions, a switch may terminate idle sessions, and reports no idle transaction as stalling it", () => {
+test("in a switch's last round of waiting for transactions, idle sessions may be terminated, and no idle transaction is reported as a stall", () => {
   const watch = new DrainWatch({ ...TASK, stallMs: undefined }, null);
   expect(watch.record(idle("a", 60_000)).stalledMs).toBeNull();
   expect(watch.sparesIdle).toBe(false);

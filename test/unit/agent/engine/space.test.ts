@@ -22,7 +22,7 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     rmSync(disk, { recursive: true });
   });
 
-  test("that is full is reported once, and remembered for a while after space is freed", () => {
+  test("that is full is reported as one problem, and the agent still reports 'was full' for a minute after space is freed", () => {
     const watch = new SpaceWatch(disk);
     const healthAfter = (ms: number) => {
       vi.advanceTimersByTime(ms);
@@ -37,7 +37,7 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     expect(healthAfter(10_000)).toEqual(UNOBSERVED_SERVER.health);
   });
 
-  test("that is full is always reported, but is blamed for a server's failure only if the server uses it", () => {
+  test("that is full is always reported, but is recorded as a possible cause of server failure only if the server uses that disk", () => {
     fillDisk(disk);
     const troubles = [{ code: "disk-full", detail: expect.stringContaining(disk) }];
     const ofState = new SpaceWatch(disk).annotate(UNOBSERVED_SERVER, { essential: [], others: [] });

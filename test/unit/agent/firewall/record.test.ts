@@ -89,7 +89,7 @@ describe("an agent whose nft commands fail", () => {
     expect(await found()).toMatchObject(NONE);
   });
 
-  test("infers from the stored lease whether firewall rules may exist when it has no record of them, and assumes none after a reboot", async () => {
+  test("assumes, without a record of its firewall rules, that they exist only if a stored lease from this boot used the firewall", async () => {
     nftWorks(false);
     expect(await found(leaseOf())).toMatchObject(UNKNOWN);
     expect(await found({ ...leaseOf(), hasLeaseDoor: false })).toMatchObject(NONE);

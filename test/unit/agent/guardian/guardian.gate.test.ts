@@ -218,7 +218,7 @@ test("a restarted agent reconnects to the same guardian, and a killed guardian i
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
 });
 
-test("a hanging guardian is reported, and the agent connects once it resumes", async () => {
+test("the agent logs an error if its guardian hangs, and connects to the same guardian once that resumes", async () => {
   (await meet()).stop();
   const pid = guardianPid()!;
   process.kill(pid, "SIGSTOP");
@@ -235,7 +235,7 @@ test("a hanging guardian is reported, and the agent connects once it resumes", a
   expect(guardianPid()).toBe(pid);
 });
 
-test("when the agent loses its state, the guardian still enforces the running lease, and then a new lease with a lower epoch", async () => {
+test("after the agent has lost its state, the guardian still kills the server when the old lease expires, and enforces a lower epoch's lease", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
   link.report({ durable, phase: { ...OPEN, epoch: 7 } });

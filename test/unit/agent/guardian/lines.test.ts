@@ -55,7 +55,7 @@ describe("a message between agent and guardian is rejected", () => {
     expect(() => new GuardianMessageReader().push(`${JSON.stringify(line)}\n`)).toThrow(/^not an? |^no such line/);
   });
 
-  test("that exceeds the length limit", () => {
+  test("if it exceeds the length limit", () => {
     const reader = new GuardianMessageReader();
     expect(() => {
       for (let length = 0; length <= 65_536; length += 1_024) reader.push("x".repeat(1_024));

@@ -51,11 +51,14 @@ test.each([
   ["torn", '{"lease":{"epoch":3,"tt'],
   ["of an unknown format", '{"lease":{"epoch":"three"}}'],
   ["empty", ""],
-])("a lease file that is %s yields no lease, but the released epoch is still read", (_, text) => {
-  keep({ released: 3 });
-  writeFileSync(join(directory, "lease.json"), text);
-  expect(readStoredLeaseView(directory)).toEqual({ ...HELD, released: 3, lease: null });
-});
+])(
+  "if the lease file is %s, the guardian finds no lease, but still reads the released epoch from the state file",
+  (_, text) => {
+    keep({ released: 3 });
+    writeFileSync(join(directory, "lease.json"), text);
+    expect(readStoredLeaseView(directory)).toEqual({ ...HELD, released: 3, lease: null });
+  },
+);
 
 test("without a lease file the guardian finds no lease", () => {
   keep();

@@ -186,13 +186,13 @@ describe("the lag limit in a health check's URL", () => {
     [" 1.5 kB ", 1_536],
     ["2GB", 2_147_483_648],
     ["0", 0],
-  ])("%s is %d bytes", (text, bytes) => expect(parseLag(text, "bytes")).toBe(bytes));
+  ])("is parsed from '%s' as %d bytes", (text, bytes) => expect(parseLag(text, "bytes")).toBe(bytes));
 
   test.each(["", "MB", "-1", "1e3", "10 apples", "1,5MB"])("%j is invalid", (text) =>
     expect(parseLag(text, "bytes")).toBe(null),
   );
 
-  test("of MariaDB is a number of transactions", () => {
+  test("is a number of transactions on MariaDB, so a size such as 10MB is invalid", () => {
     expect(parseLag("1000", "transactions")).toBe(1_000);
     expect(parseLag("10MB", "transactions")).toBe(null);
   });

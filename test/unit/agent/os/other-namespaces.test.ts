@@ -76,7 +76,7 @@ describe.skipIf(!mayMount)("a server process whose working directory the agent c
     ],
     ["in a container that has the data directory", container("our data")],
     ["in a container that has a directory above it", container(".")],
-  ])("may be the agent's server %s", async (_, script) => {
+  ])("is treated as possibly the agent's server %s", async (_, script) => {
     const pid = await start(script);
     for (const name of ["our data", "alias"]) expect(judge(pid, name)).toContain("may belong to this server");
     rmSync(join(directory, "our data"), { recursive: true });
@@ -91,7 +91,7 @@ describe.skipIf(!mayMount)("a server process whose working directory the agent c
     expect(judge(own, "our/missing/data")).toContain("may belong to this server");
   });
 
-  test("may be the agent's server if it runs in a chroot, which hides where its working directory is mounted", async () => {
+  test("is treated as possibly the agent's server if it runs in a chroot, which hides where its working directory is mounted", async () => {
     const pid = await start(`${IMAGE}; exec chroot root env --chdir=/inner ${AS_SERVER} /postgres`);
     expect(judge(pid, "root/inner")).toContain("may belong to this server");
   });

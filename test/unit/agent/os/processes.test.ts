@@ -130,7 +130,7 @@ test.each([
   ["dd", false],
   ["mysqld", true],
 ])(
-  "whether an exiting %s process that works in the data directory still counts as the server is %s",
+  "whether a killed %s process in the data directory counts as a server process while it is still exiting is %s",
   async (program, isServer) => {
     copyFileSync("/bin/dd", join(directory, program));
     const verdicts = await until(

@@ -168,7 +168,7 @@ describe("a nudge, which asks other agents to poll at once,", () => {
     expect(one.nudgedAtMs.length).toBeLessThanOrEqual(Math.ceil((tookMs + SPACING_MS * 2) / SPACING_MS));
   });
 
-  test("requested a hundred times at once is sent at most twice", async () => {
+  test("is sent at most twice if the agent requests it a hundred times at once", async () => {
     const [one, two] = [await open("db1"), await open("db2")];
     acquaint({ name: "db1", heard: one }, { name: "db2", heard: two });
     const nudged = two.nudged();

@@ -78,7 +78,7 @@ function olderAgent(): HttpServer {
   });
 }
 
-test("neither a log tail, a promise nor a tunnelled poll can be read on the wire", async () => {
+test("traffic between agents is encrypted: a piece of a dead primary's log, a promise and a relayed poll are unreadable on the wire", async () => {
   const coordinator = await listen(createServer((socket) => socket.pipe(socket)));
   const relay = await relayTo((await open("db2", { coordinator: () => coordinator })).endpoint);
   const peer = { host: "db2", endpoint: relay.endpoint };

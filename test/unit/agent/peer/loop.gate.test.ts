@@ -113,8 +113,8 @@ function reply({ seq }: Poll, patch: Partial<Reply> = {}): PollOutcome {
 
 const UNREACHABLE: PollOutcome = { kind: "unreachable", cause: "refused", detail: "nobody there" };
 
-describe("an agent asks its peers to poll at once", () => {
-  test("after one of its own unscheduled polls has reached the coordinator, but not after a scheduled poll", async () => {
+describe("an agent's request that its peers poll at once (a nudge)", () => {
+  test("is sent after an unscheduled poll has reached the coordinator, but not after a scheduled poll", async () => {
     const { sent, nudges, polls } = run((poll) => reply(poll, { nextPollMs: 600 }));
     expect(nudges()).toBe(0);
     await sent(1);
@@ -126,7 +126,7 @@ describe("an agent asks its peers to poll at once", () => {
     expect(nudges()).toBe(1);
   });
 
-  test("when the poll interval gets shorter", async () => {
+  test("is sent when the coordinator shortens the poll interval", async () => {
     const pace = (seq: number) => (seq === 1 ? 300 : 60);
     const { sent, nudges } = run((poll) => reply(poll, { nextPollMs: pace(poll.seq) }));
     await sent(1);
@@ -136,7 +136,7 @@ describe("an agent asks its peers to poll at once", () => {
     expect(nudges()).toBe(before + 1);
   });
 
-  test("never after a poll that a peer's nudge has caused, even if the interval gets shorter", async () => {
+  test("is not sent after a poll that a peer's nudge has caused, even if the reply shortens the poll interval", async () => {
     const { loop, sent, nudges } = run((poll) => reply(poll, { nextPollMs: poll.seq === 1 ? 1_000 : 60 }));
     await sent(1);
     await pause(20);
@@ -166,7 +166,7 @@ describe("a coordinator that does not answer is polled again", () => {
     expect(Math.min(...slow)).toBeGreaterThan(900);
   });
 
-  test("slowly if the connector has no proof", async () => {
+  test("only after about a second if the connector has no route proof", async () => {
     const { sent, polls } = run(() => UNREACHABLE);
     await sent(2);
     expect((polls[1]?.atMs ?? 0) - (polls[0]?.atMs ?? 0)).toBeGreaterThan(900);
@@ -220,7 +220,7 @@ describe("while the coordinator is down, an agent whose connector has a port for
     ]);
   });
 
-  test("drops a replica at once when it becomes the primary", async () => {
+  test("removes a replica from the readers' list as soon as that replica becomes the primary", async () => {
     const promoted = { ...writers, epoch: 3, target: at("db2") };
     const { routes } = run((poll) =>
       poll.seq === 1 ? once(poll) : reply(poll, { routes: [promoted], nextPollMs: 50 }),
@@ -229,7 +229,7 @@ describe("while the coordinator is down, an agent whose connector has a port for
     await expect.poll(next, SOON).toMatchObject({ targets: [at("db3")] });
   });
 
-  test("renews no replica list unless a primary confirms the epoch, and ignores a peer that answers in another member's name", async () => {
+  test("does not renew the readers' replica list unless a primary confirms the epoch, and omits a replica that answers under a wrong name", async () => {
     const alone = run(once, { askReader: (member) => Promise.resolve(at(member)) });
     const lateMs = performance.now() + readers.validMs;
     // The second poll after the list has run out: what followed the first one is over then.

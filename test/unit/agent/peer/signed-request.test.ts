@@ -56,7 +56,7 @@ async function firstOf(failures: string[]): Promise<string> {
 }
 
 describe("a promise requested from a peer", () => {
-  test("that is given reaches the requester, and the peer sees the request unchanged", async () => {
+  test("is received by the requester if the peer grants it, and the peer sees the request unchanged", async () => {
     const heard: PromiseRequest[] = [];
     const one = await open("db1");
     const two = await open("db2", {
@@ -71,7 +71,7 @@ describe("a promise requested from a peer", () => {
   test.each([
     ["refused", () => Promise.resolve("epoch-superseded"), "epoch-superseded"],
     ["not stored by the peer", () => Promise.reject(new Error("disk full")), "no promise"],
-  ])("that is %s does not count", async (_, onPromise, why) => {
+  ])("is not counted as given if it is %s", async (_, onPromise, why) => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise, route: () => null } });
     acquaint(one.channel, two.channel);
@@ -105,7 +105,7 @@ describe("a promise requested from a peer", () => {
   });
 
   // Spec: ALONE-4
-  test("that is not signed with the peer key does not count", async () => {
+  test("is not counted as given if it is not signed with the key that the agents share", async () => {
     const { port } = await serve((_, response) => response.writeHead(200).end());
     const { channel, failures } = await open("db1");
     channel.learn({ peers: [{ host: "db2", endpoint: { host: "127.0.0.1", port } }], peerKey: KEY });
@@ -126,7 +126,7 @@ describe("a promise requested from a peer", () => {
 
 describe("a route requested from a peer", () => {
   // Spec: DOOR-6
-  test("is returned only if the primary's own agent has one", async () => {
+  test("is returned if the primary's agent knows a route, and is null if that agent has none or is unknown", async () => {
     const known: { route: Route | null } = { route: ROUTE };
     const one = await open("db1");
     const two = await open("db2", { handlers: { onPromise: () => Promise.resolve(null), route: () => known.route } });
@@ -138,12 +138,12 @@ describe("a route requested from a peer", () => {
   });
 });
 
-describe("a replica's agent that a peer asks about reads", () => {
+describe("a replica's agent that another agent asks whether the replica may serve reads", () => {
   const QUESTION = { primary: "db1", epoch: 3, maxLatencyMs: 500 };
   const TARGET = { member: "db2", host: "127.0.0.1", port: 5_432 };
 
   // Spec: READ-2
-  test("answers whether it may be read from in the given epoch", async () => {
+  test("answers with the replica's address if reads are permitted in the given epoch, and with null if not", async () => {
     const asked: ReaderRequest[] = [];
     const one = await open("db1");
     const readable = (question: ReaderRequest) => (asked.push(question), question.epoch === 3 ? TARGET : null);
@@ -155,7 +155,7 @@ describe("a replica's agent that a peer asks about reads", () => {
     expect(await one.channel.askReader("db9", QUESTION)).toBe(null);
   });
 
-  test("rejects an invalid read request", async () => {
+  test("gives no address if the question has an invalid epoch", async () => {
     const one = await open("db1");
     const two = await open("db2", { handlers: { readable: () => TARGET } });
     acquaint(one.channel, two.channel);
@@ -183,7 +183,7 @@ async function deadPort(): Promise<number> {
 }
 
 // Spec: ALONE-5
-describe("a poll", () => {
+describe("a poll of the coordinator", () => {
   test("reaches the coordinator unchanged through a peer when the direct connection fails", async () => {
     const seen: { authorization: string | undefined; body: string }[] = [];
     const { port } = await serve(
@@ -207,7 +207,7 @@ describe("a poll", () => {
     client.close();
   });
 
-  test("counts as unreachable if it fails both directly and through peers", async () => {
+  test("reports the coordinator as unreachable if it fails both directly and through other agents", async () => {
     const one = await open("db1");
     const port = await deadPort();
     const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });
@@ -218,7 +218,7 @@ describe("a poll", () => {
     client.close();
   });
 
-  test("is tunnelled only with the peer key, and only to the coordinator", async () => {
+  test("is relayed by another agent only if the request is signed with the agents' shared key and names the coordinator as its target", async () => {
     const reached: string[] = [];
     const { port } = await serve((incoming, response) => (reached.push(incoming.url ?? ""), response.end()));
     const two = await open("db2", { coordinator: () => ({ host: "127.0.0.1", port }) });

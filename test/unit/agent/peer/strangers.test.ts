@@ -41,14 +41,14 @@ async function stranger(at: Endpoint, words: string): Promise<{ socket: Socket; 
 }
 
 // Spec: PEER-3
-describe("a client without the peer key", () => {
-  test.each(Object.entries(REQUESTS))("that asks %s is refused", async (_, words) => {
+describe("a client of an agent's peer port that lacks the agents' shared key", () => {
+  test.each(Object.entries(REQUESTS))("is refused when it sends a request %s", async (_, words) => {
     const { endpoint } = await open("db1");
     expect((await stranger(endpoint, words)).heard).toMatch(/^HTTP\/1\.1 4(01|17) /);
   });
 
   test.each(Object.entries(REQUESTS))(
-    "that asked %s and stays connected does not delay closing the channel",
+    "does not delay the closing of that port by staying connected after a request %s",
     async (_, words) => {
       const channel = await open("db1");
       const { socket } = await stranger(channel.endpoint, words);
@@ -58,7 +58,7 @@ describe("a client without the peer key", () => {
   );
 
   test.each(Object.entries(REQUESTS))(
-    "that asked %s and stays connected does not block promises, even at the connection limit",
+    "cannot block promises by holding all allowed connections open after a request %s",
     async (_, words) => {
       const [db1, db2] = [await open("db1"), await open("db2")];
       db1.learn({ peers: [{ host: "db2", endpoint: db2.endpoint }], peerKey: KEY });

@@ -40,7 +40,7 @@ describe("a piece of a dead primary's log that is requested from its agent", () 
   });
 
   // Spec: CHOOSE-10
-  test("is waited for beyond its timeout while the sending agent still answers", async () => {
+  test("is still received after the timeout has passed, as long as the sending agent stays responsive", async () => {
     const dead = await open("db1", ({ bytes }) => pause(1.5 * WITHIN_MS, Buffer.alloc(bytes)));
     const successor = await open("db2", nothing);
     const piece = await successor.fetchTail({ host: "db1", endpoint: dead.endpoint }, WANTED, WITHIN_MS);

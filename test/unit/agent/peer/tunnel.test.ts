@@ -42,7 +42,7 @@ async function ask(): Promise<{ asker: Socket; heard: string }> {
 }
 
 // Spec: ALONE-5
-describe("a peer's tunnel", () => {
+describe("a tunnel through which an agent relays another agent's poll to the coordinator", () => {
   test("carries bytes both ways", async () => {
     const { asker, heard } = await ask();
     expect(heard).toBe("HTTP/1.1 200 carried");
@@ -52,7 +52,7 @@ describe("a peer's tunnel", () => {
     expect(String((await once(asker, "data"))[0])).toBe("a reply");
   });
 
-  test("is refused beyond a few at a time, and accepted again when those have closed", async () => {
+  test("is refused if too many tunnels are open, and accepted again once those have closed", async () => {
     const first = await Promise.all(Array.from({ length: MOST }, () => ask()));
     expect(new Set(first.map(({ heard }) => heard))).toEqual(new Set(["HTTP/1.1 200 carried"]));
     expect((await ask()).heard).toBe("HTTP/1.1 503 busy");

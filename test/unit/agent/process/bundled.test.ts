@@ -41,7 +41,7 @@ async function checkout(): Promise<Bundled> {
 }
 
 describe("the agent's built bundle", () => {
-  test("is fresh until a source file changes, even to an older timestamp", async () => {
+  test("counts as up to date until a source file changes, even if the file gets an older timestamp", async () => {
     const { isBundleFresh } = await checkout();
     expect(isBundleFresh()).toBe(true);
     write("shared/lease.ts", "two");
@@ -49,7 +49,7 @@ describe("the agent's built bundle", () => {
     expect(isBundleFresh()).toBe(false);
   });
 
-  test("is not fresh if a source file or the list of sources is missing", async () => {
+  test("counts as outdated if a source file or the list of sources is missing", async () => {
     const { isBundleFresh } = await checkout();
     rmSync(join(root, "shared/lease.ts"));
     expect(isBundleFresh()).toBe(false);
@@ -57,7 +57,7 @@ describe("the agent's built bundle", () => {
     expect(isBundleFresh()).toBe(false);
   });
 
-  test("is fresh where it was installed without its sources", async () => {
+  test("counts as up to date if it is installed without its sources", async () => {
     const { isBundleFresh } = await checkout();
     for (const source of SOURCES) rmSync(join(root, source));
     expect(isBundleFresh()).toBe(true);
@@ -74,16 +74,19 @@ test("the agent's bundle stays under 2 MB, which it would exceed if `import { z 
 test.each([
   ["", "cannot be read (ENOENT)"],
   ['dataservice = "alpha"\nhots = "db1"\n', "did you mean host?"],
-])("the bundle and the sources report the same error for the configuration %j", (text, complaint) => {
-  const config = join(root, "agent.toml");
-  if (text !== "") writeFileSync(config, text);
-  const run = (words: string[]) => {
-    const { status, stdout, stderr } = spawnSync(process.execPath, [REX, ...words], { encoding: "utf8" });
-    return { status, stdout, stderr };
-  };
-  const said = run(["agent", "--config", config]);
-  expect(said).toMatchObject({ status: 1, stdout: "" });
-  expect(said.stderr).toContain(complaint);
-  // Written in another way, it is the console that reads the words.
-  expect(run(["agent", `--config=${config}`])).toEqual(said);
-});
+])(
+  "the agent reports the same error for the invalid configuration %j, whether it runs from its bundle or from its sources",
+  (text, complaint) => {
+    const config = join(root, "agent.toml");
+    if (text !== "") writeFileSync(config, text);
+    const run = (words: string[]) => {
+      const { status, stdout, stderr } = spawnSync(process.execPath, [REX, ...words], { encoding: "utf8" });
+      return { status, stdout, stderr };
+    };
+    const said = run(["agent", "--config", config]);
+    expect(said).toMatchObject({ status: 1, stdout: "" });
+    expect(said.stderr).toContain(complaint);
+    // Written in another way, it is the console that reads the words.
+    expect(run(["agent", `--config=${config}`])).toEqual(said);
+  },
+);

@@ -14,7 +14,7 @@ test.each([
   [["db3"], "db3 has not promised; start its agent in time"],
   [["db2", "db3"], "db2, db3 have not promised; start their agents in time"],
 ])(
-  "the agent logs which members (%s) have not given the promise that the primary needs to keep writing, and when writes will stop",
+  "if members (%s) have not promised to let the primary write without the coordinator, the agent logs who, and when writes will stop",
   (of, who) => {
     expect(lineOf({ kind: "promise-missing", epoch: 4, of, leftMs: 2_830 })).toEqual({
       level: "warn",

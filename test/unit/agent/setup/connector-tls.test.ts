@@ -38,7 +38,7 @@ test.each<[ConfigTable, Typed, ConfigTable]>([
   [OWN, { tlsCert: "none" }, ENDING],
   [OWN, { clientTls: "passthrough", keepSessions: "/passwords" }, { ...PASSING, client_tls: "passthrough" }],
 ])(
-  "setup turns the [connector] section %j and the flags %j into the expected valid section",
+  "setup applies its TLS and session flags correctly to agent.toml's [connector] section %j, given the flags %j",
   (before, typed, wanted) => {
     expect(after(before, typed)).toEqual(wanted);
     expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();

@@ -32,7 +32,7 @@ test("the coordinator's setup with --tls uses the host's only address, and asks 
   expect(() => choose({ tls: {} }, ["10.0.0.10", "10.0.1.10"])).toThrow("10.0.0.10, 10.0.1.10: give --host");
 });
 
-test("a coordinator on http that is given TLS keeps serving http as well, until no agent uses it", async () => {
+test("after setup adds TLS to a coordinator, plain http stays on, and can be turned off only once no agent uses it", async () => {
   await setup(OUTER);
   expect([unit().includes("--tls"), existsSync(consoleFile())]).toEqual([false, false]);
   expect(await setup({ tls: { servesHttp: false } })).toContain("the agents still use plain http");

@@ -77,7 +77,7 @@ describe("several PostgreSQL clusters of Debian's package on one host", () => {
   });
 });
 
-describe("the address of a host", () => {
+describe("setup's detection of the host's own address", () => {
   /** One line of the kernel's table: 10.0.0.11:5432 speaks with 10.0.0.12:40000. */
   const LINKS = "   0: 0B00000A:1538 0C00000A:9C40 01 00000000:00000000 00:00000000 00000000 105 0 1 1\n";
   const OWN = ["10.0.0.11", "192.168.1.1"];
@@ -88,35 +88,35 @@ describe("the address of a host", () => {
     docker0: [face("172.17.0.1", 16)],
   };
 
-  test("is the one that its replicas connect to", () => {
+  test("chooses, on a primary, the address to which the replicas connect", () => {
     const primary = { port: 5432, role: "primary", replicas: [{ role: "r", address: "10.0.0.12", port: 40_000 }] };
     expect(findAddresses(primary as unknown as ServerFacts, parseSocketTable(LINKS), OWN)).toEqual([
       { address: "10.0.0.11", from: "where its replicas reach it" },
     ]);
   });
 
-  test("is the one from which it connects to its primary", () => {
+  test("chooses, on a replica, the address from which it connects to its primary", () => {
     const replica = { port: 5433, role: "replica", upstream: { host: "10.0.0.12", port: 40_000 }, replicas: [] };
     const [found] = findAddresses(replica as unknown as ServerFacts, parseSocketTable(LINKS), OWN);
     expect(found?.from).toBe("where its primary sees it");
   });
 
-  test("is left to the operator's choice if no connection reveals it", () => {
+  test("leaves the choice to the operator if no connection reveals the address", () => {
     expect(findAddresses(null, [], OWN).map(({ address }) => address)).toEqual(OWN);
   });
 
-  test("is never that of a container interface, and its subnet is found for use in a pg_hba.conf rule", () => {
+  test("never chooses a container interface, and finds the address's subnet for use in a pg_hba.conf rule", () => {
     expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11", "10.0.0.12"]);
     expect(findNetwork("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
     expect(findNetwork("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");
     expect(findNetwork("fd00::1", INTERFACES)).toBe("fd00::/64");
   });
 
-  test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("has no usable network if it is %s", (address) => {
+  test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("finds no usable subnet if the address is %s", (address) => {
     expect(findNetwork(address, INTERFACES)).toBeNull();
   });
 
-  test("without a usable network needs one pg_hba.conf rule for each other host", () => {
+  test("makes setup ask for one pg_hba.conf rule for each other host, if no usable subnet is found", () => {
     const facts = {
       role: "primary",
       replicationUser: { name: "streamer", from: "" },

@@ -50,7 +50,7 @@ backup_command = "x --password secret"\nbackup_restore_command = "secret"\n[hook
   ]);
 });
 
-test("a replacement host inherits no command from the old host's configuration, and no key that needs a file which it lacks", () => {
+test("a replacement host inherits neither shell commands from the old host's agent.toml nor keys that need a file missing on the new host", () => {
   const keys = {
     "server.clone_command": "true",
     "server.rebuild": "clone",
@@ -70,6 +70,6 @@ test.each([
   ["ANY 2 (a, b)", 2],
   ["2(a,b)", 2],
   ["*", 1],
-])("synchronous_standby_names = '%s' waits for %i standbys", (names, count) => {
+])("setup reads synchronous_standby_names = '%s' as requiring %i standbys", (names, count) => {
   expect(parseSyncStandbyCount(names)).toBe(count);
 });

@@ -85,7 +85,7 @@ describe("a first setup", () => {
   });
 
   // Spec: PROVISION-1
-  test("accepts an empty data directory, which is filled later", async () => {
+  test("accepts an empty data directory, and does not demand a running server", async () => {
     const data = "/var/lib/pgsql/new";
     mkdirSync(join(host.root, data), { recursive: true });
     expect(await setupMain(words({ dataDirectory: data, host: "db4" }), APPLY, host)).toBe(0);
@@ -111,7 +111,7 @@ describe("a first setup", () => {
     ]);
   });
 
-  test("hands the server's start to the agent if the dataservice was bootstrapped during setup", async () => {
+  test("makes the agent take over starting the server from systemd, if the dataservice is bootstrapped while setup runs", async () => {
     const again = "systemctl restart --no-block interrex-takeover.service";
     const working = host.run;
     host.run = async (program, args) => {
@@ -162,13 +162,13 @@ describe("a first setup", () => {
     expect(existsSync(host.configuration)).toBe(false);
   });
 
-  test("extracts the token from the whole output of its creation", async () => {
+  test("extracts the token from a token file that also contains the message printed when the token was created", async () => {
     host.put("token", "Token a1 created. It is shown this once:\nrex_agent_alpha_1_2\n");
     expect(await setupMain(words(), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("token"), "utf8")).toBe("rex_agent_alpha_1_2\n");
   });
 
-  test("warns of a program that others can change and root would run", async () => {
+  test("warns if accounts other than root can change the rex program that root would run", async () => {
     host.put("shared/rex.mjs", "");
     chmodSync(join(host.root, "shared"), 0o777);
     host.rex = join(host.root, "shared", "rex.mjs");
@@ -193,7 +193,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
     commands();
   });
 
-  test("setup without options enables the agent, and then makes the server's unit start through the agent", async () => {
+  test("setup without options enables the agent's unit first, and makes the server's systemd unit start and stop the server through the agent", async () => {
     expect(await setupMain({}, APPLY, host)).toBe(0);
     const asked = commands();
     const dropIn = readFileSync(join(host.units, "postgresql-15.service.d/zz-interrex.conf"), "utf8");
@@ -252,7 +252,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
     expect(text).toContain("rex agent setup --client-tls terminate");
   });
 
-  test("--keep-sessions without a file terminates TLS in the connector, and the plan says what that means for clients", async () => {
+  test("--keep-sessions without a password file makes the connector terminate TLS, and setup warns that clients must trust the new CA", async () => {
     expect(await setupMain({ keepSessions: true, connectorPort: 6432 }, { ...APPLY, apply: false }, host)).toBe(0);
     const text = said();
     expect(text).toContain("connector.keep_sessions: (unset) becomes true");
@@ -268,7 +268,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
     expect(text).toContain("monitoring.port: (unset) becomes 8008");
   });
 
-  test("the peer port can be changed, for agents that share a network", async () => {
+  test("setup can change the port on which the agent listens for other agents", async () => {
     expect(await setupMain({ peerPort: 17_433 }, { ...APPLY, apply: false }, host)).toBe(0);
     expect(said()).toMatch(/peer.port: \d+ becomes 17433/);
   });
@@ -326,7 +326,7 @@ describe("setup and removal on a host of a bootstrapped dataservice", () => {
   });
 });
 
-describe("a host of Debian's MariaDB", () => {
+describe("setup on a host with Debian's MariaDB package", () => {
   const DATA = "/var/lib/mysql";
 
   beforeEach(() => {
@@ -337,7 +337,7 @@ describe("a host of Debian's MariaDB", () => {
     host.put("/usr/lib/systemd/system/mariadb.service", "[Service]\nExecStart=/usr/sbin/mariadbd\n");
   });
 
-  test("is asked to start its stopped server, because setup cannot check it otherwise", async () => {
+  test("fails if the server is stopped, and tells the operator to start it", async () => {
     host.put(`${DATA}/mysql/db.frm`, "");
     expect(await setupMain(words(), APPLY, host)).toBe(1);
     expect(said()).toContain("systemctl start mariadb.service");
@@ -345,26 +345,26 @@ describe("a host of Debian's MariaDB", () => {
   });
 
   // Spec: PROVISION-1
-  test("accepts an empty data directory, which is filled later", async () => {
+  test("accepts an empty data directory, and configures the engine as mariadb", async () => {
     mkdirSync(join(host.root, DATA), { recursive: true });
     expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mariadb"/);
   });
 
-  test("needs --engine for an empty directory if PostgreSQL is installed too", async () => {
+  test("asks for --engine if the data directory is empty and PostgreSQL is also installed", async () => {
     host.put("/usr/lib/postgresql/15/bin/postgres", "");
     mkdirSync(join(host.root, "/srv/data"), { recursive: true });
     expect(await setupMain(words({ dataDirectory: "/srv/data" }), APPLY, host)).toBe(1);
     expect(said()).toContain("--engine mariadb");
   });
 
-  test("gets a connector with the MySQL protocol", async () => {
+  test("configures the connector with the MySQL protocol", async () => {
     expect(await setupMain(words({ connectorPort: 3307, engine: "mariadb" }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/\[connector\][^]*protocol = "mysql"/);
   });
 });
 
-describe("a host of MySQL's packages", () => {
+describe("setup on a host with MySQL's packages", () => {
   const DATA = "/var/lib/mysql";
   const units = () => join(host.root, "usr/lib/systemd/system");
 
@@ -378,7 +378,7 @@ describe("a host of MySQL's packages", () => {
     mkdirSync(join(host.root, DATA), { recursive: true });
   }
 
-  test("is asked to start its stopped server, by the unit's real name", async () => {
+  test("fails if the server is stopped, and tells the operator to start mysqld.service, not its alias", async () => {
     layOut("mysqld.service");
     symlinkSync("mysqld.service", join(units(), "mysql.service"));
     for (const name of ["mysql.ibd", "mysql/general_log.CSV"]) host.put(`${DATA}/${name}`, "");
@@ -386,13 +386,13 @@ describe("a host of MySQL's packages", () => {
     expect(said()).toMatch(/MySQL .* cannot be taken over[^]*systemctl start mysqld\.service/);
   });
 
-  test("gets the socket name of the rpm packages in its agent.toml", async () => {
+  test("writes the socket name of the rpm packages into agent.toml", async () => {
     layOut("mysqld.service", `--datadir=${DATA} --socket=${DATA}/mysql.sock`);
     expect(await setupMain(words(), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mysql"[^]*socket_name = "mysql.sock"/);
   });
 
-  test("is detected as MariaDB if mysqld and mysql.service are links to MariaDB's", async () => {
+  test("detects MariaDB if mysqld and mysql.service are links to MariaDB's program and unit", async () => {
     layOut("mariadb.service");
     renameSync(join(host.root, "usr/sbin/mysqld"), join(host.root, "usr/sbin/mariadbd"));
     symlinkSync("mariadbd", join(host.root, "usr/sbin/mysqld"));
@@ -450,7 +450,7 @@ describe("a coordinator's setup", () => {
     expect(commands()).toEqual([]);
   });
 
-  test("starts the coordinator through a unit, and only once", async () => {
+  test("enables the coordinator's systemd unit, and changes nothing when it is run again", async () => {
     expect(await setupCoordinatorMain({ typed: WORDS, usual: USUAL }, APPLY, host)).toBe(0);
     expect(commands()).toContain("systemctl enable interrex-coordinator.service");
     host.run = withAnswer(host.run, "systemctl is-enabled interrex-coordinator.service", "enabled\n");
@@ -473,7 +473,7 @@ describe("a coordinator's setup", () => {
     expect(await setupCoordinatorMain(elsewhere, { ...APPLY, apply: false }, host)).toBe(0);
   });
 
-  test("refuses a program that the coordinator's account could not read", async () => {
+  test("fails if the coordinator's account could not read the rex program", async () => {
     mkdirSync(join(host.root, "private"), { mode: 0o700 });
     Object.assign(host, { rex: join(host.root, "private", "rex.mjs") });
     writeFileSync(host.rex, "", { mode: 0o644 });

@@ -31,7 +31,7 @@ async function takenOver(lines: string[]): Promise<{ commands: string[]; isDone:
 
 const OURS = ["ExecStart=+/bin/sh /bin/sh agent service start", "ExecStop=+/bin/sh /bin/sh agent service stop"];
 
-test("the unit's drop-in disables all of Red Hat's start and stop scripts", async () => {
+test("setup's systemd drop-in for the server's unit disables all of Red Hat's start and stop scripts", async () => {
   const lines = [
     "ExecStartPre=/usr/libexec/mysql-check-socket",
     "ExecStart=/usr/libexec/mysqld --basedir=/usr",
@@ -41,7 +41,7 @@ test("the unit's drop-in disables all of Red Hat's start and stop scripts", asyn
   expect(await takenOver(lines)).toEqual({ commands: OURS, isDone: true });
 });
 
-test("the unit's drop-in keeps Debian's script that upgrades the system tables", async () => {
+test("setup's systemd drop-in for the server's unit keeps Debian's script that upgrades the system tables", async () => {
   const upgrade = "ExecStartPost=/etc/mysql/debian-start";
   expect(await takenOver(["ExecStart=/usr/sbin/mariadbd", upgrade])).toEqual({
     commands: [upgrade, ...OURS],

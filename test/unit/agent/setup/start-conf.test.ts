@@ -28,7 +28,7 @@ describe("Debian's start.conf", () => {
     expect(enableStart(disableStart(DEBIANS, "pg_ctl start"))).toBe(DEBIANS);
   });
 
-  test("is not re-enabled by the agent's removal if an operator disabled it, and keeps a mode that an operator wrote after setup", () => {
+  test("is left disabled by the agent's removal if an operator had disabled it, and keeps a start mode that an operator set after setup", () => {
     expect(enableStart("disabled\n")).toBeNull();
     expect(enableStart(disableStart(DEBIANS, "pg_ctl start").replace(/^disabled$/m, "manual"))).toContain("\nmanual\n");
   });

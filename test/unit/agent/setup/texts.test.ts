@@ -163,7 +163,7 @@ test.each([
   ["host=a password=s3cret user=r", "host=a password=*** user=r"],
   [String.raw`password = 'two \' words' sslpassword=k`, "password = *** sslpassword=***"],
   ["postgresql://r:s3cret@a/db", "postgresql://r:***@a/db"],
-])("a removal shows %s without its password", (conninfo, shown) => {
+])("the agent's removal masks the passwords when it prints the connection string %s", (conninfo, shown) => {
   expect(withoutPasswords(conninfo)).toBe(shown);
 });
 
@@ -194,6 +194,9 @@ test.each([
   ["local app all reject\nlocal all postgres,app trust", false],
   ["local replication,app all peer", false],
   ["include_dir rules.d\nlocal all all reject", false],
-])("the pg_hba.conf rules %j admit only the administrator on the Unix socket: %s", (rules, isSo) => {
-  expect(rulesAdmitOnly(rules, "postgres")).toBe(isSo);
-});
+])(
+  "whether the pg_hba.conf rules %j count as admitting only the administrator on the Unix socket is %s",
+  (rules, isSo) => {
+    expect(rulesAdmitOnly(rules, "postgres")).toBe(isSo);
+  },
+);

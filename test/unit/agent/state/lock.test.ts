@@ -51,7 +51,7 @@ async function taken(words: (directory: string) => string, before: string[] = []
 }
 
 describe.each(LOCKS)("%s", (_, lock, words) => {
-  test("is locked by one process, and is free once that is killed, even if its child still runs", async () => {
+  test("can be locked by only one process, and is unlocked when that process is killed, even if its child still runs", async () => {
     expect(await taken(words)).toBe("true");
     expect(lock(directory)).toBe(false);
     child?.kill("SIGKILL");

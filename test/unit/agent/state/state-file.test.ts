@@ -68,7 +68,7 @@ test("the state file has format 3 once a standby coordinator has taken over, and
   expect(new StateFile(directory).read()?.installation).toEqual(installation);
 });
 
-test("the state file has format 2 only while it has a field that format 1 lacks", () => {
+test("the state file is written in format 2 only while it needs a field that format 1 lacks, so that older agents can otherwise read it", () => {
   const file = new StateFile(directory);
   const written = () => JSON.parse(readFileSync(join(directory, "state.json"), "utf8")) as Record<string, unknown>;
   file.write(durable({ wroteOutsideReign: true }), true);
@@ -82,7 +82,7 @@ test("the state file has format 2 only while it has a field that format 1 lacks"
 });
 
 // Spec: ID-5
-test("a state write without fsync leaves state.json unchanged: the new lease and version are read back, but a new attempted epoch is not", () => {
+test("a state write without fsync stores the new lease, but leaves state.json and its attempted epoch unchanged", () => {
   const file = new StateFile(directory);
   file.write(durable({ version: 1 }), true);
   const before = readFileSync(join(directory, "state.json"), "utf8");
@@ -132,7 +132,7 @@ test("a lease extension that is still being written never overwrites a later sta
   }
 });
 
-test("a shorter record in the lease file leaves no bytes of the longer one before it", async () => {
+test("the lease file is read back correctly after a shorter record has overwritten a longer one", async () => {
   const file = new StateFile(directory);
   file.write({ ...extended(0), mac: "m".repeat(100) }, true);
   file.write(extended(1), false);

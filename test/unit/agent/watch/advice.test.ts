@@ -21,6 +21,6 @@ test.each(["rewinding-from", "rewind-rights", "replication-account"])(
   },
 );
 
-test("a watch-only agent's check keeps the warning and remedy of a finding that the takeover does not fix", () => {
+test("a watch-only agent's --check still shows the warning and remedy for a finding that `setup --take-over` will not fix", () => {
   expect(shown("archive-timeout")).toMatchObject({ level: "warning", remedy: "ALTER SYSTEM ..." });
 });

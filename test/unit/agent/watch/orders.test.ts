@@ -23,7 +23,7 @@ test.each([
   [true, false],
   [false, true],
 ])(
-  "a fence command marks the dataservice as bootstrapped only if the agent is not watch-only (watch-only: %s, marked: %s)",
+  "a fence command makes an agent record the dataservice as bootstrapped, unless the agent is watch-only (watch-only: %s, recorded: %s)",
   async (watchesOnly, isFounded) => {
     const observe = async () => view;
     const engine = makeWatchOnlyEngine(() => ({

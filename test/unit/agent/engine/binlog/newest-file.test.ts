@@ -123,13 +123,16 @@ test.each([
   ["beside an index that was moved with it", "logs", "./binlog.000002", "logs/binlog.000002"],
   ["in the data directory, with an index elsewhere", "elsewhere", "./binlog.000002", "binlog.000002"],
   ["at the absolute path in the index", "logs", "/other/binlog.000002", "/other/binlog.000002"],
-])("the agent finds a binary log file that lies %s", async (_, folder, line, expected) => {
-  writeFileSync(file, START);
-  mkdirSync(join(dataDirectory, "elsewhere"));
-  const index = join(dataDirectory, folder, "binlog.index");
-  writeFileSync(index, `${line}\n`);
-  expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
-});
+])(
+  "the agent finds a binary log file from its index file, if the log file lies %s",
+  async (_, folder, line, expected) => {
+    writeFileSync(file, START);
+    mkdirSync(join(dataDirectory, "elsewhere"));
+    const index = join(dataDirectory, folder, "binlog.index");
+    writeFileSync(index, `${line}\n`);
+    expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
+  },
+);
 
 test("a binary log with a large newest file counts as quick to read only after the agent has read that file in advance", async () => {
   const log = MARIADB.logReader("db1", noRemote);

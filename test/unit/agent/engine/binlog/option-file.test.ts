@@ -81,36 +81,41 @@ const TOOLS = [
 ];
 
 for (const { server, path, args } of TOOLS) {
-  describe.skipIf(!existsSync(path))(`my_print_defaults of ${server} (skipped without it)`, () => {
-    /** What the agent and the tool read, where these differ. */
-    function differenceIn(text: string): string[] {
-      const written = write(text);
-      const { stdout } = spawnSync(path, [`--defaults-file=${written}`, ...args, "replicator"], { encoding: "utf8" });
-      const read = readGroup(written, "replicator").map(
-        ([name, said]) => `--${name}${said === null ? "" : `=${said}`}\n`,
-      );
-      return read.join("") === stdout ? [] : [read.join(""), stdout];
-    }
+  describe.skipIf(!existsSync(path))(
+    `the agent's parser of option files, compared with my_print_defaults of ${server} (skipped if that is missing),`,
+    () => {
+      /** What the agent and the tool read, where these differ. */
+      function differenceIn(text: string): string[] {
+        const written = write(text);
+        const { stdout } = spawnSync(path, [`--defaults-file=${written}`, ...args, "replicator"], { encoding: "utf8" });
+        const read = readGroup(written, "replicator").map(
+          ([name, said]) => `--${name}${said === null ? "" : `=${said}`}\n`,
+        );
+        return read.join("") === stdout ? [] : [read.join(""), stdout];
+      }
 
-    test("reads the examples as the agent does", () => {
-      for (const [text] of EXAMPLES) expect(differenceIn(text)).toEqual([]);
-    });
+      test("gives the same result for the example files", () => {
+        for (const [text] of EXAMPLES) expect(differenceIn(text)).toEqual([]);
+      });
 
-    test("follows the same includes as the agent", () => {
-      mkdirSync(join(directory, "more"), { recursive: true });
-      const one = write("[replicator]\npassword = one\n[other]\n", "one");
-      write("[replicator]\npassword = two\n", "more/two.cnf");
-      write("[replicator]\npassword = three\n", "more/three.txt");
-      expect(differenceIn(`[replicator]\n!include ${one}\nssl\n!includedir ${join(directory, "more")}\n`)).toEqual([]);
-    });
+      test("follows the same includes", () => {
+        mkdirSync(join(directory, "more"), { recursive: true });
+        const one = write("[replicator]\npassword = one\n[other]\n", "one");
+        write("[replicator]\npassword = two\n", "more/two.cnf");
+        write("[replicator]\npassword = three\n", "more/three.txt");
+        expect(differenceIn(`[replicator]\n!include ${one}\nssl\n!includedir ${join(directory, "more")}\n`)).toEqual(
+          [],
+        );
+      });
 
-    test("reads randomly generated files as the agent does", () => {
-      fc.assert(
-        fc.property(file, (text) => {
-          expect(differenceIn(text)).toEqual([]);
-        }),
-        { seed: 1, numRuns: Number(process.env["FUZZ_RUNS"] ?? 50) },
-      );
-    });
-  });
+      test("gives the same result for randomly generated files", () => {
+        fc.assert(
+          fc.property(file, (text) => {
+            expect(differenceIn(text)).toEqual([]);
+          }),
+          { seed: 1, numRuns: Number(process.env["FUZZ_RUNS"] ?? 50) },
+        );
+      });
+    },
+  );
 }

@@ -18,7 +18,7 @@ test.each([
   expect(evaluateVersion(MARIADB_NEEDS, version).level).toBe(level);
 });
 
-test("the refusal of Ubuntu 22.04's MariaDB says what to use", () => {
+test("the version check refuses Ubuntu 22.04's MariaDB 10.6 as too old, and advises MariaDB 10.11", () => {
   expect(evaluateVariables(MARIADB_NEEDS, { version: "10.6.22-MariaDB-0ubuntu0.22.04.1" })).toMatchObject({
     found: expect.stringContaining("is too old"),
     remedy: expect.stringContaining("use MariaDB 10.11"),
@@ -54,9 +54,15 @@ test.each([
   [MARIADB_NEEDS, { version: "14.0.1-MariaDB", read_only: "OFF" }, "lacks the variable server_id,"],
   [MYSQL_NEEDS, { version: "8.4.2", group_replication_group_name: "8a94f357" }, "Group Replication"],
   [MYSQL_NEEDS, { version: "8.4.3-3.1", wsrep_cluster_address: "gcomm://" }, "Galera"],
-])("an unsupported server fails the check with its reason: %#", (needs, variables, reason) => {
-  expect(evaluateVariables(needs, variables)).toMatchObject({ level: "fail", found: expect.stringContaining(reason) });
-});
+])(
+  "a MariaDB or MySQL server with an unsupported feature, such as Galera, fails the check, which names the reason (case %#)",
+  (needs, variables, reason) => {
+    expect(evaluateVariables(needs, variables)).toMatchObject({
+      level: "fail",
+      found: expect.stringContaining(reason),
+    });
+  },
+);
 
 test.each([
   ["10.11.14-MariaDB", "Yes", 2],

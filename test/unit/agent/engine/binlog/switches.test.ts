@@ -17,6 +17,9 @@ test.each([
   ["OFF", "OFF", true],
   [1, "1", true],
   ["2", "1", false],
-])("the server value %j counts as equal to the wanted value %s: %s", (value, wanted, isSame) => {
-  expect(hasValue(value, wanted)).toBe(isSame);
-});
+])(
+  "whether a server variable with the value %j counts as having the wanted value %s is %s",
+  (value, wanted, isSame) => {
+    expect(hasValue(value, wanted)).toBe(isSame);
+  },
+);

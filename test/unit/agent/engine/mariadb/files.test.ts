@@ -35,7 +35,7 @@ test.each([
   ["--read-only --skip-slave-start=1 --read-only=0", false],
   ["--read-only=1", false],
   ["", false],
-])("a server with %j starts read-only: %s", (options, expected) => {
+])("whether a MariaDB server with the options %j counts as starting read-only is %s", (options, expected) => {
   const output = `mariadbd would have been started with the following arguments:\n${options} --port=3306\n`;
   expect(startsReadOnly(parseDefaults(output))).toBe(expected);
 });
@@ -47,7 +47,7 @@ describe("agent.toml", () => {
     return readConfig(write("agent.toml", `${head}[server]\n${SERVER}\n${server}\n${connector}`));
   }
 
-  test("defaults to root as the agent's account, and to the server's protocol for the connector", () => {
+  test("has defaults that depend on the engine: the database user is root or postgres, and the connector's protocol is mysql or postgres", () => {
     const config = read(`engine = "mariadb"`, "[connector]\nport = 3307");
     expect(config.server).toMatchObject({ engine: "mariadb", user: "root" });
     expect(config.connector?.protocol).toBe("mysql");

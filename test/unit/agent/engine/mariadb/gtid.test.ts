@@ -52,7 +52,7 @@ describe("two MariaDB positions", () => {
       "diverged",
     ],
     ["an empty position and any other", "", `0-${R2}-1`, "behind"],
-  ])("are compared: %s", (_, a, b, expected) => {
+  ])("are correctly ranked as covering, behind or diverged; the case: %s", (_, a, b, expected) => {
     expect(comparePositions(at(a), at(b))).toBe(expected);
   });
 
@@ -109,7 +109,7 @@ describe("a write that somebody made on a replica", () => {
     ["not a write on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
     ["not a write on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
   ])(
-    "is told apart from replicated transactions and a primary's writes; the write is %s",
+    "is detected, and no other transaction is mistaken for one; in this case such a write is %s",
     (_, written, replicated, replica, recorded, isOwn) => {
       const facts = { written, replicated, server_id: 3 };
       const own = detectOwnWrite({ member: "db2", facts, replica, metadata: { ownWrite: recorded } });

@@ -25,7 +25,7 @@ function at(executed: string, received = "") {
   return computeMysqlPosition({ systemId: SYSTEM_ID, held });
 }
 
-test("an epoch's marker UUID encodes the dataservice and the timeline", () => {
+test("the GTID that marks the start of a MySQL primary's reign has a UUID that encodes the dataservice and the timeline", () => {
   expect(buildMarkerUuid("7", 5)).toBe("696e7478-0000-0000-0000-000700000005");
   expect(at(`${R5}:8,\n${DB1}:1-12`)).toEqual({
     engine: "mysql",
@@ -52,7 +52,7 @@ describe("two MySQL positions", () => {
     ["a replica at the fork and the successor", `${R5}:8,${DB1}:1-10`, `${R5}:8,${R6}:12,${DB1}:1-10`, "behind"],
     ["two promotions from the same position", `${R6}:5,${DB1}:1-4,${DB2}:1`, `${R7}:5,${DB1}:1-4,${DB3}:1`, "diverged"],
     ["an empty position and any other", "", `${R5}:1`, "behind"],
-  ])("are compared: %s", (_, a, b, expected) => {
+  ])("are correctly ranked as covering, behind or diverged; the case: %s", (_, a, b, expected) => {
     expect(comparePositions(at(a), at(b))).toBe(expected);
   });
 });
@@ -95,7 +95,7 @@ describe("GTID sets agree with the examples of MySQL's manual", () => {
     ["23", true],
     ["23-25", true],
     ["20-25", false],
-  ])("%s is within 21-57: %s", (intervals, isSubset) => {
+  ])("whether %s is a subset of 21-57 is %s", (intervals, isSubset) => {
     expect(difference(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
   });
 
@@ -104,7 +104,7 @@ describe("GTID sets agree with the examples of MySQL's manual", () => {
     ["21", "22-57"],
     ["20-25", "26-57"],
     ["23-24", "21-22:25-57"],
-  ])("21-57 without %s is %s", (intervals, left) => {
+  ])("21-57 minus the interval %s leaves %s", (intervals, left) => {
     expect(difference(setOf("21-57"), setOf(intervals))).toEqual(setOf(left));
   });
 });

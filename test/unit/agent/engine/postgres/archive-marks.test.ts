@@ -20,19 +20,13 @@ function header(): Buffer {
 test.each([
   ["in the middle of a segment", "0/5000100", [3, 4]],
   ["exactly at the end of a segment", "0/5000000", [3, 4]],
-])(
-  "only the completely received WAL segments of a standby are marked as archived, when the received WAL ends %s",
-  (_, lsn, done) => {
-    const data = mkdtempSync(join(tmpdir(), "interrex-marks-"));
-    onTestFinished(() => rmSync(data, { recursive: true }));
-    const status = join(data, "pg_wal", "archive_status");
-    mkdirSync(status, { recursive: true });
-    for (const number of [2, 3, 4, 5, 6]) writeFileSync(join(data, "pg_wal", FILE(number)), header());
-    writeFileSync(join(status, `${FILE(2)}.ready`), "");
-    markReceivedAsArchived(data, { timeline: 1, lsn });
-    expect(readdirSync(status).toSorted()).toEqual([
-      `${FILE(2)}.ready`,
-      ...done.map((number) => `${FILE(number)}.done`),
-    ]);
-  },
-);
+])("a standby marks only completely received WAL segments as archived, if the received WAL ends %s", (_, lsn, done) => {
+  const data = mkdtempSync(join(tmpdir(), "interrex-marks-"));
+  onTestFinished(() => rmSync(data, { recursive: true }));
+  const status = join(data, "pg_wal", "archive_status");
+  mkdirSync(status, { recursive: true });
+  for (const number of [2, 3, 4, 5, 6]) writeFileSync(join(data, "pg_wal", FILE(number)), header());
+  writeFileSync(join(status, `${FILE(2)}.ready`), "");
+  markReceivedAsArchived(data, { timeline: 1, lsn });
+  expect(readdirSync(status).toSorted()).toEqual([`${FILE(2)}.ready`, ...done.map((number) => `${FILE(number)}.done`)]);
+});

@@ -140,7 +140,7 @@ describe("choosing the timeline to recover along, from the WAL archive alone", (
     expect(await choice(old, 200)).toEqual([3, null]);
   });
 
-  test("a timeline made by a test restore is not chosen, unless it was archived last, in which case it is chosen with a warning", async () => {
+  test("a test restore's timeline is chosen only if it was archived last, and then with a warning", async () => {
     const old = { last: 12, archived: 300, committed: 290 };
     expect(await choice(old, 200)).toEqual([1, null]);
     expect(await choice(old, 400)).toEqual([3, expect.stringContaining("may be that of a test restore")]);
@@ -181,7 +181,7 @@ describe("a primary's spot checks of the WAL archive", () => {
     expect(await missing()).toBeUndefined();
   });
 
-  test("show no gap if archiving was enabled later", async () => {
+  test("do not report segments from before archiving was enabled as a gap", async () => {
     expect(await primaryWith(new Set(OWN))()).toBeUndefined();
   });
 

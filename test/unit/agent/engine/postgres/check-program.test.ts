@@ -10,7 +10,7 @@ import { checkToJson, failing, evaluateRequirements } from "../../../../../agent
 test.each([
   ["fails is a failure", "exit 1", "fail", /set bin_directory/],
   ["is slow is only a warning", "exec sleep 60", "warning", /^could not be checked: .* timed out$/],
-])("in the check of bin_directory, the result for a postgres program that %s", async (_, script, level, detail) => {
+])("--check runs the postgres program in bin_directory: a program that %s", async (_, script, level, detail) => {
   const binDirectory = mkdtempSync(join(tmpdir(), "interrex-program-"));
   onTestFinished(() => rmSync(binDirectory, { recursive: true }));
   writeFileSync(join(binDirectory, "postgres"), `#!/bin/sh\n${script}\n`, { mode: 0o755 });

@@ -55,7 +55,7 @@ describe("a connection string", () => {
   });
 });
 
-describe("the connection string for the next upstream", () => {
+describe("the connection string that the agent writes to make a replica follow another server", () => {
   test("keeps the operator's options, but not the previous host and port", () => {
     saveOperatorConninfo(
       directory,
@@ -84,12 +84,12 @@ describe("the connection string for the next upstream", () => {
     expect([second.get("user"), second.get("passfile")]).toEqual(["new", "/new"]);
   });
 
-  test("keeps options that an operator has added to the agent's", () => {
+  test("keeps an option that an operator has added to the previous string, such as sslmode", () => {
     saveOperatorConninfo(directory, `${renderConninfo(composed())} sslmode=verify-full`);
     expect(composed().get("sslmode")).toBe("verify-full");
   });
 
-  test("gets the password from a file that only the server's account reads", () => {
+  test("contains no password, but names a password file that only its owner can read", () => {
     saveOperatorConninfo(directory, String.raw`host=a user=repl password='s:\\cret'`);
     const path = composed().get("passfile") ?? "";
     expect(readFileSync(path, "utf8")).toBe("*:*:*:*:s\\:\\\\cret\n");

@@ -29,7 +29,7 @@ test.each([
   },
 );
 
-test("repmgr's slots count as members' slots, unless a standby uses one", () => {
+test("when taking over from repmgr, the agent counts unused repmgr slots as made for members, but not a slot that is in use", () => {
   const slots = [physical("repmgr_slot_1"), physical("repmgr_slot_9", true), physical("barman")];
   expect(classifySlots(slots, {}, [])).toEqual({ members: ["repmgr_slot_1"], others: [] });
 });

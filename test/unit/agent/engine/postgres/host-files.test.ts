@@ -73,7 +73,7 @@ function startedWith(...words: string[]): string[] {
   return operatorArguments({ dataDirectory: join(directory, "data") });
 }
 
-test("options that Patroni passed on the command line are dropped at the next start if postgresql.conf also sets them", () => {
+test("when the agent starts PostgreSQL after Patroni, it drops those of Patroni's command-line options that postgresql.conf also sets", () => {
   const passed = ["--max_connections=100", "--wal_level=replica", "--cluster_name=alpha"];
   write("data/postgresql.conf", "max_connections = '200'\nwal_level = 'replica'\n");
   expect(startedWith(...passed)).toHaveLength(6);
@@ -81,7 +81,7 @@ test("options that Patroni passed on the command line are dropped at the next st
   expect(startedWith(...passed)).toEqual(["-c", "cluster_name=alpha"]);
 });
 
-test("the next start keeps the operator's options from the last start", () => {
+test("the agent starts PostgreSQL with the command-line options that the operator gave at the previous start", () => {
   expect(operatorArguments({ dataDirectory: join(directory, "data") })).toEqual([]);
   const data = join(directory, "data");
   expect(startedWith("-D", data, "-p", "5433", "-N", "50", "--work-mem=4MB", "-i", "-c", "port=1")).toEqual([
@@ -94,7 +94,7 @@ test("the next start keeps the operator's options from the last start", () => {
   expect(startedWith("-k", "/a b")).toEqual(["-c", "unix_socket_directories=/a b"]);
 });
 
-test("the next start drops options that an agent or pg_upgrade has added", () => {
+test("the agent does not reuse command-line options that an agent or pg_upgrade added to PostgreSQL's previous start", () => {
   const command = 'restore_command=cp "/a/%f" "%p" -c fsync=off';
   expect(startedWith("-D", "x", "-p", "1", "-k", "/own", "-c", "recovery_target=", "-c", command)).toEqual([]);
   expect(startedWith("-b", "-c", "fsync=off", "-c", "synchronous_commit=off")).toEqual([]);

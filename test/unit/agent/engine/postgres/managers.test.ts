@@ -104,7 +104,7 @@ test.each([
   expect(isManagerUnit(unit)).toBe(isIts);
 });
 
-test("a Python program is recognised by its script, not its interpreter", async () => {
+test("a running Patroni is detected by the name of its script, although its process is named python3", async () => {
   writeFileSync(join(directory, "patroni.dynamic.json"), "{}");
   copyFileSync("/bin/sh", join(directory, "python3"));
   writeFileSync(join(directory, "patroni"), "read line\n");
@@ -158,7 +158,7 @@ test("another server's Patroni, and a unit whose conditions fail, do not count a
 });
 
 // Spec: FOUND-13
-test("the agent reports the state of MySQL's other failover manager as unknown, whether or not orchestrator runs on this host", async () => {
+test("on MySQL, the agent reports it as unknown whether another failover manager is active, even if it finds orchestrator running", async () => {
   const look = () => detectManager({ engine: "mysql", data_directory: directory }).manager;
   expect(look()).toMatchObject({ state: "unknown", name: "" });
   expect(await beside("orchestrator", "", look)).toMatchObject({ state: "unknown", name: "orchestrator" });

@@ -46,8 +46,8 @@ describe("a cluster of Debian's package", () => {
   });
 });
 
-describe("the files of a configuration", () => {
-  test("take effect in the order in which they are read", () => {
+describe("when the agent reads postgresql.conf and the files that it includes,", () => {
+  test("the value that is read last wins", () => {
     write("conf.d/20-b.conf", "port = 3", "work_mem = 3");
     write("conf.d/10-a.conf", "port = 2", "include = '../more/more.conf'");
     write("conf.d/.hidden.conf", "port = 9");
@@ -70,7 +70,7 @@ describe("the files of a configuration", () => {
     expect(readSettingsFiles(join(directory, "nowhere.conf"))).toEqual([]);
   });
 
-  test("do not loop if one includes itself", () => {
+  test("a file that includes itself causes no endless loop", () => {
     const main = write("postgresql.conf", "include 'postgresql.conf'", "port = 1");
     expect(findSettingValue(readSettingsFiles(main), "port")).toBe("1");
   });

@@ -32,7 +32,7 @@ test.each([
   ["a password with spaces", "*:*:*:*: a b \n", QUERY, " a b "],
   ["a byte-order mark, after which nothing matches", "\uFEFFdb1:5432:*:rep:one\n", QUERY, undefined],
   ["a line for another role, which does not match", "db1:5432:replication:other:one\n", QUERY, undefined],
-])("the password lookup handles %s", (_, text, query, expected) => {
+])("the agent looks up a password in a PostgreSQL password file correctly, given %s", (_, text, query, expected) => {
   writeFileSync(path, text, { mode: 0o600 });
   expect(findPassword(path, query)).toBe(expected);
 });

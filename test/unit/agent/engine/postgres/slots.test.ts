@@ -87,7 +87,7 @@ test("a slot that retains too much WAL is also dropped while the coordinator is 
   expect(troubles).toMatchObject([{ code: "slot-let-go" }]);
 });
 
-test("the operator's WAL limit for slots takes precedence if it is set", async () => {
+test("if the operator has limited the WAL that slots may retain, the agent drops no slot itself, but reports one that has lost its WAL", async () => {
   expect(await roundWith({ ...SLOT, held: MORE_THAN_ANY_DISK }, { unlimited: false })).toEqual({
     asked: [],
     troubles: [],

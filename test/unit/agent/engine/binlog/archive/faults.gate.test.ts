@@ -105,7 +105,7 @@ describe.each(["mariadb", "mysql"] as const)("the binary log archive of %s", (en
     expect(completeToWallMs).toBeLessThan(world.tick());
   });
 
-  test("an encrypted log is not archived, and a directory that is not mounted is not created", async () => {
+  test("archiving reports a failure if the binary log is encrypted, or if the backup directory is missing, which it does not create", async () => {
     const { world, a } = await begin(engine);
     a.rotate();
     writeFileSync(a.files[1]!.path, Buffer.alloc(600, 0xfd));
