@@ -495,7 +495,7 @@ export const MEMBER_PROBLEMS = {
       return cause === "rebuild-refused" && agentCode === null ? "" : "Correct that, and try again.";
     },
     severity: "warning",
-    note: "The member stays out.",
+    note: "The member is not repaired.",
   }),
   "writes-lost": defineRows(LOSS_EXAMPLE)({
     detail: ({ writers, windows, losses, causes, reports, isCertain }) => {

@@ -30,6 +30,7 @@ import { describeInstall } from "../identity/other-engine.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
 import { findRunningCopy, isOldAgent } from "../operations/copies.ts";
 import { isKeptOut, knownRebuildBlocker, pauseLeftMs } from "../operations/rejoin.ts";
+import { hasReplayFailed } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
 /** After this many failed starts, the operator is told that the server does not stay up. */
@@ -209,7 +210,9 @@ export function recoveryProblem(
 ): Problem | null {
   const { name: member, sinceWallMs } = record;
   const last = failures.find((failure) => failure.member === member);
-  if (record.state === "online" || !last || last.endedWallMs < sinceWallMs || last.code === "cancelled") return null;
+  // A replica whose replay has failed stays ONLINE while it still receives.
+  const isRecovered = record.state === "online" && !hasReplayFailed(state, member);
+  if (isRecovered || !last || last.endedWallMs < sinceWallMs || last.code === "cancelled") return null;
   const { code: cause, detail: said, agentCode = null } = last;
   const { rebuildSetting } = getEngineFacts(state, member);
   const host = { rebuildSetting, ...(allowsOnlyRewind(state, member) && { mayRewind: true }) };

@@ -86,6 +86,20 @@ test("after an agent refuses a needed clone, `ls` suggests `provision` and names
   expect(problems.at(-1)?.remedy).toContain('rebuild = "clone" in /etc/interrex/agent.toml on db2');
 });
 
+test("after a refused clone, `ls` suggests `provision` also for a replica that stays ONLINE because it still receives", () => {
+  const cluster = clusterWith("refuse");
+  say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, troubles: [DUPLICATE] } } });
+  live(cluster, 500);
+  const failure = { member: "db2", code: "rebuild-refused", detail: "", agentCode: "needs-clone" } as const;
+  const failures = [{ ...failure, endedWallMs: cluster.state.live.wallMs }];
+  const listCommands = () => listProblems(cluster.state, failures).flatMap(({ commands }) => commands);
+  expect(cluster.state.durable.members["db2"]?.state).toBe("online");
+  expect(listCommands()).toEqual(["datasource db2 provision"]);
+  say(cluster, "db2", { server: { health: UNKNOWN_HEALTH } });
+  live(cluster, 500);
+  expect(listCommands()).toEqual([]);
+});
+
 test("a recovery is not reported as successful while the replica's replay has stopped at an error, even if the replica seems caught up", () => {
   const cluster = clusterWith("refuse", DUPLICATE);
   ask(cluster, { kind: "datasource-recover", member: "db2" });
