@@ -206,7 +206,7 @@ describe("the list of replicas that must acknowledge commits, when it is sent to
     expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
-  test("is applied as soon as the replica's server runs, if that server was down when the list arrived", () => {
+  test("is applied once the agent's server has started, if that server was down when the list arrived", () => {
     const member = memberPhases.observing();
     give(member, observed(member, STOPPED));
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);

@@ -14,7 +14,7 @@ describe("Debian's start.conf", () => {
   });
 
   test.each([DEBIANS, "manual\n", "# mine\n  manual # by hand\n", "auto"])(
-    "%j has the same mode after it is disabled and enabled again",
+    "with the text %j, starts the server as before once setup's change is undone",
     (text) => {
       const ours = disableStart(text, "pg_ctl start");
       expect(parseStartMode(ours)).toBe("disabled");

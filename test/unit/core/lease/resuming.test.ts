@@ -157,7 +157,7 @@ describe("while the coordinator is down, a last primary whose server has restart
     expect([listTasks(effects), [...purposes]]).toEqual([[], ["trial"]]);
   });
 
-  test("resumes although a replica has an incomplete record beyond the end of its log", () => {
+  test("accepts writes again, although a replica has received part of a WAL record that the primary no longer has", () => {
     const log = { ...SAME_LOG, ends: [position("0/3002000")] };
     expect(listTasks(wait(restarted(), 12_000, () => log))).toEqual(["promote"]);
   });

@@ -29,7 +29,7 @@ test.each([
   },
 );
 
-test("when taking over from repmgr, the agent counts unused repmgr slots as made for members, but not a slot that is in use", () => {
+test("the agent recognises an unused replication slot that repmgr left behind, but not one that is in use", () => {
   const slots = [physical("repmgr_slot_1"), physical("repmgr_slot_9", true), physical("barman")];
   expect(classifySlots(slots, {}, [])).toEqual({ members: ["repmgr_slot_1"], others: [] });
 });
