@@ -9,7 +9,9 @@ const TIMEOUT_MS = 900_000;
 
 export function describeModels(size: Search["size"]): void {
   const isMissing = listMissingPrograms().length > 0;
-  describe.skipIf(isMissing).for(MODELS)("%s.pml (skipped where spin or gcc is not installed)", (name) => {
+  // Some models have only small bounds, and vitest fails a group without tests.
+  const names = MODELS.filter((name) => listSearches(readModel(name), size).length > 0);
+  describe.skipIf(isMissing).for(names)("%s.pml (skipped where spin or gcc is not installed)", (name) => {
     const model = readModel(name);
     let verifier: Verifier;
     beforeAll(async () => {
