@@ -80,7 +80,7 @@ async function collectFromCoordinator(session: Session): Promise<Pick<DiagReques
   const recordMissing = (part: string) => (error: unknown) => {
     if (!(error instanceof Failure) || session.signal.aborted) throw error;
     const { code, detail, remedy } = error.parts;
-    collected.missing.push({ part, why: [code, detail, remedy].filter(Boolean).join(": ") });
+    collected.missing.push({ part, code, why: [detail, remedy].filter(Boolean).join(": ") });
   };
   try {
     const { url, otherUrls = [], service: named } = session.settings();

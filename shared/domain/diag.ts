@@ -3,6 +3,8 @@
 /** A part that could not be included in the diagnostic file. */
 export interface MissingDiagPart {
   part: string;
+  /** The code of the console's error. It is not redacted, and the result has it at the start of `why`. */
+  code?: string;
   why: string;
 }
 

@@ -100,7 +100,10 @@ export const diagMain: Diagnose = async (order) => {
   const redactor = await buildRedactor(collection, server);
   return {
     parts: Object.fromEntries(collection.parts.map(({ name, show }) => [name, show(redactor)])),
-    missing: collection.missing.map(({ part, why }) => ({ part, why: redactor.text(why) })),
+    missing: collection.missing.map(({ part, code, why }) => ({
+      part,
+      why: [code, redactor.text(why)].filter(Boolean).join(": "),
+    })),
   };
 };
 
