@@ -30,6 +30,8 @@ import { Deadline } from "../../os/deadline.ts";
 import { pause, until } from "../../os/wait.ts";
 
 const DEADLINE_MS = 1_000;
+/** No client waits for a final removal, and a firewall that stays behind closes its port for good. */
+const REMOVAL_DEADLINE_MS = 60_000;
 /** The pause after a failure, so that retries do not take CPU time from the server. */
 const RETRY_MS = 100;
 /**
@@ -271,9 +273,13 @@ const LEASE_OVER: EngineOutcome = {
   detail: "the lease ended before the firewall was set",
 };
 
-/** Lists the lease firewall tables in the kernel. The list is empty if this account may not list them. */
+/**
+ * Lists the lease firewall tables in the kernel. The list is empty if this account may not list them. Throws if `nft`
+ * does not answer.
+ */
 export async function listFirewalls(): Promise<string[]> {
-  const outcome = await nft("list tables inet\n", { deadlineMs: DEADLINE_MS });
+  const outcome = await nft("list tables inet\n", { deadlineMs: REMOVAL_DEADLINE_MS });
+  if (!outcome.ok && outcome.code === "nft-late") throw new Error(outcome.detail);
   if (!outcome.ok) return [];
   return [...(outcome.value ?? "").matchAll(/^table inet (\S+)$/gm)].flatMap(([, table]) =>
     table?.startsWith(TABLE_PREFIX) ? [table] : [],
@@ -282,5 +288,5 @@ export async function listFirewalls(): Promise<string[]> {
 
 /** Removes a firewall whose server is gone for good, and the table that records its owner. */
 export function removeFirewall(table: string): Promise<EngineOutcome> {
-  return nft(eraseScript({ table, port: 0 }), { deadlineMs: DEADLINE_MS });
+  return nft(eraseScript({ table, port: 0 }), { deadlineMs: REMOVAL_DEADLINE_MS });
 }
