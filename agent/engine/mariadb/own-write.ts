@@ -26,8 +26,9 @@ export function detectOwnWrite(server: OwnWriteFacts): Gtid | null {
 }
 
 /**
- * Returns a local write since the replica began to follow, even if it is not the newest transaction. Such a write takes the sequence number of the primary's
- * next transaction, which then fails. But a parallel applier still commits the later ones of the same group.
+ * Returns a local write since the replica began to follow, even if it is not the newest transaction. Such a write takes
+ * the sequence number of the primary's next transaction, which then fails. But a parallel applier still commits the later
+ * ones of the same group.
  */
 export function findWriteSince(written: readonly Gtid[], { followedAt }: OwnWriteFacts["metadata"]): Gtid | null {
   const own = written.find(({ server }) => server === followedAt?.server);

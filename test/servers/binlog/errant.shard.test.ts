@@ -9,6 +9,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Errant, withoutStatements } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
 import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { readMetadata, updateMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
 import { BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
 import { type EngineOutcome, type Observation, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
@@ -254,5 +255,14 @@ describe("a MariaDB replica that applies transactions in parallel", () => {
     });
     await rejoin(db2, db1);
     expect(await valueOn(db2, "SELECT GROUP_CONCAT(id) FROM app.kept")).toBe("3");
+  });
+
+  test("records where its log ends if an older agent has made it follow", async () => {
+    const { dataDirectory } = db2.member;
+    const { followedAt } = readMetadata(dataDirectory);
+    expect(followedAt?.server).toBe(Number(await valueOn(db2, "SELECT @@server_id")));
+    updateMetadata(dataDirectory, { followedAt: undefined });
+    await untilSeen(db2, "it is recorded", () => readMetadata(dataDirectory).followedAt !== undefined);
+    expect(readMetadata(dataDirectory).followedAt).toEqual(followedAt);
   });
 });
