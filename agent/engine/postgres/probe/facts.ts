@@ -7,6 +7,7 @@ import { operatorSetting } from "../files/operator-arguments.ts";
 import type { Subscription } from "./subscriptions.ts";
 import { textOrNull } from "./query.ts";
 import type { ContestedName } from "./foreign-standbys.ts";
+import { RECOVERY_TARGET_SETTINGS } from "../server/recovery-target.ts";
 
 /** A `synchronous_commit` default for a role, a database or both. If both are null, it applies to all sessions. */
 export interface CommitDefault {
@@ -51,7 +52,6 @@ export interface ProbeFacts {
   blockingReaders?: readonly number[];
 }
 
-const RECOVERY_TARGET_SETTINGS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery_target${suffix}`);
 const WATCHED_SETTINGS = [
   "data_directory",
   "fsync",

@@ -1,11 +1,12 @@
 /** Ends a pause of a standby's replay, for a failover that needs all of its WAL applied. Spec: CHOOSE-8 */
 import { Refusal } from "../../refusal.ts";
 import { type Control, queryOne } from "../connection/control.ts";
+import { RECOVERY_TARGET_SETTINGS } from "../server/recovery-target.ts";
 import { standbyLimitsTooLow } from "./standby-limits.ts";
 
 const TARGET_SQL = `
   SELECT min(name) AS target FROM pg_settings
-  WHERE name ~ '^recovery_target(_lsn|_name|_time|_xid)?$' AND setting <> ''`;
+  WHERE name = ANY ('{${RECOVERY_TARGET_SETTINGS.join()}}') AND setting <> ''`;
 
 /**
  * Fails with `replay-paused` if only a restart can end the pause. If replay were resumed, a standby whose limits are too

@@ -13,7 +13,10 @@ import type { PostgresOptions } from "../options.ts";
 
 const RECOVERY_SIGNAL = "recovery.signal";
 const TIMELINE = "recovery_target_timeline";
-const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`)];
+export const RECOVERY_TARGET_SETTINGS = [
+  "recovery_target",
+  ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`),
+];
 
 /**
  * Returns the target of an unfinished restore, or null if there is none. A restore is unfinished while
@@ -24,7 +27,7 @@ const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind)
 export function findPendingRecoveryTarget(
   server: Pick<PostgresOptions, "dataDirectory" | "configFile">,
 ): Setting | null {
-  const targets = operatorValues(server, [...TARGETS, TIMELINE]).filter(({ name, value }) => {
+  const targets = operatorValues(server, [...RECOVERY_TARGET_SETTINGS, TIMELINE]).filter(({ name, value }) => {
     return value !== "" && !(name === TIMELINE && value === "latest");
   });
   if (targets.length === 0) return null;
