@@ -67,7 +67,7 @@ import {
   type ConnectionTarget,
   type Row,
 } from "./connection/connection.ts";
-import { Deadline } from "../../os/deadline.ts";
+import { Deadline, OutOfTime, withTimeout } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
@@ -100,7 +100,7 @@ import { SlotTrial, StreamCheck } from "./replication/stream-check.ts";
 import { ShutdownCheckpoint } from "./server/shutdown-checkpoint.ts";
 import { SessionBlock } from "./server/session-block.ts";
 import { openTransactions } from "./server/transactions.ts";
-import { applySyncSet } from "./replication/sync.ts";
+import { applySyncSet, renderStandbyNames } from "./replication/sync.ts";
 import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replication/without-sql.ts";
 import { takeTail } from "./replication/take-tail.ts";
 import { FormerSlots, createUpstreamSlot } from "./replication/upstream-slot.ts";
@@ -117,6 +117,8 @@ import type { EngineCheck } from "../requirements.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;
+/** How often a start whose login hangs looks for a lock that the server has replayed. */
+const LOCK_CHECK_EVERY_MS = 500;
 /**
  * The checkpoint after a promotion is delayed this long, so that it does not compete for the disk with the clients that
  * were waiting.
@@ -194,6 +196,8 @@ class PostgresDriver implements Driver {
   #hadContinuingMember = false;
   #slotsPause = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
+  /** What the last sync task has put into force, as `#describeSync` writes it. Null if that task did not succeed. */
+  #syncInForce: string | null = null;
   /** The pid of this server's WAL receiver, as `#hasReceiverEnded` last saw it. */
   #receiverPid: number | null = null;
   #settingsStamp = "";
@@ -621,13 +625,18 @@ class PostgresDriver implements Driver {
       await previousSync;
       this.#shortConnections.add(connection);
       const { dataDirectory } = this.#options;
-      if (this.#isWithoutSql) return this.#syncWithoutSql(set, deadline);
+      // One slow probe makes the member ask for the same set again. A restart for that could end a promotion.
+      if (this.#isWithoutSql && this.#syncInForce === this.#describeSync(set)) return;
+      this.#syncInForce = null;
+      if (this.#isWithoutSql) await this.#syncWithoutSql(set, deadline);
+      if (this.#syncInForce !== null) return;
       const query = (sql: string) => connection.queryWithin(sql, deadline.remainingMs);
       const k = countRequiredAcks(set, this.#probe.foreignStandbys.contested);
       await withCleanupWatchdog(
         this.#options,
         applySyncSet({ dataDirectory, deadline, query, isSuperseded }, { ...set, k }),
       );
+      this.#syncInForce = this.#describeSync({ ...set, k });
     })();
     this.#syncing = thisSync.catch(() => {});
     try {
@@ -672,17 +681,38 @@ class PostgresDriver implements Driver {
 
   /**
    * Applies a sync set to a standby that answers no queries. No other task may run meanwhile, because this may restart
-   * the server.
+   * the server. It does nothing if the task before it, such as a promotion, has made the server answer.
    */
   async #syncWithoutSql(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
-    const work = (control: Control) => syncWithoutSql({ ...control, onExit: this.#onExit }, set);
+    const work = async (control: Control) => {
+      if (!this.#isWithoutSql) return;
+      await syncWithoutSql({ ...control, onExit: this.#onExit }, set);
+      this.#syncInForce = this.#describeSync(set);
+    };
     await assertOk(this.#runExclusively(remainingMs, work));
+  }
+
+  /** Names the set together with the running server, because a server that was restarted may have other settings. */
+  #describeSync(set: SyncSet): string {
+    return `${findRunningPostmaster(this.#options.dataDirectory)?.pid} ${renderStandbyNames(set)}`;
   }
 
   async #isInRecovery({ deadline }: Control): Promise<boolean> {
     if (this.#isWithoutSql) return true;
-    const [row] = await this.#control.queryWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
-    return row?.["in_recovery"] === true;
+    const query = this.#control.queryWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
+    // The start may have replayed a lock that makes this login hang. Only a probe finds that out. Spec: OPEN-12
+    for (;;) {
+      try {
+        const [row] = await withTimeout(query, LOCK_CHECK_EVERY_MS, "the server");
+        return row?.["in_recovery"] === true;
+      } catch (error) {
+        if (!(error instanceof OutOfTime) || deadline.isExpired) throw error;
+      }
+      await this.observe();
+      if (this.#isWithoutSql) break;
+    }
+    this.#control.discard();
+    return true;
   }
 
   /**
