@@ -19,7 +19,7 @@ it("a token is removed even if its dataservice name is mistyped", () => {
   expect(redactSecrets(tokenOf("shop..example.com"))).toBe("rex_operator_...");
 });
 
-it("the admin token and webhook secrets are removed", () => {
+it("the admin token and webhook secrets are redacted from a text", () => {
   expect(redactSecrets(`${"0123abcd".repeat(6)} and whsec_${btoa("a secret of a webhook")}`)).toBe("... and whsec_...");
 });
 

@@ -201,7 +201,7 @@ describe("the coordinator detects that two agents run under one name when it see
   });
 
   test.each(["epochSeen", "opSeen", "attempted", "released"] as const)(
-    "a counter that goes back, even after an agent restart: %s",
+    "a poll with a lower `%s` than before, even from a restarted agent, which keeps that value on disk",
     (what) => {
       const cluster = secondReign();
       const before = { epochSeen: 2, opSeen: 9, attempted: 1, released: 1 };

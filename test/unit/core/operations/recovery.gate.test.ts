@@ -309,7 +309,7 @@ describe("a member whose data is damaged by an unfinished rebuild", () => {
     expect(cluster.state.durable.phase.kind).toBe("vacant");
   });
 
-  test("comes back automatically if its rebuild turns out to have succeeded", () => {
+  test("becomes an online replica without an operator if its agent later reports a complete copy", () => {
     const cluster = withDivergence();
     const { ended } = recover(
       cluster,
