@@ -97,7 +97,12 @@ export function belongsToLineage(
   }
   // A log that passed through the newest reign's own timeline belongs to that reign, whatever was there before.
   if (newest?.fork && includesTimeline(position, newest.timeline)) return true;
-  if (!chain.some((reign) => reign.epoch === ownEpoch) && mayHoldOwnWrites(reigns, log)) return false;
+  // A member that has followed a later reign has no writes that this reign lacks. That matters if a restored coordinator
+  // has forgotten the member's own reign.
+  const hasFollowed = ({ epoch: later, opened, fork, timeline }: Reign): boolean =>
+    later > ownEpoch && opened && fork !== null && includesTimeline(position, timeline);
+  const isOwnEpochIncluded = chain.some((reign) => reign.epoch === ownEpoch || hasFollowed(reign));
+  if (!isOwnEpochIncluded && mayHoldOwnWrites(reigns, log)) return false;
   if (!newest?.fork || ownEpoch === newest.epoch) return true;
   const coverage = comparePositions(withoutEmptyTimelines(position), newest.fork);
   return coverage === "equal" || coverage === "behind";

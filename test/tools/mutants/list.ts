@@ -872,7 +872,7 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-2",
     what: "nobody's own epoch is compared with the line that reigns",
     file: REIGN,
-    search: "if (!chain.some((reign) => reign.epoch === ownEpoch) && mayHoldOwnWrites(reigns, log)) return false;",
+    search: "if (!isOwnEpochIncluded && mayHoldOwnWrites(reigns, log)) return false;",
     replace: "",
   },
   {

@@ -52,6 +52,26 @@ describe("after two members were promoted, one after the other, from the same lo
   });
 });
 
+describe("after a restored coordinator has forgotten that db2 was the primary in epoch 2", () => {
+  // Epoch 3 was reconstructed from db1's log, with the last known epoch as its parent.
+  const past: [number, string][] = [...AFTER, [2, "0/4000000"]];
+  const reigns = [
+    reign(1, "db1", 0, null),
+    { ...reign(2, "", 1, null, false), timeline: 0 },
+    reign(3, "db1", 1, at(2, "0/4000000", AFTER)),
+    reign(4, "db3", 3, at(3, "0/5000000", past)),
+  ];
+  const fits = (position: Position) => belongsToLineage(reigns, 4, { ownEpoch: 2, position, isWhole: true });
+
+  test("db2 has not diverged at the next failover if it has replicated a later epoch", () => {
+    expect(fits(at(3, "0/5000000", past))).toBe(true);
+  });
+  test("db2 has diverged if it has more log than the new primary, or has never replicated a later epoch", () => {
+    expect(fits(at(3, "0/5000100", past))).toBe(false);
+    expect(fits(at(2, "0/4000000", AFTER))).toBe(false);
+  });
+});
+
 test("a log with transactions that were written directly on its server fits the cluster's history only if that server is the primary", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK)];
   const position: Position = { ...at(2, "0/3000100", AFTER), engine: "mariadb", own: "0-3-9" };
