@@ -93,6 +93,10 @@ describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 
     const pid = await two.at.db1.type("pgrep -ox postgres");
     await two.losesNothing("rollback", async () => {
       await typeOnMembers("roll-back-agents", VERSION);
+      await until("only older agents, as the manual asks", { deadlineMs: 120_000, everyMs: 1_000 }, async () => {
+        const [, ...agents] = await listRunningVersions(two);
+        return agents.every((version) => version === VERSION) || notYet(agents.join());
+      });
       // The older checkout has no storage any more, like a Worker that was deleted.
       await two.desk.stopServing();
       two.desk.checkout = older;
