@@ -325,6 +325,11 @@ export class RealCluster {
     return this.#end;
   }
 
+  /** Aborted as soon as `end` is called. */
+  get ended(): AbortSignal {
+    return this.#ended.signal;
+  }
+
   async #tearDown(): Promise<string[]> {
     clearInterval(this.#scanTimer);
     this.#ended.abort();

@@ -112,10 +112,11 @@ export async function prepareUpgrade(stage: Stage): Promise<Required<Pick<StartO
   return { binDirectoryOf: () => join(versions, `${OLD.major}`, "bin"), server: { password_file: passwords } };
 }
 
-/** Starts agents again that have ended, unless their host is in `down`, until `stop` is called. */
+/** Starts agents again that have ended, unless their host is in `down`, until `stop` is called or the cluster ends. */
 export function superviseAgents(cluster: RealCluster): { down: Set<string>; stop: () => Promise<void> } {
   const [down, ended] = [new Set<string>(), new AbortController()];
-  const supervisors = [...cluster.hosts.values()].map((host) => supervise(host, down, ended.signal));
+  const stopped = AbortSignal.any([ended.signal, cluster.ended]);
+  const supervisors = [...cluster.hosts.values()].map((host) => supervise(host, down, stopped));
   const stop = async (): Promise<void> => {
     ended.abort();
     await Promise.all(supervisors);
