@@ -20,6 +20,7 @@ import { type JoinedPair, PATIENCE, type Site } from "./joined-pair.ts";
 type Server = PackagedMariadb | PackagedMysql;
 
 interface Programs {
+  isMysql: boolean;
   /** The server whose data is moved in. */
   old: () => Server;
   client: () => string;
@@ -43,7 +44,7 @@ export function shareSocketDirectory({ socket }: Server): void {
   chmodSync(dirname(socket), 0o1777);
 }
 
-export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Programs): void {
+export function testRepairs(pair: JoinedPair<Server>, { isMysql, old, client, dump }: Programs): void {
   let written = 0;
 
   function load({ server }: Site<Server>, from: Server, ...what: string[]): void {
@@ -97,30 +98,31 @@ export function testRepairs(pair: JoinedPair<Server>, { old, client, dump }: Pro
     expect(said).not.toMatch(/[0-9a-f]{28}/i);
     await waiting;
     // MySQL's dump also drops a table that the replica's applier is using, so it needs a clone.
-    if (primary.server instanceof PackagedMysql) await recoverLastAcknowledger();
+    if (isMysql) await recoverLastAcknowledger();
     await pair.switchOver();
     await expectData();
   });
 
-  test("on MySQL, after a full dump has removed Interrex's account, `recover` of the replica fails until setup has run on the primary", async ({
-    skip,
-  }) => {
-    const [primary, { name }] = await pair.untilHealthy();
-    skip(!(primary.server instanceof PackagedMysql));
-    await pair.rex("set", "durability", "async");
-    load(primary, old(), "--all-databases");
-    written = 0;
-    await primary.server.sql("FLUSH PRIVILEGES");
-    await pair.untilRemedy("replay-failed");
-    await expect(pair.rex("datasource", name, "recover")).rejects.toThrow("provision-failed");
-    expect(await pair.untilRemedy("recovery-failed")).toMatch(
-      /setup --apply` on the primary.*`datasource \w+ recover`/,
-    );
-    await pair.setup(primary);
-    await pair.rex("datasource", name, "recover");
-    await pair.rex("set", "durability", "sync", "1");
-    await expectData();
-  });
+  // A skipped test would fail the shard, so on MariaDB this has no case.
+  test.for(isMysql ? ["MySQL"] : [])(
+    "on %s, after a full dump has removed Interrex's account, `recover` of the replica fails until setup has run on the primary",
+    async () => {
+      const [primary, { name }] = await pair.untilHealthy();
+      await pair.rex("set", "durability", "async");
+      load(primary, old(), "--all-databases");
+      written = 0;
+      await primary.server.sql("FLUSH PRIVILEGES");
+      await pair.untilRemedy("replay-failed");
+      await expect(pair.rex("datasource", name, "recover")).rejects.toThrow("provision-failed");
+      expect(await pair.untilRemedy("recovery-failed")).toMatch(
+        /setup --apply` on the primary.*`datasource \w+ recover`/,
+      );
+      await pair.setup(primary);
+      await pair.rex("datasource", name, "recover");
+      await pair.rex("set", "durability", "sync", "1");
+      await expectData();
+    },
+  );
 
   test("setup repairs the replication account if it is locked, expired or lacks its privilege", async () => {
     const [primary, replica] = await pair.untilHealthy();

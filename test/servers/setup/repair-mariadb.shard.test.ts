@@ -28,6 +28,7 @@ describe.skipIf(!hasMariadb)("MariaDB (skipped without it, and without root)", {
       .map((server) => ({ server, dataDirectory: server.dataDirectory, packagedUnits: [server.unitDirectory] }));
   });
   testRepairs(pair, {
+    isMysql: false,
     old: () => old,
     client: () => "mariadb",
     dump: () => ["mariadb-dump", "--single-transaction", "--routines", "--events"],

@@ -30,6 +30,7 @@ describe.skipIf(process.getuid?.() !== 0)("MySQL (skipped without root)", { time
       .map((server) => ({ server, dataDirectory: server.dataDirectory, packagedUnits: [server.unitDirectory] }));
   });
   testRepairs(pair, {
+    isMysql: true,
     old: () => old,
     client: () => join(mysqlClients(), "mysql"),
     dump: () => [join(mysqlClients(), "mysqldump"), ...DUMP_OPTIONS],
