@@ -67,24 +67,40 @@ test("a replica that is down during a major upgrade is upgraded when it returns"
   );
 });
 
-test(
-  "if the upgraded primary is lost, `upgrade undo` makes the old-version replica the primary",
+test.for([
+  { when: "at once", isAwayForLong: false },
+  { when: "after its replica was away for long", isAwayForLong: true },
+])(
+  "if the upgraded primary is lost $when, the commands that `ls` names make the old-version replica the primary",
   TIMEOUT,
-  async ({ ownStage }) => {
+  async ({ isAwayForLong }, { ownStage }) => {
     const running = await startWriting(ownStage, { count: 2 });
     const { cluster, down, rex } = running;
-    await cluster.client.command(DATASERVICE, UPGRADE);
+    const untilNamed = (wanted: string[]) =>
+      until(`\`ls\` names ${wanted.join(" or ")}`, LIMITS, async () => {
+        const { problems = [] } = await cluster.status();
+        const named = problems.flatMap(({ commands = [] }) => commands);
+        return wanted.find((command) => named.includes(command)) ?? notYet(JSON.stringify(problems));
+      });
+    const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
     await untilStep(cluster, "converting");
     down.add("db2");
     cluster.host("db2").killAgent();
-    await untilStep(cluster, "moving");
+    await (isAwayForLong ? untilEnded(cluster, op) : untilStep(cluster, "moving"));
     down.add("db1");
     await crashHost(cluster, "db1");
     down.delete("db2");
-    await until("`ls` names the command", LIMITS, async () => {
-      const { problems = [] } = await cluster.status();
-      return problems.some(({ commands }) => commands?.includes("upgrade undo")) || notYet(JSON.stringify(problems));
-    });
+    // A primary whose replica was silent writes without a lease, so only the operator can say that it is lost. That also
+    // happens in the first case if `pg_upgrade` is slow.
+    if ((await untilNamed(["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo") {
+      await expect(rex("upgrade undo")).rejects.toThrow("run `failover --force` first");
+      const answer = await until("`failover --force` is accepted", LIMITS, async () => {
+        const said = await rex("failover --force").catch(String);
+        return said.includes("try again in") ? notYet(said) : said;
+      });
+      expect(answer).toContain("IS DECLARED DEAD");
+      await untilNamed(["upgrade undo"]);
+    }
     expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
     expect((await cluster.status()).primary).toBe("db2");
     down.delete("db1");

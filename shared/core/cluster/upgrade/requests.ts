@@ -146,7 +146,7 @@ function resume(ctx: StepContext): void {
 function refuseUndo(ctx: StepContext, { isBack, waiting, turn, primary }: Upgrade): string | null {
   if (isBack) return "the upgrade has been undone already";
   if (ctx.durable.phase.kind !== "vacant")
-    return `'${primary}' is not known to be lost: \`upgrade undo\` is only for a dataservice without a primary`;
+    return `'${primary}' is not known to be lost: \`upgrade undo\` is only for a dataservice without a primary. If its host is down for good, run \`failover --force\` first`;
   const hasOldCopy = waiting.some((name) => name !== turn?.member || turn.stage !== "joining");
   return hasOldCopy ? null : "no replica has the old version's data any more";
 }
