@@ -191,7 +191,7 @@ export const OUTAGE_PROBLEMS = {
   "members-awaited": siteOutageRow({
     detail: ({ awaited }) => `${joinWithAnd(awaited)} may hold writes that no other member has.`,
     remedy: ({ awaited }) =>
-      advise`Start ${joinWithAnd(awaited)} if the host is down: its agent starts the server. To stop waiting, and lose those writes, run ${FAILOVER}.`,
+      advise`Start ${joinWithAnd(awaited)} if the host is down, or its database service if that was stopped. To stop waiting, and lose those writes, run ${FAILOVER}.`,
     note: "After a power failure or several crashes, the first server that is back may lack the last commits. The wait is `boot_wait_ms`, and longer while a crash recovery advances.",
   }),
   "not-automatic": siteOutageRow({

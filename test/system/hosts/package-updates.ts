@@ -8,6 +8,7 @@ import { SUITE } from "../../support/harness/hosts/image.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { installMysql, installMysqlClients } from "../../support/harness/hosts/mysql.ts";
 import { STORAGE } from "../../support/harness/hosts/storage.ts";
+import { until } from "../../support/harness/until.ts";
 import { PairWithSmallHost } from "./pair.ts";
 
 const ACCOUNT = "CREATE DATABASE app; CREATE USER app@'%' IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app@'%'";
@@ -102,6 +103,30 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
         ! mysql -S $work/mysqld.sock -e "ALTER USER app@'%' IDENTIFIED BY 'other'"
         kill $!; wait; systemctl start mysql`);
         expect(output).toContain("super-read-only");
+        await expectNoRepair();
+      },
+    );
+
+    // Spec: CHOOSE-13
+    test.for(engine === "mysql" ? [engine] : [])(
+      "no write is lost if the replica returns while a package's own %s server runs on the primary's data",
+      async () => {
+        const { primary, replica } = await pair.settled();
+        await replica.type("systemctl stop mysql");
+        const runPackageServer = () =>
+          primary.type(`systemctl stop mysql; install -d -o mysql /run/mysqld
+          ${runInitFile("SELECT 1;")} > /dev/null 2>&1 &
+          until mysql -S $work/mysqld.sock -e '' 2> /dev/null; do sleep 0.5; done
+          touch /run/updating; while [ -e /run/updating ]; do sleep 0.5; done
+          kill $!; wait; systemctl start mysql`);
+        const startReplica = async () => {
+          await primary.type("until [ -e /run/updating ]; do sleep 0.5; done");
+          await replica.type("systemctl start mysql");
+          await until("the failover waits for the primary", {}, async () =>
+            (await pair.rex("events")).includes("members-awaited"),
+          ).finally(() => primary.type("rm /run/updating"));
+        };
+        await pair.losesNothing("return of the replica", () => Promise.all([runPackageServer(), startReplica()]));
         await expectNoRepair();
       },
     );

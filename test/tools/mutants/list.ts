@@ -868,6 +868,14 @@ export const FAULTS: readonly Fault[] = [
     replace: "",
   },
   {
+    id: "followed-reign-ignored",
+    rule: "CHOOSE-2",
+    what: "after a restore of the coordinator, a former primary that has followed a later one counts as diverged",
+    file: REIGN,
+    search: "reign.epoch === ownEpoch || hasFollowed(reign)",
+    replace: "reign.epoch === ownEpoch",
+  },
+  {
     id: "lineage-ignored",
     rule: "CHOOSE-2",
     what: "nobody's own epoch is compared with the line that reigns",

@@ -27,6 +27,15 @@ export const PAIR_FAULTS: readonly Fault[] = [
     tests: MORE_LOG_TEST,
   },
   {
+    id: "updated-primary-not-awaited",
+    rule: "CHOOSE-13",
+    what: "a primary with more log is not waited for while its package is updated",
+    file: MORE_LOG,
+    search: "if (server.isDamaged || hasLostLog(state, name)) return false;",
+    replace: "if (server.isDamaged || hasLostLog(state, name) || state.live.hosts[name]?.poll.hostOrder) return false;",
+    tests: MORE_LOG_TEST,
+  },
+  {
     id: "end-of-log-forgotten",
     rule: "CHOOSE-13",
     what: "a starting server is waited for although its whole log was read, and a replica has it",

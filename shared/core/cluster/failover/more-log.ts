@@ -7,7 +7,7 @@ import type { MemberServerReport, Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Position } from "../../../domain/position.ts";
 import { listUnopenedEpochs } from "../../../domain/reign.ts";
-import { comparablePosition, isReporting, isStoppedByHost } from "../datasources.ts";
+import { comparablePosition, isReporting } from "../datasources.ts";
 import { isOutOfSpace } from "../disk-space.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { Ineligible } from "../events.ts";
@@ -56,11 +56,14 @@ export function listMembersWithMoreLog(state: ClusterState, ended: EndedReign): 
   });
 }
 
-/** Whether nothing but the start of its server keeps this member from being elected. */
+/**
+ * Whether nothing but the start of its server keeps this member from being elected. A server that its host has stopped
+ * counts too, because an update of its package starts it again within seconds.
+ */
 function isComingBack(state: ClusterState, ended: EndedReign, name: MemberName, server: MemberServerReport): boolean {
   const why = whyIneligible(state, { epoch: ended.epoch }, name);
   if (why === null || !NOT_UP.has(why) || !isReporting(state, name)) return false;
-  if (server.isDamaged || hasLostLog(state, name) || isStoppedByHost(state, name)) return false;
+  if (server.isDamaged || hasLostLog(state, name)) return false;
   // A server that has just started may be slow to answer. One that was never seen down simply hangs.
   const wasDown = state.live.hosts[name]?.downtime || (name === ended.deposed && server.phase === "closed");
   if (server.report.state === "unresponsive" && !wasDown) return false;

@@ -196,6 +196,34 @@ describe("in a failover, a crashed primary whose server is still stopped", () =>
   });
 });
 
+describe("in a failover, a primary with more log that its host has stopped for a package update", () => {
+  /** The package's script runs a server of its own on the data, so the end of the log cannot be fetched. */
+  function update(): Cluster {
+    const cluster = runningCluster();
+    for (const name of REPLICAS) say(cluster, name, { server: { receiver: { state: "none" } } });
+    killServer(cluster, "db1");
+    say(cluster, "db1", { hostOrder: "stop", server: { report: STARTING, position: END, isWhole: false } });
+    live(cluster, 5_000);
+    return cluster;
+  }
+
+  test("is waited for, and becomes the primary again when its host starts it", () => {
+    const cluster = update();
+    expect(phaseOf(cluster)).toMatchObject(AWAITS);
+    say(cluster, "db1", { hostOrder: "start" });
+    finishStart(cluster, "db1");
+    expect(untilOpened(cluster)).toBe("db1");
+  });
+
+  test("is replaced by a replica after boot_wait_ms if it stays stopped", () => {
+    const cluster = update();
+    say(cluster, "db1", { server: { report: STOPPED, isWhole: true } });
+    pollFor(cluster, bootWaitMs - 8_000);
+    expect(phaseOf(cluster)).toMatchObject(AWAITS);
+    expect(untilOpened(cluster)).toBe("db2");
+  });
+});
+
 test("after the loss of the primary's host, the election waits for a stopped replica with the most log to start, and elects it", () => {
   const cluster = runningCluster();
   say(cluster, "db3", { server: { report: STOPPED, position: END, receiver: { state: "none" } } });

@@ -1,7 +1,7 @@
 /** The end of a dead primary's log: who fetches it, how long that is waited for, and what is said of it. */
 import { describe, expect, test } from "vitest";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
-import type { Command, LogPoint } from "#shared/domain/messages.ts";
+import { type Command, type LogPoint, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
@@ -29,8 +29,8 @@ const ENDED = { receiver: { state: "ended", upstream: "db2" } } as const;
 const TAIL_BYTES = 0x700;
 
 /**
- * db2 has died with a tail of `TAIL_BYTES` that nobody has, and everybody's stream has ended; db4 speaks last. Its host
- * keeps the server stopped, so only a fetch can save the tail. more-log.test.ts has the servers that can be started.
+ * db2 has died with a tail of `TAIL_BYTES` that nobody has, and everybody's stream has ended; db4 speaks last. Its disk
+ * is full, so only a fetch can save the tail. more-log.test.ts has the servers that can be started.
  */
 function dead({ salvage = salvageMs, peer = PEER, tail = true } = {}): Cluster {
   const cluster = phases["reigning-opened"]();
@@ -39,8 +39,9 @@ function dead({ salvage = salvageMs, peer = PEER, tail = true } = {}): Cluster {
   setDurable(cluster, { settings });
   const { until, beyond } = tailOf(cluster);
   const released = releasedPatch(2);
-  const server = { ...released.server, report: STOPPED, position: beyond, tail: tail ? until : null };
-  poll(cluster, "db2", { ...released, peer, server, hostOrder: "stop" });
+  const health = { ...UNKNOWN_HEALTH, wasDiskFull: true };
+  const server = { ...released.server, report: STOPPED, position: beyond, tail: tail ? until : null, health };
+  poll(cluster, "db2", { ...released, peer, server });
   poll(cluster, "db3", { server: ENDED });
   poll(cluster, "db4", { server: ENDED });
   return cluster;
