@@ -2,7 +2,7 @@
 import { appendFileSync, cpSync, rmSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { DATASERVICE } from "../../support/harness/cluster.ts";
+import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { crashHost, NEW, OLD, sql } from "../../support/harness/upgradable.ts";
 import { test } from "../../support/servers/fixtures.ts";
@@ -67,6 +67,25 @@ test("a replica that is down during a major upgrade is upgraded when it returns"
   );
 });
 
+/** Returns the first of these commands that `ls` names. */
+function untilNamed(cluster: RealCluster, wanted: string[]) {
+  return until(`\`ls\` names ${wanted.join(" or ")}`, LIMITS, async () => {
+    const { problems = [] } = await cluster.status();
+    const named = new Set(problems.flatMap(({ commands = [] }) => commands));
+    return wanted.find((command) => named.has(command)) ?? notYet(JSON.stringify(problems));
+  });
+}
+
+async function declareDead({ cluster, rex }: Awaited<ReturnType<typeof startWriting>>) {
+  await expect(rex("upgrade undo")).rejects.toThrow("run `failover --force` first");
+  const answer = await until("`failover --force` is accepted", LIMITS, async () => {
+    const said = await rex("failover --force").catch(String);
+    return said.includes("try again in") ? notYet(said) : said;
+  });
+  expect(answer).toContain("IS DECLARED DEAD");
+  await untilNamed(cluster, ["upgrade undo"]);
+}
+
 test.for([
   { when: "at once", isAwayForLong: false },
   { when: "after its replica was away for long", isAwayForLong: true },
@@ -76,12 +95,6 @@ test.for([
   async ({ isAwayForLong }, { ownStage }) => {
     const running = await startWriting(ownStage, { count: 2 });
     const { cluster, down, rex } = running;
-    const untilNamed = (wanted: string[]) =>
-      until(`\`ls\` names ${wanted.join(" or ")}`, LIMITS, async () => {
-        const { problems = [] } = await cluster.status();
-        const named = problems.flatMap(({ commands = [] }) => commands);
-        return wanted.find((command) => named.includes(command)) ?? notYet(JSON.stringify(problems));
-      });
     const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
     await untilStep(cluster, "converting");
     down.add("db2");
@@ -92,15 +105,10 @@ test.for([
     down.delete("db2");
     // A primary whose replica was silent writes without a lease, so only the operator can say that it is lost. That also
     // happens in the first case if `pg_upgrade` is slow.
-    if ((await untilNamed(["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo") {
-      await expect(rex("upgrade undo")).rejects.toThrow("run `failover --force` first");
-      const answer = await until("`failover --force` is accepted", LIMITS, async () => {
-        const said = await rex("failover --force").catch(String);
-        return said.includes("try again in") ? notYet(said) : said;
-      });
-      expect(answer).toContain("IS DECLARED DEAD");
-      await untilNamed(["upgrade undo"]);
-    }
+    if (
+      (await untilNamed(cluster, ["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo"
+    )
+      await declareDead(running);
     expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
     expect((await cluster.status()).primary).toBe("db2");
     down.delete("db1");

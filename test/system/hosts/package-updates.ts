@@ -122,9 +122,13 @@ export function testPackageUpdates(engine: keyof typeof PACKAGES): void {
         const startReplica = async () => {
           await primary.type("until [ -e /run/updating ]; do sleep 0.5; done");
           await replica.type("systemctl start mysql");
-          await until("the failover waits for the primary", {}, async () =>
-            (await pair.rex("events")).includes("members-awaited"),
-          ).finally(() => primary.type("rm /run/updating"));
+          try {
+            await until("the failover waits for the primary", {}, async () =>
+              (await pair.rex("events")).includes("members-awaited"),
+            );
+          } finally {
+            await primary.type("rm /run/updating");
+          }
         };
         await pair.losesNothing("return of the replica", () => Promise.all([runPackageServer(), startReplica()]));
         await expectNoRepair();
