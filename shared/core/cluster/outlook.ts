@@ -94,8 +94,9 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
   const present = successionProblem(state);
   const obstacle = isOver ? present : findFailoverBlocker(state, reign, candidates);
   const shown = present ?? obstacle;
+  const isBlocked = obstacle !== null && obstacle.code !== "failover-held-back";
   return {
-    successor: obstacle === null || obstacle.code === "failover-held-back" ? (best?.member ?? null) : null,
+    successor: isBlocked ? null : (best?.member ?? null),
     code: shown?.code ?? "",
     detail:
       shown?.detail ?? `If ${reign.deposed} fails now, ${best?.member} takes over${best ? describeDoubt(best) : ""}.`,
@@ -109,7 +110,7 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
       if (candidate?.isUnpromotable === true) return unpromotableOutlook(state, name, problems);
       if (candidate?.isUnreached === true) return unreachableOutlook(name, name === best?.member, problems);
       if (candidate && !winners.includes(candidate)) return otherSiteOutlook(name, getSite(state, name), isOver);
-      if (candidate) return best ? electableOutlook(candidate, best) : divergedOutlook(name);
+      if (candidate) return best ? electableOutlook(candidate, best, isBlocked && !isOver) : divergedOutlook(name);
       return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
     }),
   };
@@ -187,10 +188,11 @@ function findFailoverBlocker(
   return failoverDelayMs(state) === 0 ? null : forecast("failover-held-back", [member]);
 }
 
-function electableOutlook(candidate: Candidate, winner: Candidate): MemberOutlook {
+function electableOutlook(candidate: Candidate, winner: Candidate, isBlocked: boolean): MemberOutlook {
   const { member } = candidate;
   if (member === winner.member) {
-    return { member, verdict: "successor", code: "", detail: `${member} is the first to take over.`, remedy: "" };
+    const detail = `${member} is the first to take over${isBlocked ? ", but not automatically" : ""}.`;
+    return { member, verdict: "successor", code: "", detail, remedy: "" };
   }
   const detail = `${member} can take over. ${winner.member} comes first: ${describeAdvantage(winner, candidate)}.`;
   return { member, verdict: "candidate", code: "", detail, remedy: "" };

@@ -109,9 +109,15 @@ function withoutFalseBlame(state: ClusterState, primary: MemberName, problem: Pr
 
 /** Leaves out each problem that another one of the same member has caused. */
 function withoutExplained(problems: readonly Problem[]): Problem[] {
-  return problems.filter(
-    ({ code }) => !problems.some((cause) => meaningOf(cause.code).explains?.some((each) => each === code)),
-  );
+  const explained = new Set<string>(problems.flatMap(listExplained));
+  return problems.filter(({ code }) => !explained.has(code));
+}
+
+function listExplained({ code, facts }: Problem): readonly string[] {
+  const { explains = [] } = meaningOf(code);
+  // While its replay is paused, PostgreSQL cannot follow a new primary's timeline, and `recover` would fail.
+  const keepsFromStreaming = code === "replay-paused" && facts["log"] === "WAL";
+  return keepsFromStreaming ? [...explains, "not-streaming", "not-replicating"] : explains;
 }
 
 const URGENCY: Record<MemberRecord["state"], number> = { failed: 0, shunned: 1, offline: 2, online: 3 };

@@ -321,13 +321,15 @@ const LOSS_EXAMPLE = {
   isRetrievable: false as boolean,
 };
 
+const READ_COMMAND = / ?To read them: (`[^`]+`)/;
+
 /**
  * Lists the shell commands that print the saved writes. Agents of all versions name them, or the directory of the saved
  * WAL, only in the text of their report.
  */
 function listReadCommands(reports: readonly string[]): string[] {
   return reports.flatMap((report) => {
-    const [, command] = /To read them: (`[^`]+`)/.exec(report) ?? [];
+    const [, command] = READ_COMMAND.exec(report) ?? [];
     const [, directory] = /; the WAL beyond .* is kept in (\/[\w./-]+)$/.exec(report) ?? [];
     return command ?? (directory ? `\`cat ${directory}/README ${directory}/records-*\`` : []);
   });
@@ -502,7 +504,9 @@ export const MEMBER_PROBLEMS = {
       const when = windows.length > 0 ? [`Check the writes ${joinWithAnd(windows)}.`] : [];
       const lost = `${joinWithAnd(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${joinWithAnd(losses)}.`;
       const why = causes.length > 0 ? [`Its log may not hold them, because ${joinWithAnd(causes)}.`] : [];
-      return [...when, lost, ...why, ...reports.map((report) => withFullStop(`Rebuilt by ${report}`))].join(" ");
+      // The remedy has the command.
+      const rebuilds = reports.map((report) => withFullStop(`Rebuilt by ${report.replace(READ_COMMAND, "")}`));
+      return [...when, lost, ...why, ...rebuilds].join(" ");
     },
     remedy: (facts) =>
       advise`${describeRetrieval(facts)} When you have the data you need, run ${rex(`datasource ${facts.member} acknowledge`)}.`,

@@ -336,7 +336,7 @@ const STALL_EXAMPLE = { member: "db1", policy: "automatic", stallMs: 10_000, log
 
 function stallRemedy({ member, policy, stallMs }: typeof STALL_EXAMPLE) {
   return policy === "automatic"
-    ? `If this lasts for ${stallMs / 1_000} s, another member takes over.`
+    ? `If this lasts for ${stallMs / 1_000} s, another member takes over if one can.`
     : advise`To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
 }
 
@@ -464,15 +464,17 @@ export const PRIMARY_PROBLEMS = {
     severity: "critical",
     note: "**New clients hang.** `kill -CONT` continues a stopped process. The timeout is `stall_ms`.",
   }),
-  "commit-stalled": defineRows<typeof STALL_EXAMPLE & { disk?: "full" | "freed" }>(STALL_EXAMPLE)({
-    detail: ({ member, disk }) => {
+  "commit-stalled": defineRows<typeof STALL_EXAMPLE & { disk?: "full" | "freed"; isSilent?: true }>(STALL_EXAMPLE)({
+    detail: ({ member, disk, isSilent }) => {
+      if (isSilent) return `Commits on ${member} may hang: its server does not answer its agent.`;
       const causes = { full: "its disk is full", freed: "its disk was full, and has room again" };
       return `Commits on ${member} hang: ${disk ? causes[disk] : "its disk may no longer respond"}.`;
     },
     remedy: (facts) => {
       if (facts.disk === "freed") return "Wait: the server tries again within a minute.";
       if (facts.disk === "full") return "Free space there, and do not stop the server: it continues by itself.";
-      return advise`Check the disk that holds ${facts.logDirectory}. ${stallRemedy(facts)}`;
+      const orLock = facts.isSilent ? ", and whether a session has locked a system table" : "";
+      return advise`Check the disk that holds ${facts.logDirectory}${orLock}. ${stallRemedy(facts)}`;
     },
     severity: "critical",
     note: "**Writers hang.** The timeout is `stall_ms`.",

@@ -181,3 +181,16 @@ test.each([NO_COMMIT, "1 commit"])(
     expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(found === NO_COMMIT ? undefined : 1);
   },
 );
+
+test("the command that reads a rebuilt member's lost transactions is named once", () => {
+  const cluster = hostLost();
+  writeUnsent(cluster);
+  comeBack(cluster);
+  ask(cluster, { kind: "datasource-recover", member: "db1" });
+  liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "rebuilding");
+  const ctx = newContext(cluster.state);
+  recordRebuildReport(ctx, "db1", "CLONE; it had 1 errant transaction. To read them: `mysqlbinlog -v /kept/log.1`");
+  const { detail, remedy } = lossOf({ ...cluster, state: ctx }) ?? {};
+  expect(detail).toMatch(/it had 1 errant transaction\.$/);
+  expect(remedy).toContain("To read them, run `mysqlbinlog -v /kept/log.1`");
+});

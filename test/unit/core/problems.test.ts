@@ -377,6 +377,21 @@ test.each([
   },
 );
 
+test("a PostgreSQL replica that cannot stream while its replay is paused is only told to resume it", () => {
+  const cluster = healthy();
+  const troubles = [
+    { code: "replay-paused", detail: "pg_wal_replay_pause() was called" },
+    { code: "not-streaming", detail: "10.0.0.1:5432 would let it stream" },
+  ] as const;
+  say(cluster, "db2", { server: { receiver: { state: "ended", upstream: "db1" } } });
+  find(cluster, "db2", { troubles: [...troubles] });
+  const { members } = cluster.state.durable;
+  const failed = { ...members["db2"]!, state: "failed", reason: { kind: "not-replicating" } } as const;
+  setDurable(cluster, { members: { ...members, db2: failed } });
+  expect(told(cluster)).toEqual(["db2 replay-paused"]);
+  expect(first(cluster).remedy).toBe("Run `select pg_wal_replay_resume()` on db2.");
+});
+
 test("replicas that cannot stream for the same reason are listed as one problem of the primary", () => {
   const cluster = healthy();
   const cutOff = (host: string) => {

@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { changeHosts } from "#shared/core/cluster/hosts.ts";
 import { newContext } from "#shared/core/cluster/context.ts";
+import { computeOutlook } from "#shared/core/cluster/outlook.ts";
 import { evaluateReadiness, type ReadinessView } from "#shared/core/cluster/readiness.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import {
@@ -128,6 +129,9 @@ describe("the readiness report says that no member would take over", () => {
     send(cluster, { kind: "poll", poll: written });
     send(cluster, { kind: "poll", poll: nextPoll(cluster, "db2") });
     expect(obstacle(cluster)).toEqual({ ready: false, successor: null, code: "loss-exceeds-limit" });
+    expect(computeOutlook(cluster.state, []).members).toContainEqual(
+      expect.objectContaining({ detail: "db2 is the first to take over, but not automatically." }),
+    );
   });
 
   test("while a member that may hold acknowledged commits is silent", () => {

@@ -47,7 +47,8 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
     const disk = hasRegainedSpace(state, member) ? "freed" : "full";
     return [...reported, buildProblem(PRIMARY_PROBLEMS, "commit-stalled", { ...facts, disk } as const)];
   }
-  if (isStalled) return [buildProblem(PRIMARY_PROBLEMS, "commit-stalled", facts), ...reported];
+  const silence = state.live.hosts[member]?.poll.server?.report.state === "unresponsive" && { isSilent: true as const };
+  if (isStalled) return [buildProblem(PRIMARY_PROBLEMS, "commit-stalled", { ...facts, ...silence }), ...reported];
   if ((health.acceptWaitMs ?? 0) >= STALLED_ACCEPT_MS)
     return [buildProblem(PRIMARY_PROBLEMS, "not-accepting", facts), ...reported];
   return reported;

@@ -194,3 +194,14 @@ test("the remedy for a primary that hangs on a full disk needs neither SQL nor a
   expect(full).toMatchObject({ code: "disk-full", remedy: expect.not.stringContaining("PURGE") });
   expect(stalled).toMatchObject({ code: "commit-stalled", commands: [] });
 });
+
+test("a primary's server that answers nothing is not said to have a failed disk, because a lock looks the same", () => {
+  const cluster = runningCluster();
+  const health = { ...UNKNOWN_HEALTH, commitWaitMs: stallMs - 1_000 };
+  say(cluster, "db1", { server: { report: { state: "unresponsive" }, health } });
+  live(cluster, 100);
+  expect(listProblems(cluster.state).find(({ code }) => code === "commit-stalled")).toMatchObject({
+    detail: "Commits on db1 may hang: its server does not answer its agent.",
+    remedy: expect.stringContaining("whether a session has locked a system table"),
+  });
+});
