@@ -86,38 +86,36 @@ async function declareDead({ cluster, rex }: Awaited<ReturnType<typeof startWrit
   await untilNamed(cluster, ["upgrade undo"]);
 }
 
-test.for([
-  { when: "at once", isAwayForLong: false },
-  { when: "after its replica was away for long", isAwayForLong: true },
-])(
-  "if the upgraded primary is lost $when, the commands that `ls` names make the old-version replica the primary",
-  TIMEOUT,
-  async ({ isAwayForLong }, { ownStage }) => {
-    const running = await startWriting(ownStage, { count: 2 });
-    const { cluster, down, rex } = running;
-    const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
-    await untilStep(cluster, "converting");
-    down.add("db2");
-    cluster.host("db2").killAgent();
-    await (isAwayForLong ? untilEnded(cluster, op) : untilStep(cluster, "moving"));
-    down.add("db1");
-    await crashHost(cluster, "db1");
-    down.delete("db2");
-    // A primary whose replica was silent writes without a lease, so only the operator can say that it is lost. That also
-    // happens in the first case if `pg_upgrade` is slow.
-    if (
-      (await untilNamed(cluster, ["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo"
-    )
-      await declareDead(running);
-    expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
-    expect((await cluster.status()).primary).toBe("db2");
-    down.delete("db1");
-    // With `sync 1`, no commit on the new version was acknowledged.
-    await expectWhole(running, OLD.major);
-    await until("the end", LIMITS, () => rex("upgrade finish").catch((error: Error) => notYet(error.message)));
-    await rex(`upgrade to ${NEW.major} --check`);
-  },
-);
+for (const isAwayForLong of [false, true])
+  test(
+    `if the upgraded primary is lost ${isAwayForLong ? "after its replica was away for long" : "at once"}, the commands that \`ls\` names make the old-version replica the primary`,
+    TIMEOUT,
+    async ({ ownStage }) => {
+      const running = await startWriting(ownStage, { count: 2 });
+      const { cluster, down, rex } = running;
+      const { op } = await cluster.client.command(DATASERVICE, UPGRADE);
+      await untilStep(cluster, "converting");
+      down.add("db2");
+      cluster.host("db2").killAgent();
+      await (isAwayForLong ? untilEnded(cluster, op) : untilStep(cluster, "moving"));
+      down.add("db1");
+      await crashHost(cluster, "db1");
+      down.delete("db2");
+      // A primary whose replica was silent writes without a lease, so only the operator can say that it is lost. That also
+      // happens in the first case if `pg_upgrade` is slow.
+      if (
+        (await untilNamed(cluster, ["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo"
+      )
+        await declareDead(running);
+      expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
+      expect((await cluster.status()).primary).toBe("db2");
+      down.delete("db1");
+      // With `sync 1`, no commit on the new version was acknowledged.
+      await expectWhole(running, OLD.major);
+      await until("the end", LIMITS, () => rex("upgrade finish").catch((error: Error) => notYet(error.message)));
+      await rex(`upgrade to ${NEW.major} --check`);
+    },
+  );
 
 test(
   "a coordinator restored from a copy made before a major upgrade accepts the upgraded servers",
