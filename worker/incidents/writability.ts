@@ -15,6 +15,8 @@ import { computeCoarsenessMs, LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } fro
 import type { IncidentCause } from "./record.ts";
 
 const COMMIT_HANG_MS = 2_000;
+/** A synchronous primary is probed about this often, however rarely its agent polls. */
+const PROBE_INTERVAL_MS = 1_000;
 
 /** Why clients cannot write, and since when. The time is on the state machine's clock, `at`. */
 export interface WriteBlocker {
@@ -189,11 +191,12 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
   ] as const;
   const [cause, ms] = waits.find(([, each]) => each) ?? [];
   if (cause && ms) return { cause, sinceAt: host.handledAt - ms, isProof: (commitWaitMs ?? 0) >= COMMIT_HANG_MS };
-  // The agent's timer starts at the first probe that sees the wait.
+  // The agent's timer starts at the first probe that sees the wait, on average half an interval late. The end is seen up
+  // to one interval late too, so adding a whole interval here could overstate the wait by two.
   if (ackWaitMs)
     return {
       cause: "commits-wait",
-      sinceAt: host.handledAt - ackWaitMs - LATE_POLL_MS,
+      sinceAt: host.handledAt - ackWaitMs - PROBE_INTERVAL_MS / 2,
       isProof: true,
       isMeasured: true,
     };

@@ -101,6 +101,21 @@ it("an incident in which the primary refuses writes starts at the last poll that
   expect(await report(1)).toMatchObject({ isAtMost: true, fromWallMs: refusedMs - 20 });
 });
 
+it("a wait for replicas is reported less than 2 s too long, even if one probe sees it at once and the next after its end is late", async () => {
+  const pair = await foundPair({ durability: "sync", sync: { k: 1, onLoss: "block" } });
+  pass(2_000);
+  pair.members.db1.server.health = { ...UNKNOWN_HEALTH, ackWaitMs: 2_000 };
+  await round(pair);
+  // The wait ends after 3 s, just after a probe. On a busy host, the next probe is reported 1.2 s later.
+  pass(1_000 + 1_200);
+  pair.members.db1.server.health = UNKNOWN_HEALTH;
+  await round(pair);
+  const { cause, durationMs } = await report(1);
+  expect(cause.code).toBe("commits-wait");
+  expect(durationMs).toBeGreaterThanOrEqual(3_000);
+  expect(durationMs).toBeLessThan(5_000);
+});
+
 it("time in which no member polls does not count as available, neither during the silence nor after polls resume", async () => {
   const pair = await foundPair();
   pass(600_000);
