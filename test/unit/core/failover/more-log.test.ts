@@ -215,13 +215,14 @@ describe("in a failover, a primary with more log that its host has stopped for a
     expect(untilOpened(cluster)).toBe("db1");
   });
 
-  test("is replaced by a replica after boot_wait_ms if it stays stopped", () => {
-    const cluster = update();
-    say(cluster, "db1", { server: { report: STOPPED, isWhole: true } });
-    pollFor(cluster, bootWaitMs - 8_000);
-    expect(phaseOf(cluster)).toMatchObject(AWAITS);
-    expect(untilOpened(cluster)).toBe("db2");
-  });
+  for (const isWhole of [true, false])
+    test(`is replaced by a replica after boot_wait_ms if it stays stopped with ${isWhole ? "a readable" : "an unreadable"} log`, () => {
+      const cluster = update();
+      say(cluster, "db1", { server: { report: STOPPED, isWhole, position: isWhole ? END : position("0/3000000") } });
+      pollFor(cluster, bootWaitMs - 8_000);
+      expect(phaseOf(cluster)).toMatchObject(AWAITS);
+      expect(untilOpened(cluster)).toBe("db2");
+    });
 });
 
 test("after the loss of the primary's host, the election waits for a stopped replica with the most log to start, and elects it", () => {
