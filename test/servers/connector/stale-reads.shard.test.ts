@@ -4,7 +4,14 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
-import { FIRST_PRIMARY, type RealCluster, ROUTER, type StartOptions } from "../../support/harness/cluster.ts";
+import { renderStatusNotes } from "../../../cli/render/problems.ts";
+import {
+  DATASERVICE,
+  FIRST_PRIMARY,
+  type RealCluster,
+  ROUTER,
+  type StartOptions,
+} from "../../support/harness/cluster.ts";
 import { type Database, POSTGRES, type SqlClient, withClient } from "../../support/harness/database.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
 import type { RealHost } from "../../support/harness/host.ts";
@@ -159,14 +166,22 @@ test.each([POSTGRES, MARIADB])(
 test("while a switch waits for an unresponsive connector, `ls` names that connector and warns not to start the old primary by hand", async () => {
   const cluster = await startCluster(POSTGRES);
   const agent = await freezeAll("pausing the agent", () => [cluster.host(ROUTER).agentPid ?? []].flat());
-  const switched = cluster.rex(["switch"]);
-  await until("the wait", async () => (await cluster.status()).operation?.waitsFor?.includes("silent connectors"));
-  const notes = (await cluster.rex(["ls"])).stderr.replaceAll(/\s+/g, " ");
+  // The wait ends with the connector's route, which can be sooner than a console starts on a busy machine.
+  const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
+  const notes = await until("the wait", async () => {
+    const status = await cluster.status();
+    const isWaiting = status.primary !== null && status.operation?.waitsFor?.includes("silent connectors");
+    return isWaiting && renderStatusNotes(status, 80).replaceAll(/\s+/g, " ");
+  });
   thawAll(agent);
   expect(notes).toContain(`the routes to ${FIRST_PRIMARY} to expire on silent connectors (${ROUTER})`);
   expect(notes).toContain("Do not start it by hand.");
   expect(notes).not.toContain("Start it");
-  expect(await switched).toMatchObject({ status: 0 });
+  const ended = await until("the end of the switch", async () => {
+    const operation = await cluster.client.operation(DATASERVICE, op);
+    return operation.state !== "running" && operation;
+  });
+  expect(ended).toMatchObject({ state: "succeeded" });
 });
 
 // Spec: READ-4

@@ -67,23 +67,31 @@ test("a replica that is down during a major upgrade is upgraded when it returns"
   );
 });
 
-/** Returns the first of these commands that `ls` names. */
-function untilNamed(cluster: RealCluster, wanted: string[]) {
-  return until(`\`ls\` names ${wanted.join(" or ")}`, LIMITS, async () => {
+/** Returns the next command that `ls` asks for. While promises are running out, it names `failover --force` only as an option. */
+function untilAskedFor(cluster: RealCluster) {
+  return until("`ls` names `upgrade undo`, or a primary without a lease", LIMITS, async () => {
     const { problems = [] } = await cluster.status();
-    const named = new Set(problems.flatMap(({ commands = [] }) => commands));
-    return wanted.find((command) => named.has(command)) ?? notYet(JSON.stringify(problems));
+    const named = problems.flatMap(({ facts, commands = [] }) =>
+      commands.filter((command) => command === (facts?.["isAlone"] ? "failover --force" : "upgrade undo")),
+    );
+    return named[0] ?? notYet(JSON.stringify(problems));
   });
 }
 
-async function declareDead({ cluster, rex }: Awaited<ReturnType<typeof startWriting>>) {
+async function declareDead({ cluster, rex }: Awaited<ReturnType<typeof startWriting>>, op: number) {
+  // Until the upgrade has ended, `upgrade undo` is refused with the advice to wait for that.
+  await untilEnded(cluster, op);
   await expect(rex("upgrade undo")).rejects.toThrow("run `failover --force` first");
   const answer = await until("`failover --force` is accepted", LIMITS, async () => {
     const said = await rex("failover --force").catch(String);
     return said.includes("try again in") ? notYet(said) : said;
   });
   expect(answer).toContain("IS DECLARED DEAD");
-  await untilNamed(cluster, ["upgrade undo"]);
+  await until(
+    "`ls` names `upgrade undo`",
+    LIMITS,
+    async () => (await untilAskedFor(cluster)) === "upgrade undo" || notYet("it names `failover --force`"),
+  );
 }
 
 for (const isAwayForLong of [false, true])
@@ -103,10 +111,9 @@ for (const isAwayForLong of [false, true])
       down.delete("db2");
       // A primary whose replica was silent writes without a lease, so only the operator can say that it is lost. That also
       // happens in the first case if `pg_upgrade` is slow.
-      if (
-        (await untilNamed(cluster, ["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])])) !== "upgrade undo"
-      )
-        await declareDead(running);
+      const command = await untilAskedFor(cluster);
+      expect(["failover --force", ...(isAwayForLong ? [] : ["upgrade undo"])]).toContain(command);
+      if (command === "failover --force") await declareDead(running, op);
       expect(await rex("upgrade undo")).toMatch(/ALL WRITES ON db1 SINCE .* ARE LOST/);
       expect((await cluster.status()).primary).toBe("db2");
       down.delete("db1");
