@@ -20,13 +20,16 @@ test.beforeAll(async ({ stage }) => {
   await cluster.untilOnline();
 });
 
-/** One `validate`, and the findings and warnings that the hosts' checks add. What the account of the tests may not do is left out. */
+/**
+ * One `validate`, and the findings and warnings that the hosts' checks add. What the account of the tests may not do is
+ * left out. The agents also try their logins twice a minute, and a refusal that they find replaces the check's finding.
+ */
 async function validate() {
   const { status, stdout } = await cluster.rex(["validate", "--json"]);
   const { findings, warnings = [] } = JSON.parse(stdout) as Readiness;
   return {
     status,
-    failures: findings.filter(({ code }) => code.includes("check")),
+    failures: findings.filter(({ code }) => code.includes("check") || code === "replication-refused"),
     warnings: warnings.filter(({ check = "" }) => !/^(?:lease firewall|priority)/.test(check)),
   };
 }
@@ -52,12 +55,18 @@ test("`validate` reports a replica whose pg_hba.conf would reject the other memb
   expect(status).toBe(1);
   expect(failures).toMatchObject([
     {
-      detail: expect.stringMatching(/^db1 and db2: check 'streaming from db3': .*no pg_hba.conf entry/),
-      remedy: expect.stringContaining("add to pg_hba.conf on db3: host replication postgres 127.0.0.1/32"),
+      detail: expect.stringMatching(
+        /^(?:db1 and db2: check 'streaming from db3'|The server of db3 refuses .*): .*no pg_hba.conf entry/,
+      ),
+      remedy: expect.stringMatching(/[Aa]dd to pg_hba.conf on db3: host replication postgres 127.0.0.1\/32/),
     },
   ]);
   writeFileSync(hba, rules);
   reload(cluster.member("db3"));
+  await until("no refusal is listed", POLL_LIMITS, async () => {
+    const { problems = [] } = await cluster.status();
+    return problems.every(({ code }) => code !== "replication-refused");
+  });
   expect(await validate()).toMatchObject({ failures: [], warnings: [] });
 });
 
