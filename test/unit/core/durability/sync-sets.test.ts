@@ -419,6 +419,23 @@ describe("with synchronous durability", () => {
     talk(cluster, "db3");
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: false });
   });
+
+  // Spec: SYNC-6
+  test.each([
+    { unconfirmed: [], isSuspected: true },
+    { unconfirmed: ["db4"], isSuspected: false },
+  ])(
+    "a silent primary is suspected of having failed only if every replica that must be frozen is electable (not electable: $unconfirmed)",
+    ({ unconfirmed, isSuspected }) => {
+      const cluster = synchronous();
+      round(cluster);
+      const { electorate } = cluster.state.durable;
+      setDurable(cluster, { electorate: { ...electorate, version: electorate.version + 1, unconfirmed } });
+      pass(cluster, MEDIUM_SETTINGS.suspicionMs);
+      talk(cluster, "db3");
+      expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected });
+    },
+  );
 });
 
 /** db2 is elected by `revoked`, its lease has left, and nothing is heard of it, or of db1, until its reign is over. */
