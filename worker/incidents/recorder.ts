@@ -7,6 +7,7 @@
  */
 import { hasReported, lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { isRestoring } from "#shared/core/cluster/voucher.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { updateDoubts, recordLateWrites, recordNewLoss } from "./doubts.ts";
 import {
@@ -248,8 +249,10 @@ export class IncidentRecorder {
     const lastPollAt = lastMemberPollAt(before);
     if (lastPollAt === -Infinity) {
       // A restarted coordinator does not know when the last poll came. That was no earlier than the lease's renewal,
-      // and than the last reply to this agent, which the agent knows unless it has restarted too.
-      const agoMs = nonceClocks && Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs);
+      // and than the last reply to this agent, which the agent knows unless it has restarted too. After a restore, that
+      // reply belongs to a time whose records are lost.
+      const replied = isRestoring(state) ? null : nonceClocks;
+      const agoMs = replied && Math.max(clocks.monoMs - replied.monoMs, clocks.bootMs - replied.bootMs);
       this.#heardWallMs = Math.max(
         toWallTime(findLeaseRenewalAt(before), before),
         Math.round(wallMs - (agoMs ?? Infinity)),

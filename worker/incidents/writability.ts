@@ -177,13 +177,16 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
   const server = host?.poll.server;
   if (!host || !server || !isOnTime(state, host))
     return { cause: "agent-silent", sinceAt: host?.handledAt ?? at, isProof: false };
-  const { commitWaitMs, acceptWaitMs, ackWaitMs, noSpaceMs } = server.health;
+  const { commitWaitMs, acceptWaitMs, ackWaitMs, noSpaceMs, troubles } = server.health;
   if (server.report.state === "stopped") return { cause: "server-died", sinceAt: host.handledAt, isProof: true };
   // A coordinator that is taking over ends no reign, so it can hear of a primary that has already closed.
   if (server.phase === "fencing" || server.phase === "closed")
     return { cause: "no-primary", sinceAt: host.handledAt, isProof: true };
   const refusal = writeRefusal(state, primary);
   if (refusal) return { cause: "writes-refused", sinceAt: refusal.seenAt, isProof: true, isAtMost: !refusal.isTotal };
+  // A smart shutdown refuses new clients, while the sessions that it waits for can still write.
+  if (troubles.some(({ code, names }) => code === "server-stopping" && names?.length))
+    return { cause: "writes-refused", sinceAt: host.handledAt, isProof: true, isAtMost: true };
   const waits = [
     ["disk-full", noSpaceMs],
     ["commit-stalled", commitWaitMs],

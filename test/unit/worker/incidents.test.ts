@@ -1,5 +1,5 @@
 /** What is reported of times without writes. Spec: INCIDENT-1, INCIDENT-2 */
-import { evictDurableObject } from "cloudflare:test";
+import { evictDurableObject, runInDurableObject } from "cloudflare:test";
 import { expect } from "vitest";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
@@ -23,6 +23,7 @@ import {
   send,
   type Service,
   status,
+  stored,
   stub,
 } from "./service.ts";
 import { ALPHA, received, subscribe } from "./subscriber.ts";
@@ -264,6 +265,43 @@ it("an incident is opened when the primary refuses all writes, and ends when it 
   server.health = UNKNOWN_HEALTH;
   await rest(service, 1);
   expect((await list()).incidents).toMatchObject([{ kind: "interruption", toWallMs: expect.any(Number) }]);
+});
+
+it("the time in which a smart shutdown of the primary refuses new clients is an incident, although open sessions still write", async ({
+  service,
+}) => {
+  await write(service, 3);
+  const troubles = [{ code: "server-stopping" as const, detail: "it waits for 1 session to end", names: ["4711"] }];
+  service.members.db1.server.health = { ...UNKNOWN_HEALTH, troubles };
+  const stoppedMs = Date.now();
+  await write(service, 10);
+  expect(await report(1)).toMatchObject({ toWallMs: null, isAtMost: true, cause: { code: "writes-refused" } });
+  service.members.db1.server.health = UNKNOWN_HEALTH;
+  killPrimary(service);
+  await roundsUntil(service, async () => (await report(1)).toWallMs !== null);
+  const { incidents } = await list();
+  expect(incidents).toMatchObject([{ cause: { code: "server-died" } }]);
+  expect(incidents[0]?.fromWallMs).toBeLessThan(stoppedMs + 1_500);
+});
+
+it("the time that is missing from a coordinator's restored storage does not count as available", async ({
+  service,
+}) => {
+  await rest(service, 3);
+  const [past, copiedMs] = [await stored(), Date.now()];
+  killPrimary(service);
+  await roundsUntil(service, () => isWhole(2, ["db1"]));
+  await rest(service, 30);
+  await runInDurableObject(stub(), (_, { storage }) => {
+    for (const table of ["state", "lease"])
+      storage.sql.exec(`UPDATE ${table} SET body = ?`, (past[table] as { body: string }[])[0]?.body ?? "");
+    storage.sql.exec("DELETE FROM reigns WHERE epoch > 1; DELETE FROM incidents");
+  });
+  await evictDurableObject(stub());
+  const missingMs = Date.now() - copiedMs;
+  await rest(service, 5);
+  expect((await status()).coordinator.state).toBe("restored");
+  expect((await list()).availability?.unobservedMs).toBeGreaterThanOrEqual(missingMs);
 });
 
 it("an incident report changes to 'nothing was lost' when the old primary returns intact, even if it lost writes in the past", async ({
