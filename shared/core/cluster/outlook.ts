@@ -110,8 +110,10 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
       if (candidate?.isUnpromotable === true) return unpromotableOutlook(state, name, problems);
       if (candidate?.isUnreached === true) return unreachableOutlook(name, name === best?.member, problems);
       if (candidate && !winners.includes(candidate)) return otherSiteOutlook(name, getSite(state, name), isOver);
-      if (candidate) return best ? electableOutlook(candidate, best, isBlocked && !isOver) : divergedOutlook(name);
-      return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
+      if (!candidate) return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
+      if (!best) return divergedOutlook(name);
+      const outlook = electableOutlook(candidate, best, isBlocked && !isOver);
+      return isOver ? outlook : withStaleData(state, outlook, problems);
     }),
   };
 }
@@ -196,6 +198,14 @@ function electableOutlook(candidate: Candidate, winner: Candidate, isBlocked: bo
   }
   const detail = `${member} can take over. ${winner.member} comes first: ${describeAdvantage(winner, candidate)}.`;
   return { member, verdict: "candidate", code: "", detail, remedy: "" };
+}
+
+/** A replica that has stopped replicating can still be elected, so the outlook must say what that would cost. */
+function withStaleData(state: ClusterState, outlook: MemberOutlook, problems: readonly Problem[]): MemberOutlook {
+  const isFailed = state.durable.members[outlook.member]?.state === "failed";
+  if (!isFailed || hasReceivedAll(state, outlook.member) || isProtected(state)) return outlook;
+  const remedy = problems.find(({ member }) => member === outlook.member)?.remedy ?? "";
+  return { ...outlook, detail: `${outlook.detail} It is FAILED, so it may lack the last commits.`, remedy };
 }
 
 function otherSiteOutlook(member: MemberName, site: string | undefined, isOver: boolean): MemberOutlook {

@@ -78,6 +78,22 @@ describe("in a healthy dataservice", () => {
   });
 });
 
+test("the readiness report warns that a successor which has stopped replicating may lack the last commits", () => {
+  const cluster = healthy();
+  for (const name of ["db3", "db4"]) configure(cluster, name, { neverPrimary: true });
+  say(cluster, "db1", { server: { position: position("0/3000700") } });
+  say(cluster, "db2", { server: { receiver: { state: "ended", upstream: "db1" } } });
+  for (const host of ["db1", "db2"]) send(cluster, { kind: "poll", poll: nextPoll(cluster, host) });
+  const { members } = cluster.state.durable;
+  const failed = { ...members["db2"]!, state: "failed", reason: { kind: "not-replicating" } } as const;
+  setDurable(cluster, { members: { ...members, db2: failed } });
+  expect(aboutMember(cluster, "db2")).toMatchObject({
+    verdict: "successor",
+    detail: "db2 is the first to take over. It is FAILED, so it may lack the last commits.",
+    remedy: expect.stringContaining("`datasource db2 recover`"),
+  });
+});
+
 describe("a member that cannot take over is listed with the reason and a remedy", () => {
   test.each<[string, (cluster: Cluster) => void, { code: string; remedy: string }]>([
     [
