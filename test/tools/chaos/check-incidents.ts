@@ -1,6 +1,6 @@
 /** Compares `rex incidents` with what the clients have seen. */
 import { clockOf, entriesOf, type Entry, type Reported, type Span, UNKNOWN_SERVER, type Write } from "./history.ts";
-import { listAbsences, listPauses } from "./spans.ts";
+import { listAbsences, listPauses, listRetransmissionWaits } from "./spans.ts";
 
 export { UNKNOWN_SERVER };
 
@@ -106,7 +106,12 @@ export function lengthErrors(history: readonly Entry[]): { tooShort: LengthError
     .filter((pause) => lengthOf(pause) > Math.max(TOLERANCE_MS, resolutionMs))
     .filter((pause) => !unseen.some(({ fromMs, toMs }) => pause.atMs < toMs && fromMs < pause.atMs + lengthOf(pause)))
     .map((pause) => {
-      const ms = uncoveredMs(pause, [...incidents.map(spanOf), ...unobserved]);
+      const shiftMs = pause.fromWallMs - pause.atMs;
+      const waits = listRetransmissionWaits(history).map(({ fromMs, toMs }) => ({
+        fromWallMs: fromMs + shiftMs,
+        toWallMs: toMs + shiftMs,
+      }));
+      const ms = uncoveredMs(pause, [...incidents.map(spanOf), ...unobserved, ...waits]);
       return {
         ms,
         detail: `of ${lengthOf(pause)} ms without writes from ${clockOf(pause.atMs)}, ${ms} ms are not listed`,

@@ -1,6 +1,6 @@
 /** Compares the status page's headline and the alerts with what the clients have seen. */
-import { clockOf, entriesOf, type Entry } from "./history.ts";
-import { listEpisodeFaults, listPauses } from "./spans.ts";
+import { clockOf, entriesOf, type Entry, UNKNOWN_SERVER } from "./history.ts";
+import { listEpisodeFaults, listPauses, listRetransmissionWaits } from "./spans.ts";
 
 /** Beyond the interval of the polls: for the poll's timeout, and for the agent's probe. */
 const NOTICE_MS = 3_000;
@@ -27,20 +27,34 @@ export function wrongHeadlines(history: readonly Entry[]): string[] {
   const endMs = entriesOf(history, "end")[0]?.atMs ?? entriesOf(history, "write").at(-1)?.atMs ?? 0;
   const headlines = entriesOf(history, "headline").filter(({ atMs }) => atMs + ANSWER_MS < endMs);
   const pauses = listPauses(history, MIN_PAUSE_MS);
+  const waits = listRetransmissionWaits(history);
+  const comparable = headlines.filter(({ atMs }) => !waits.some(({ fromMs, toMs }) => fromMs < atMs && atMs < toMs));
   const green = pauses.flatMap(({ fromMs, toMs }) => {
     // With lost packets, clients wait for their own retransmissions.
     if (listEpisodeFaults(history, toMs).some(({ fault }) => fault === "loss")) return [];
-    const last = headlines.findLast(
+    const last = comparable.findLast(
       ({ atMs, tone }) => tone === "good" && fromMs + lagMs < atMs && atMs + ANSWER_MS < toMs,
     );
     if (!last) return [];
     return `at ${clockOf(last.atMs)} the page said "${last.headline}", and nobody had written for ${(last.atMs - fromMs) / 1_000} s`;
   });
+  const outages = [...pauses, ...listHandovers(history)];
   const red = headlines
     .filter(({ headline }) => headline.startsWith("Nobody can write"))
-    .filter(({ atMs }) => !pauses.some(({ fromMs, toMs }) => fromMs < atMs + ANSWER_MS && atMs - lagMs < toMs))
+    .filter(({ atMs }) => !outages.some(({ fromMs, toMs }) => fromMs < atMs + ANSWER_MS && atMs - lagMs < toMs))
     .map(({ atMs, headline }) => `at ${clockOf(atMs)} the page said "${headline}", and clients wrote`);
   return [...green, ...red.slice(0, 1)];
+}
+
+/** A failover or restart can be too quick to count as a pause. It shows in the server that acknowledges the next write. */
+function listHandovers(history: readonly Entry[]): { fromMs: number; toMs: number }[] {
+  const writes = entriesOf(history, "write")
+    .filter(({ server }) => server !== UNKNOWN_SERVER)
+    .toSorted((a, b) => a.atMs - b.atMs);
+  return writes.flatMap(({ server, life, atMs }, index) => {
+    const before = writes[index - 1];
+    return before && (before.server !== server || before.life !== life) ? { fromMs: before.atMs, toMs: atMs } : [];
+  });
 }
 
 export function falseAlarms(history: readonly Entry[]): string[] {

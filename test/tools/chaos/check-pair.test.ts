@@ -189,6 +189,55 @@ describe("given a recorded run with no writes from second 50 to 70, the chaos ch
   });
 });
 
+test.each([
+  ["accepts", "db2", PASSES],
+  ["rejects", "db1", /and clients wrote/],
+])(
+  "the chaos checker %s the headline 'Nobody can write' during a pause of under a second on db1, after which %s writes",
+  (_, server, verdict) => {
+    const parts = [BEFORE, page(50.3, "bad", "Nobody can write"), writes(server, 50.8)];
+    expect(judge("wrong-headline", parts)).toMatch(verdict);
+  },
+);
+
+describe("after all hosts were paused from second 50 to 60, and TCP has kept the clients waiting, the chaos checker", () => {
+  const seen = { sessions: [], primary: { before: "db1", now: "db1" }, acknowledged: 1, lost: 0 };
+  const pause: Entry = {
+    kind: "disturbance",
+    atMs: 80_000,
+    fromMs: 50_000,
+    name: "pause-all",
+    ms: 10_000,
+    outageMs: 0,
+    cost: { droppedMs: 10_000 },
+    seen,
+  };
+  const report = (...unobserved: Span[]): Entry => ({
+    kind: "incidents",
+    atMs: END * 1_000,
+    incidents: [],
+    unobserved,
+  });
+  const gap = { fromWallMs: 50_000, toWallMs: 60_000 };
+
+  test.each<[string, Check, RegExp, number, Entry]>([
+    ["accepts a green status page before the retransmission", "wrong-headline", PASSES, 63.5, page(61, "good")],
+    ["rejects a green status page during the pause", "wrong-headline", /at 0:59/, 63.5, page(59.4, "good")],
+    [
+      "rejects a green status page if the retransmission brings no write",
+      "wrong-headline",
+      /1:05/,
+      70,
+      page(65, "good"),
+    ],
+    ["accepts a report that lists only the pause", "wrong-report", PASSES, 63.5, report(gap)],
+    ["rejects a report that omits the pause", "wrong-report", /10000 ms are not listed/, 63.5, report()],
+    ["rejects a report that omits a longer wait", "wrong-report", /6140 ms are not listed/, 70, report(gap)],
+  ])("%s", (_, check, verdict, resumed, entry) =>
+    expect(judge(check, [BEFORE, writes("db1", resumed), pause, entry])).toMatch(verdict),
+  );
+});
+
 test("the chaos checker accepts commits that wait 12 s for a replica whose disk hangs", () => {
   expect(judge("commit-wait", [BEFORE, fault("stalled-disk", "replica", 50, 90), writes("db1", 63)])).toMatch(PASSES);
 });

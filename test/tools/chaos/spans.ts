@@ -1,4 +1,5 @@
 /** When faults have lasted, and when clients could not write. */
+import { computeTcpWaitMs } from "../../support/harness/hosts/disturbances/harm.ts";
 import { entriesOf, type Entry } from "./history.ts";
 
 export interface FaultSpan {
@@ -32,6 +33,18 @@ export function listFaultSpans(history: readonly Entry[]): FaultSpan[] {
 
 export function listAbsences(history: readonly Entry[]): FaultSpan[] {
   return listFaultSpans(history).filter(({ fault }) => OF_ABSENCE.has(fault));
+}
+
+/**
+ * The times after a disturbance in which packets flow again, but the pair's clients still wait for TCP to resend
+ * theirs. Their silence then says nothing about the servers, and a coordinator that is polled rarely cannot see it.
+ */
+export function listRetransmissionWaits(history: readonly Entry[]): { fromMs: number; toMs: number }[] {
+  if (!entriesOf(history, "start")[0]?.pair) return [];
+  return entriesOf(history, "disturbance").map(({ fromMs, cost: { droppedMs = 0 } }) => ({
+    fromMs: fromMs + droppedMs,
+    toMs: fromMs + computeTcpWaitMs(droppedMs),
+  }));
 }
 
 /** When the episode of that moment began: the last time at which all was well. */

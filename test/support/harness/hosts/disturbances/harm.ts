@@ -37,7 +37,7 @@ const RTO_SLACK = 1.1;
  * Returns how long TCP alone makes a session wait. TCP doubles its retransmission timeout, so after 10 s of dropped
  * packets even a plain server responds only in the 13th or 14th second.
  */
-function computeTcpWaitMs(droppedMs: number): number {
+export function computeTcpWaitMs(droppedMs: number): number {
   const attempts = Math.ceil(Math.log2(droppedMs / MIN_RTO_MS + 1));
   return Math.round(RTO_SLACK * MIN_RTO_MS * (2 ** attempts - 1));
 }
