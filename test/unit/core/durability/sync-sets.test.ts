@@ -507,8 +507,9 @@ describe("the list of synchronous replicas that a restored coordinator assumes, 
     ask(cluster, { kind: "coordinator-restored" });
     report(cluster);
     ask(cluster, { kind: "set-policy", policy: "automatic" });
-    const { policyVersion } = cluster.state.durable;
-    for (const host of MEMBERS) poll(cluster, host, { policyVersion });
+    const { policyVersion, electorate } = cluster.state.durable;
+    for (const host of MEMBERS) poll(cluster, host, { policyVersion, electorateVersion: electorate.version });
+    expect(cluster.state.durable.electorate.unconfirmed).toEqual([]);
     expect(cluster.state.durable.syncSets[0]).toMatchObject({ version: 0, epoch: 1, k: 1 });
     return cluster;
   }
@@ -516,8 +517,10 @@ describe("the list of synchronous replicas that a restored coordinator assumes, 
   test("does not make commits count as protected, and allows no failover before the primary's lease expires", () => {
     const cluster = assumed();
     expect(isProtected(cluster.state)).toBe(false);
-    pass(cluster, MEDIUM_SETTINGS.suspicionMs);
-    for (const host of REPLICAS) poll(cluster, host);
+    for (let waited = 0; waited < MEDIUM_SETTINGS.suspicionMs; waited += 1_000) {
+      pass(cluster, 1_000);
+      for (const host of REPLICAS) poll(cluster, host);
+    }
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: false });
     expect(missingQuorums(cluster.state, ["db2", "db3"])).toContainEqual({ version: 0, missing: ["db4"] });
   });

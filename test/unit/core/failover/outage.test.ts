@@ -1,5 +1,6 @@
 /** After all members were away at once: whoever is back first does not succeed while others may hold more. */
 import { describe, expect, test } from "vitest";
+import { successionProblem } from "#shared/core/cluster/problems/succession.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, begunPatch, pass, phaseOf, poll, runningCluster, send, STOPPED, type Cluster } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
@@ -130,6 +131,7 @@ describe("after all members were down at once", () => {
     const cluster = firstIsBack();
     pass(cluster, MEDIUM_SETTINGS.silentMs - 2_000);
     send(cluster, { kind: "tick" });
+    expect(successionProblem(cluster.state)?.detail).toMatch(/db3 and db4 may hold writes/);
     live(cluster, 5_000, { silent: OTHERS });
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", epoch: 1, code: "members-awaited" });
   });
