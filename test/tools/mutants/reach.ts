@@ -103,7 +103,7 @@ export const REACH_FAULTS: Fault[] = [
   {
     id: "unreached-primary-untried",
     rule: "FENCE-9",
-    what: "a primary stays that the other site has never reached",
+    what: "a primary that the other site has never reached is probed only twice a minute",
     file: REACH,
     search: "if (isAwaitedRemote(state, from)) return true;",
     replace: "",

@@ -327,6 +327,16 @@ describe("with `sync_site remote`, a primary that the replicas in the other site
     expect(causesWhere(allBut("db1"), { wasReached: false })).toEqual(["cut-off", "db2"]);
   });
 
+  test("is probed every second by those replicas once they do not stream, even if they have never been connected to it", () => {
+    const cluster = remotelySynchronous();
+    const intervalMs = () =>
+      reachOrdersFor(cluster.state, "db3").reach?.find(({ server }) => server.member === "db1")?.everyMs;
+    probe(cluster, allBut());
+    expect(intervalMs()).toBe(30_000);
+    causesWhere(allBut(), { cluster, wasReached: false });
+    expect(intervalMs()).toBe(1_000);
+  });
+
   test("stays the primary if tests show that those replicas can reach it, and their replication fails for another reason", () => {
     expect(causesWhere(allBut(), { wasReached: false })).toEqual([]);
   });

@@ -111,11 +111,13 @@ test("a route proof that arrives while a chunk is still being written does not m
   flow.advance();
   sender.say("the next");
   flow.advance();
+  const isReading = !source.socket.isPaused();
   for (let round = 0; round < 20; round += 1) await stage.settled();
   const askedMeanwhile = asked;
   receiver.socket.resume();
   await receiver.heard(first.length + "the next".length);
   await stage.close();
+  expect(isReading).toBe(false);
   expect(askedMeanwhile).toBe(1);
   expect(asked).toBe(2);
 });
