@@ -60,7 +60,7 @@ const BINLOG: SettingPatterns = {
     max_connections extra_max_connections read_binlog_speed_limit large_pages locked_in_memory thread_* temptable_* tcp_* sync_*_info *expire_logs_* clone_*
     innodb_adaptive_* innodb_buffer_pool_* innodb_change_buffer* innodb_dedicated_server innodb_doublewrite_* innodb_flush_method
     innodb_flush_neighbors innodb_log_* innodb_lru_* innodb_max_dirty_* innodb_numa_* innodb_page_cleaners innodb_purge_* innodb_*spin_*
-    innodb_stats_* innodb_*_aio innodb_use_* innodb_print_* innodb_status_* optimizer_* performance_schema* userstat
+    innodb_stats_* innodb_*_aio innodb_use_* innodb_print_* innodb_status_* innodb_undo_tablespaces optimizer_* performance_schema* userstat
     general_log log_output log_warnings log_error_* log_timestamps *slow_* log_*queries_not_using_indexes long_query_time`),
   secret: compileNameList(
     "init_connect init_slave init_replica *_password *_pwd *secret* *_token *_auth wsrep_provider_options",

@@ -70,6 +70,7 @@ test.each([
   ["postgres", "collation:de_DE.UTF-8", "2.36", NO_LOCALE, "logins"],
   ["postgres", "collation:de_DE.UTF-8", "2.36", null, ""],
   ["mariadb", "max_join_size", "1", "2", "results"],
+  ["mariadb", "innodb_undo_tablespaces", "0", "3", "minor"],
   ["mariadb", "require_secure_transport", "OFF", "ON", "logins"],
   ["mariadb", "tls_version", "TLSv1.2,TLSv1.3", "TLSv1.3", "logins"],
   ["mysql", "plugin:audit_log", "loaded", null, "results"],
