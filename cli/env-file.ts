@@ -4,7 +4,7 @@ const ASSIGNMENT = /^\s*(?:export\s+)?(\w+)\s*=(.*)$/;
 
 /**
  * Parses lines of `NAME=value`, of which the last for a name counts. As in a shell, a value may be in quotes, and `#`
- * begins a comment only after a space. Node's `parseEnv` is missing in early versions of Node 20, and differs in others.
+ * begins a comment only after a space. Node's `parseEnv` would end a secret at any `#`.
  */
 export function parseEnvFile(text: string): Record<string, string> {
   const entries = text.split(/[\r\n]+/).flatMap((line): [string, string][] => {

@@ -23,7 +23,6 @@ import { ROOT } from "./npm.ts";
 const SECRET_NAMES = ["ADMIN_TOKEN", "SECRET"];
 /** wrangler's launcher reports success if a signal ends the program, so the program is run directly. */
 const WRANGLER = join(ROOT, "node_modules/wrangler/wrangler-dist/cli.js");
-const MIN_NODE_MAJOR = 22;
 /** This leaves time to log in with a browser. */
 const WRANGLER_TIMEOUT_MS = 900_000;
 const DEFAULT_WAIT_MS = 600_000;
@@ -53,12 +52,6 @@ class DeployError extends Error {
 async function main(args: string[]): Promise<void> {
   if (args.includes("--help")) return say(HELP);
   const { isDryRun, waitMs } = parseOptions(args);
-  if (Number.parseInt(process.versions.node, 10) < MIN_NODE_MAJOR)
-    throw new DeployError(
-      "old-node",
-      `wrangler does not run on Node ${process.versions.node}`,
-      "install Node 22 or newer",
-    );
   const deployed = deployCode(isDryRun ? ["--dry-run"] : []);
   if (isDryRun) return say("This was a dry run: nothing was deployed, and no secret was made.");
   if (!deployed)

@@ -16,7 +16,7 @@ const LICENCES = [
 ];
 const FACTS = `JSON.stringify({
   version: process.versions.node,
-  isNewEnough: Number.parseInt(process.versions.node) >= 20 && typeof AbortSignal.any === "function",
+  isNewEnough: Number.parseInt(process.versions.node) >= 26,
   outside: JSON.stringify(process.config).match(/NODE_SHARED_BUILTIN_\\w+=[^"]+/g) ?? [],
 })`;
 
@@ -65,11 +65,11 @@ export function nodeAt(named: string, mayBeUnsupported: boolean): PackagedNode {
     isNewEnough: boolean;
     outside: string[];
   };
-  if (!isNewEnough) throw refusal(named, `is version ${version}, and Interrex needs 20.3 or newer`);
   if (outside.length > 0) lacks(outside.map((definition) => definition.replace(/.*=/, "")));
   const end = endOfLife(Number.parseInt(version, 10));
   if (new Date().toISOString().slice(0, 10) > end)
     unsupported(`is version ${version}, which has had no security fixes since ${end}`);
+  if (!isNewEnough) throw refusal(named, `is version ${version}, and Interrex needs 26 or newer`);
 
   const libraries = new Map(packed.map((name) => [name, relocated(readFileSync(join(prefix, "lib", name)))]));
   if (own !== null) {

@@ -1,5 +1,6 @@
-// Installs the packages when the lockfile names others than are installed. Plain JavaScript: any Node from 20 on runs
-// it. Everything npm says goes to stderr, so that scripts can print JSON on stdout.
+// Installs the packages when the lockfile names others than are installed. Everything npm says goes to stderr, so that
+// scripts can print JSON on stdout.
+import "../cli/require-node.mjs";
 import { execFileSync } from "node:child_process";
 import { existsSync, lstatSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -7,11 +8,6 @@ import { fileURLToPath } from "node:url";
 import { requireLinux } from "./linux.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-const major = Number(process.versions.node.split(".")[0]);
-if (major < 20) {
-  process.stderr.write(`Node ${process.versions.node} is too old: install Node 20 or newer.\n`);
-  process.exit(1);
-}
 const forLinux = { pretest: "`npm test`", predemo: "The demo" }[process.env.npm_lifecycle_event];
 if (forLinux) requireLinux(forLinux);
 // npm would empty what a link leads to, and that may be the packages of another checkout.

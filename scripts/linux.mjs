@@ -1,5 +1,3 @@
-// Plain JavaScript: any Node from 20 on runs it.
-
 /** Ends the process on another system. The agent needs /proc and flock, and servers are only fetched for Linux. */
 export function requireLinux(what) {
   if (process.platform === "linux") return;

@@ -1,5 +1,8 @@
-// Runs a program of the sources: `node scripts/run.mjs FILE [ARGUMENT ...]`. Plain JavaScript: any Node from 20 on runs it.
+// Installs the packages if necessary, and runs a program of the sources: `node scripts/run.mjs FILE [ARGUMENT ...]`.
 import "./ensure-packages.mjs";
-import { runSources } from "./node.mjs";
+import { resolve } from "node:path";
+import { pathToFileURL } from "node:url";
 
-runSources(process.argv.slice(2));
+const program = resolve(process.argv[2]);
+process.argv.splice(1, 2, program);
+await import(pathToFileURL(program).href);

@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: node:24.16.0-bookworm
+      image: node:26.15.1-bookworm
       # The tests make namespaces, firewall rules and loop devices, and a killed server's processes need an init.
       options: --privileged --init --shm-size 2g
       # Their overlay file systems cannot lie on the container's own.

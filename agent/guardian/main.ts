@@ -2,9 +2,9 @@
  * The guardian's process: `main.ts STATE_DIRECTORY DATA_DIRECTORY FENCE_MS`, started by the agent, one per state
  * directory. It prints "ready" when an agent can connect, or "taken" when another guardian already runs there.
  */
+import { flushCompileCache } from "node:module";
 import { writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { saveCompileCache } from "../process/compile-cache.ts";
 import { lockState } from "../os/lock.ts";
 import { Guardian } from "./guardian.ts";
 import { setHighestPriority } from "../os/priority.ts";
@@ -48,7 +48,7 @@ async function startGuardian(report: AgentReport): Promise<void> {
   writeSync(STDOUT, "ready\n");
   // This lets the next guardian start without compiling. Node would write the cache at exit, but a guardian usually
   // ends by being killed.
-  saveCompileCache();
+  flushCompileCache();
 }
 
 /** Runs an optional step. The guardian also works if the system does not permit it. */

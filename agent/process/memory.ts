@@ -2,9 +2,9 @@
  * Tunes V8 so that the agent leaves the host's memory to the database, and so that garbage collection does not slow
  * down a failover.
  */
+import { flushCompileCache } from "node:module";
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { saveCompileCache } from "./compile-cache.ts";
 import type { ProcessName } from "#shared/domain/processes.ts";
 
 const FLAGS = [
@@ -17,11 +17,11 @@ const FLAGS = [
 /**
  * Raises the threshold of Maglev, V8's mid-tier compiler, tenfold. By default it would optimise the polling code just
  * when polls become frequent, which costs 10 ms of CPU time during a failover. Now it optimises only really hot code,
- * such as a log reader. Node 20 has no Maglev.
+ * such as a log reader.
  */
-const OPTIMISE_LATE = Number.parseInt(process.versions.node, 10) >= 22 ? ["--invocation-count-for-maglev=4000"] : [];
+const OPTIMISE_LATE = "--invocation-count-for-maglev=4000";
 /** No code of the agent is hot enough to be worth TurboFan. */
-const AGENT_FLAGS = ["--no-turbofan", ...OPTIMISE_LATE];
+const AGENT_FLAGS = ["--no-turbofan", OPTIMISE_LATE];
 /**
  * The interval of a forced full garbage collection on a database host, which takes 15 ms. By itself V8 collects only
  * when its heap fills up. That happens under load, such as in a failover, where it costs 50 ms of CPU time.
@@ -45,7 +45,7 @@ export function liveHeapBytes(): number | null {
  * compile cache is saved first, because cached code is used only under the V8 flags with which it was saved.
  */
 export function limitMemoryUse(name: ProcessName): void {
-  saveCompileCache();
+  flushCompileCache();
   for (const flag of name === "agent" ? [...FLAGS, ...AGENT_FLAGS] : FLAGS) setFlagsFromString(flag);
   // `--expose-gc` adds the function only to contexts that are created after the flag is set.
   const gc = runInNewContext("gc") as () => void;

@@ -28,7 +28,7 @@ async function build() {
     write: false,
     bundle: true,
     platform: "node",
-    target: "node20",
+    target: "node26",
     tsconfigRaw: {},
     external: Object.keys(absent),
     logLevel: "warning",

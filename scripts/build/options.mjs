@@ -9,7 +9,7 @@ export const FOR_NODE = {
   absWorkingDir: ROOT,
   bundle: true,
   platform: "node",
-  target: "node20",
+  target: "node26",
   tsconfigRaw: {},
   // A module of Node's that is imported makes everything that it can offer; one that is required does not.
   format: "cjs",

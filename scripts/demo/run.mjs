@@ -1,10 +1,7 @@
-// The demo's entry. It is plain JavaScript, because any Node from 20 on must be able to read it. It sees to the
-// packages and the bundles, and starts the demo.
+// The demo's entry. It sees to the packages and the bundles, and starts the demo.
 import { spawnSync } from "node:child_process";
-import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { requireLinux } from "../linux.mjs";
-import { runSources } from "../node.mjs";
 
 const BUILD_TIMEOUT_MS = 120_000;
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -24,4 +21,4 @@ for (const [what, script] of [
   const build = spawnSync(process.execPath, [script], options);
   if (build.status !== 0) refuse(`The ${what} could not be built: see above.`);
 }
-runSources([join(root, "scripts", "demo", "main.ts"), ...process.argv.slice(2)]);
+await import("./main.ts");

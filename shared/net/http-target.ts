@@ -98,10 +98,7 @@ export interface FetchOptions {
 const CONNECT_TIMEOUT_MS = 2_500;
 const WITHOUT_BODY = new Set([204, 205, 304]);
 
-/**
- * Replaces Node's `fetch`, which accepts neither a CA nor a proxy. On Node 20, `fetch` also never settles if its first
- * connection is closed immediately, and the process then exits without a message.
- */
+/** Replaces Node's `fetch`, which accepts neither a CA nor a proxy for one request. */
 export async function fetchFrom(target: HttpTarget, path: string, options: FetchOptions): Promise<Response> {
   const url = resolveApiUrl(target, path);
   const { method = "GET", headers, body, redirect, signal } = options;

@@ -66,7 +66,7 @@ export function newKey(): KeyObject {
 }
 
 export function exportPrivateKeyPem(key: KeyObject): string {
-  return key.export({ type: "pkcs8", format: "pem" }).toString();
+  return key.export({ type: "pkcs8", format: "pem" });
 }
 
 export function exportPublicKeyDer(key: KeyObject): Buffer {

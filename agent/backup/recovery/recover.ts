@@ -3,7 +3,6 @@
  * host's own server. Spec: BACKUP-6
  */
 import { existsSync, realpathSync } from "node:fs";
-import { freemem } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -189,8 +188,8 @@ async function assertDiskSpace({ directory }: RecoveryDirectory, job: Job, bytes
 }
 
 function assertMemory(bytes: number): void {
-  // `availableMemory` also respects a container's limit. It exists from Node 20.13 on.
-  const available = (process as Partial<typeof process>).availableMemory?.() ?? freemem();
+  // `availableMemory` also respects a container's limit.
+  const available = process.availableMemory();
   const needed = bytes + SPARE_MEMORY_BYTES;
   if (available >= needed) return;
   const found = `this host has ${Math.floor(available / MIB)} MiB of memory available, and needs ${Math.ceil(needed / MIB)}`;

@@ -38,7 +38,7 @@ export async function receivePorts(): Promise<Socket[]> {
     if (handle) sockets.push(new Socket({ handle, readable: false } as unknown as SocketConstructorOpts));
   });
   await once(process, "disconnect", { signal: AbortSignal.timeout(HANDOVER_TIMEOUT_MS) }).catch(() =>
-    process.disconnect(),
+    process.disconnect?.(),
   );
   return sockets;
 }

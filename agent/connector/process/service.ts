@@ -6,6 +6,7 @@
  * SIGINT. Beside an agent without root it has that agent's account, and so could read the agent's files.
  * Spec: PROC-3, PROC-4
  */
+import { flushCompileCache } from "node:module";
 import { createServer, type Socket } from "node:net";
 import { dropRoot } from "../../os/account.ts";
 import { bootNowMs } from "../../os/clocks.ts";
@@ -14,7 +15,6 @@ import { makeSystemNameService } from "../../os/name-service.ts";
 import { listenOnPrivateSocket } from "../../os/private-socket.ts";
 import { pause, until } from "../../os/wait.ts";
 import type { ChildLog } from "../../process/child-side.ts";
-import { saveCompileCache } from "../../process/compile-cache.ts";
 import { connectorSocketName, dialConnector } from "../../process/connector-sockets.ts";
 import { crash } from "../../process/faults.ts";
 import { limitMemoryUse } from "../../process/memory.ts";
@@ -104,7 +104,7 @@ export class ConnectorService {
       sibling?.send({ kind: "sibling" });
       if (sibling) this.#siblings.add(sibling);
     }
-    saveCompileCache();
+    flushCompileCache();
     await this.#siblings.drain(keys.drain_timeout_ms);
     const listen = () => this.#drainTimeout !== null || this.#listen(passed);
     const isListening = await listen();

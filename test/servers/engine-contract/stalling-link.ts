@@ -25,7 +25,7 @@ export async function stallingLinkTo(server: Endpoint): Promise<StallingLink> {
       stalled.delete(client);
     });
     source.on("end", () => client.end());
-    source.on("data", (bytes) => {
+    source.on("data", (bytes: Buffer) => {
       if (source.bytesRead <= CARRIED_BYTES) return void client.write(bytes);
       client.write(bytes.subarray(0, Math.max(0, CARRIED_BYTES - (source.bytesRead - bytes.length))));
       source.pause();

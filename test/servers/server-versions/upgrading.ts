@@ -30,7 +30,8 @@ export function untilVersions(cluster: RealCluster, ...wanted: string[]): Promis
 export async function expectOlderReplica(cluster: RealCluster, sentence: string | null): Promise<void> {
   // `validate` comes first, because it waits until the servers' configurations have been read again.
   const [validated, listed] = [await cluster.rex(["validate"]), await cluster.rex(["ls"])];
-  expect(validated.status, validated.stdout + validated.stderr).toBe(sentence === null ? 0 : 1);
+  if (validated.status !== (sentence === null ? 0 : 1))
+    throw new Error(`validate ended with ${validated.status}:\n${validated.stdout}${validated.stderr}`);
   const [findings, problems] = [validated.stdout, listed.stderr].map((text) => text.replaceAll(/\s+/g, " "));
   if (sentence === null) return expect(problems).not.toContain("PROBLEMS");
   for (const part of [sentence, "avoid schema changes"])

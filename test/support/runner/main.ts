@@ -12,19 +12,12 @@ import { FETCH_VARIABLE, NEWEST_POSTGRES, provideAll } from "../harness/provide.
 import { BUNDLED_VARIABLE } from "../harness/rex.ts";
 import { type Job, buildQueue } from "./jobs.ts";
 import { Journal } from "./journal.ts";
-import { isOldNode, describeMissingTools } from "./missing-tools.ts";
+import { describeMissingTools } from "./missing-tools.ts";
 import { countLanes, hasSpareRoom, runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
 import { shardNamed } from "./shards.ts";
 import { forRoot, suites, without } from "./suites.ts";
-import {
-  formatCounts,
-  failedOutcome,
-  type FileOutcome,
-  formatJobResult,
-  skippedOutcome,
-  buildSummary,
-} from "./summary.ts";
+import { formatCounts, failedOutcome, type FileOutcome, formatJobResult, buildSummary } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
 /** A test may be slow while it shares the machine with a cluster. */
@@ -51,7 +44,6 @@ interface Part {
 
 async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
   if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
-  if (isOldNode) return files.map(skippedOutcome);
   const shared = kind === "other" ? ["--no-isolate"] : [];
   const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...LONG_TIMEOUTS, ...shared], 0];
   return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });

@@ -55,23 +55,19 @@ const TOOLS = [
   ...FRAMEWORKS,
 ] as const;
 
-/** If Node 24 could not be fetched, an older Node runs the tests on real servers, and all others are skipped. */
-export const isOldNode = Number.parseInt(process.versions.node, 10) < 24;
-
 /** Returns lines that say how to install the missing tools. */
 export function describeMissingTools(): string[] {
   const packages = TOOLS.filter(([tool]) => !(tool.startsWith("/") ? existsSync(tool) : isOnPath(tool))).map(
     ([, name]) => name,
   );
   return [
-    ...(isOldNode ? ["Some tests need Node 24: install it, or micromamba, mamba or conda, which fetches it."] : []),
     ...(packages.length > 0
       ? [`Some tests need Debian's packages: \`sudo apt-get install ${packages.join(" ")}\``]
       : []),
     ...([PYTHON, POSTGRES_JS, ORACLE_MYSQL].every((path) => existsSync(path))
       ? []
       : ["Some tests need drivers from conda-forge and npm: `sudo .ci/install`"]),
-    ...(findConda() === undefined ? ["The tests of the package on each Node need micromamba, mamba or conda."] : []),
+    ...(findConda() === undefined ? ["The tests of the packages need micromamba, mamba or conda."] : []),
     ...(process.getuid?.() === 0 ? [] : ["Some tests need root. `.ci/run` runs them so."]),
   ];
 }

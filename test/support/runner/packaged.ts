@@ -3,7 +3,15 @@ import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { ROOT } from "./suites.ts";
 
-const PARTS = ["package.json", "cli/rex.mjs", "scripts/bundled.mjs", "dist/agent", "dist/cli", "dist/worker"];
+const PARTS = [
+  "package.json",
+  "cli/rex.mjs",
+  "cli/require-node.mjs",
+  "scripts/bundled.mjs",
+  "dist/agent",
+  "dist/cli",
+  "dist/worker",
+];
 
 /** Returns the path of the copy's `rex.mjs`, which exists until this process exits. The bundles must be up to date. */
 export function layOutRex(): string {

@@ -3,7 +3,6 @@ import { writeFileSync } from "node:fs";
 import { relative } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import type { Reporter, TestModule } from "vitest/node";
-import "./old-node.ts";
 import { ROOT } from "./suites.ts";
 import { type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 

@@ -3,7 +3,6 @@
  * test.
  */
 import { type RunnerTask, type RunnerTestSuite, test, TestRunner } from "vitest";
-import "./old-node.ts";
 
 const isNotInstalled = (error: unknown): boolean => (error as Error | undefined)?.name === "NotInstalled";
 

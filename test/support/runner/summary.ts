@@ -30,10 +30,6 @@ export function failedOutcome(file: string, why: string): FileOutcome {
   return { file, ms: 0, passed: 0, failures: [`${file}: ${why}`], skipped: [] };
 }
 
-export function skippedOutcome(file: string): FileOutcome {
-  return { file, ms: 0, passed: 0, failures: [], skipped: ["all of its tests"] };
-}
-
 /** One line for the files of a job. */
 export function formatJobResult(outcomes: FileOutcome[]): string {
   const failed = outcomes.filter(({ failures }) => failures.length > 0).map(({ file }) => file);

@@ -28,7 +28,7 @@ import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
-const MAJORS = [20, 22, 24];
+const MAJORS = [26];
 const INSTALL_MS = 600_000;
 /** These tests give way to those of servers, and can be left without a core for a long time. */
 const COMMAND_MS = 60_000;
@@ -115,6 +115,7 @@ test("the npm package contains the files needed to run, and is the same when ins
   expect(sources).toEqual([
     "LICENSE",
     "README.md",
+    "cli/require-node.mjs",
     "cli/rex.mjs",
     "dist/NOTICES",
     "monitoring/alerts.yml",

@@ -15,7 +15,7 @@ import { Signer } from "../../support/harness/signer.ts";
 import { assertOnlyFor } from "../../../packaging/libraries.ts";
 import { processorNamed } from "../../../packaging/processors.ts";
 import { ROOT } from "../../support/runner/suites.ts";
-import { arm64Root } from "./arm64-root.ts";
+import { arm64Root, AS_NODE_26 } from "./arm64-root.ts";
 
 const LONG_MS = 600_000;
 const TOOLS = ["apt-ftparchive", "createrepo_c", "rpmsign", "dnf", "gpg", "qemu-aarch64", "mmdebstrap"];
@@ -227,7 +227,11 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
     beforeAll(async () => {
       const root = arm64Root();
       const node = ["--node", join(root, "usr/bin/node"), "--allow-unsupported-node"];
-      await pack(["--arch", "arm64", "--revision", "10", ...node], { ...signer.env, QEMU_LD_PREFIX: root });
+      await pack(["--arch", "arm64", "--revision", "10", ...node], {
+        ...signer.env,
+        ...AS_NODE_26,
+        QEMU_LD_PREFIX: root,
+      });
       const host = aptHost("arm64", "arm64");
       await host.apt("update");
       await host.apt("install", "interrex-coordinator");
@@ -264,7 +268,10 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       const folder = join(tree, "node_modules/@cloudflare/workerd-linux-arm64");
       const loader = `${folder}/glibc/ld.so --library-path ${folder}/glibc`;
       write(join(folder, "bin/workerd"), `#!/bin/sh\nexec qemu-aarch64 ${loader} ${folder}/libexec/workerd "$@"\n`);
-      const [rex, env] = [[...qemu, join(tree, "cli/rex.mjs")], { PATH: process.env["PATH"], HOME: scratch }];
+      const [rex, env] = [
+        [...qemu, join(tree, "cli/rex.mjs")],
+        { PATH: process.env["PATH"], HOME: scratch, ...AS_NODE_26 },
+      ];
       const coordinator = spawn("qemu-aarch64", [...rex, "coordinator", "--data", "data", "--port", "0"], {
         cwd: scratch,
         env,

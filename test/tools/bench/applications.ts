@@ -181,7 +181,7 @@ async function endAll(): Promise<void> {
   sites.length = 0;
   for (const left of (await stage?.end()) ?? []) console.error(`left behind: ${left}`);
 }
-// The handler stays, because scripts/run.mjs passes on a signal that the whole process group has already got.
+// The handler stays, because npm passes on a signal that the whole process group has already got.
 for (const name of ["SIGINT", "SIGTERM"] as const) process.on(name, () => void endAll().then(() => process.exit(1)));
 for (const database of databases) {
   stage = await Stage.open(console.error, database);

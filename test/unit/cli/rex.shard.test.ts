@@ -1,7 +1,6 @@
-import { execFileSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
 import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import { evaluateTolerance } from "#shared/domain/tolerance.ts";
@@ -777,34 +776,6 @@ describe("scripts", () => {
 
   it("stop at a command that is not available in scripts", async () => {
     expect(await run([], { input: "agent\nls\n" })).toMatchObject({ status: 1, out: "" });
-  });
-});
-
-/** A Node that reads no TypeScript by itself, where the machine has one. */
-const oldNode = (process.env["PATH"] ?? "")
-  .split(delimiter)
-  .map((folder) => join(folder, "node"))
-  .find(
-    (path) =>
-      existsSync(path) &&
-      Number(execFileSync(path, ["--version"], { encoding: "utf8", timeout: 5_000 }).slice(1).split(".")[0]) < 24,
-  );
-
-describe.skipIf(oldNode === undefined)("under an old Node", () => {
-  it("rex runs through the TypeScript loader tsx, and its exit status, signals, input and output still work", async () => {
-    const node = oldNode as string;
-    expect(await run(["ls"], { node })).toEqual({ status: 0, out: SCREEN, err: "" });
-    expect((await run([], { node, input: "ls\nphysical\n" })).status).toBe(1);
-    expect(await run(["watch"], { node, interruptAt: "CONNECTIONS" })).toMatchObject({ status: 0 });
-  });
-
-  it("rex says what to install if tsx is missing", () => {
-    const entry = join(home, "rex.mjs");
-    writeFileSync(entry, readFileSync(new URL("../../../cli/rex.mjs", import.meta.url)));
-    writeFileSync(join(home, "main.ts"), "");
-    const attempt = () =>
-      execFileSync(oldNode as string, [entry, "ls"], { encoding: "utf8", stdio: "pipe", timeout: 10_000 });
-    expect(attempt).toThrow(/rex needs Node 24 or newer; this is Node [0-9.]+\.\n.*npm install/);
   });
 });
 

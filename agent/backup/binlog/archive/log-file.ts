@@ -3,9 +3,9 @@
  * held in memory in full.
  */
 import { type FileHandle, open } from "node:fs/promises";
+import { crc32 } from "node:zlib";
 import {
   CHECKSUM_BYTES,
-  crc32,
   describesChecksums,
   ENCRYPTED,
   type BinlogEvent,

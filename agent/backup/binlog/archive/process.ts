@@ -1,5 +1,4 @@
 /** Starts the archive process (`serve.ts`) and sends it requests. The two processes exchange lines of JSON. */
-import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { PassThrough } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -11,9 +10,6 @@ import type { ArchivedFile, FetchResult, FetchOptions, PruneResult, ReplayPlan, 
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "../agent/archive.cjs", import.meta.url));
-/** In a checkout, a Node version that cannot run TypeScript loads the sources with tsx, as `cli/rex.mjs` does. */
-const LOADER =
-  IS_SOURCE && !process.features.typescript ? ["--import", createRequire(import.meta.url).resolve("tsx")] : [];
 
 export interface ArchiveLocation {
   engine: "mariadb" | "mysql";
@@ -60,7 +56,7 @@ export class ArchiveProcess {
     signal?.addEventListener("abort", end, { once: true });
     // The process switches to the server's account only after it has started, because that account may not be able to
     // read the program.
-    const args = ["--max-semi-space-size=2", ...LOADER, PROGRAM];
+    const args = ["--max-semi-space-size=2", PROGRAM];
     this.#ended = run({
       command: () => commandAs(null, { path: process.execPath, args, defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
       workingDirectory: "/",

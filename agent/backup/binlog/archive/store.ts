@@ -5,12 +5,12 @@
 import { access, constants, type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { PassThrough, Readable } from "node:stream";
+import { crc32 } from "node:zlib";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { commandAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { computeLowSpaceLimit } from "../../../os/disks.ts";
 import { formatLastOutput, run } from "../../../os/programs.ts";
-import { crc32 } from "../../../engine/binlog/log/events.ts";
 import type { GtidState } from "./format.ts";
 import { History, traceLineage, type SegmentHistory } from "./history.ts";
 import { CHUNK_BYTES, parseLogHeader, type LogReadOptions } from "./log-file.ts";

@@ -4,8 +4,9 @@
  * it has the same effect without it.
  */
 import { open } from "node:fs/promises";
+import { crc32 } from "node:zlib";
 import { runScript, type Job } from "../../../os/job.ts";
-import { CHECKSUM_BYTES, crc32, BinlogEventReader, HEADER_BYTES, QUERY } from "../../../engine/binlog/log/events.ts";
+import { CHECKSUM_BYTES, BinlogEventReader, HEADER_BYTES, QUERY } from "../../../engine/binlog/log/events.ts";
 
 const QUERY_COMPRESSED = 165;
 /**

@@ -1,7 +1,6 @@
 /** Reads the events of a binary or relay log. MariaDB and MySQL frame them alike. */
 import { open, type FileHandle } from "node:fs/promises";
-import zlib from "node:zlib";
-import portableCrc32 from "crc-32";
+import { crc32 } from "node:zlib";
 
 export const MAGIC_BYTES = 4;
 export const HEADER_BYTES = 19;
@@ -128,11 +127,3 @@ export function hasValidChecksum(bytes: Buffer): boolean {
   const end = bytes.length - CHECKSUM_BYTES;
   return crc32(bytes.subarray(0, end)) === bytes.readUInt32LE(end);
 }
-
-/** Returns the unsigned checksum of `bytes`. With `before`, the checksum of earlier bytes, it covers both. */
-export function crc32WithoutZlib(bytes: Uint8Array, before = 0): number {
-  return portableCrc32.buf(bytes, before) >>> 0;
-}
-
-/** Node's own function is faster, but Node 20 has it only since 20.15. */
-export const crc32: typeof crc32WithoutZlib = (zlib as Partial<typeof zlib>).crc32 ?? crc32WithoutZlib;

@@ -6,11 +6,11 @@
  * enables semi-synchronous replication only while it streams with its own account. All other replicas stream with the
  * common replication account, and acknowledge nothing. Spec: SYNC-1
  */
+import { crc32 } from "node:zlib";
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { Refusal } from "../../refusal.ts";
 import { getErrorCode, quoteString, columnText } from "../connection/connection.ts";
 import { runQuery, type Control } from "../control.ts";
-import { crc32 } from "../log/events.ts";
 import type { BinlogOptions } from "../options.ts";
 import type { SemiSyncDialect } from "./semi-sync.ts";
 

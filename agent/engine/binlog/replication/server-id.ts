@@ -1,5 +1,5 @@
 /** The server ids that MariaDB members use as primary and as replica. */
-import { crc32 } from "../log/events.ts";
+import { crc32 } from "node:zlib";
 import type { QueryFn } from "../connection/connection.ts";
 
 /** The range of the ids that primaries write under. No member's configured `server_id` may be in it. */

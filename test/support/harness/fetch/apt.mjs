@@ -1,6 +1,6 @@
 /**
  * Fetches packages with apt and unpacks them into the cache. That needs no root, starts no service, and does not change
- * the system's packages or package lists. This is plain JavaScript, so that Node 20 and later can run it.
+ * the system's packages or package lists.
  */
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";

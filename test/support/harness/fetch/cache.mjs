@@ -1,4 +1,4 @@
-/** The cache directory for downloaded programs. This is plain JavaScript, so that Node 20 and later can run it. */
+/** The cache directory for downloaded programs. */
 import { spawnSync } from "node:child_process";
 import { accessSync, closeSync, constants, existsSync, lstatSync, mkdirSync, openSync } from "node:fs";
 import { realpathSync, rmSync, statSync, writeFileSync } from "node:fs";

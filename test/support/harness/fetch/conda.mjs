@@ -1,4 +1,4 @@
-/** Fetches a program from conda-forge. This is plain JavaScript, so that Node 20 and later can run it. */
+/** Fetches a program from conda-forge. */
 import { dirname, join } from "node:path";
 import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "./cache.mjs";
 

@@ -2,6 +2,7 @@
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { crc32 } from "node:zlib";
 import {
   Archiver,
   type KnownBackup,
@@ -9,7 +10,6 @@ import {
 } from "../../../../../../agent/backup/binlog/archive/archiver.ts";
 import type { Gtid, GtidState, BinlogFormat } from "../../../../../../agent/backup/binlog/archive/format.ts";
 import { ArchiveRecovery } from "../../../../../../agent/backup/binlog/archive/recovery.ts";
-import { crc32 } from "../../../../../../agent/engine/binlog/log/events.ts";
 import { primaryServerId } from "../../../../../../agent/engine/binlog/replication/server-id.ts";
 import { MARIADB_LOG } from "../../../../../../agent/backup/mariadb/archive.ts";
 import { MYSQL_LOG } from "../../../../../../agent/backup/mysql/archive.ts";
