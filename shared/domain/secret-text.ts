@@ -30,13 +30,11 @@ export function findSecretProblem(env: { ADMIN_TOKEN?: string; SECRET?: string }
 
 /** Removes tokens and webhook secrets from a text. The kind of a token stays visible if the token shows it. */
 export function redactSecrets(text: string): string {
-  return (
-    text
-      .replaceAll(/\brex_(operator|viewer|monitor|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
-      // This matches the administrator's token, in the form that a coordinator generates.
-      .replaceAll(/\b[0-9a-f]{48}\b/g, "...")
-      .replaceAll(/\bwhsec_[\w+/=-]+/g, "whsec_...")
-  );
+  return text
+    .replaceAll(/\brex_(operator|viewer|monitor|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
+    // This matches the administrator's token, in the form that a coordinator generates.
+    .replaceAll(/\b[0-9a-f]{48}\b/g, "...")
+    .replaceAll(/\bwhsec_[\w+/=-]+/g, "whsec_...");
 }
 
 /**

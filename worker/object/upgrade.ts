@@ -118,7 +118,7 @@ function upgradeCommands({ commands, plan }: StoredState): Record<string, Comman
 
 function upgradeCommand(command: Command, plan: Plan | null): Command | null {
   if (command.kind === "fence") return { ...NEW_IN_FENCE, ...command };
-  return command.kind === "shut" && !("heir" in command) ? withSuccessor(command, plan) : command;
+  return command.kind === "shut" && !Object.hasOwn(command, "heir") ? withSuccessor(command, plan) : command;
 }
 
 type ShutCommand = Extract<Command, { kind: "shut" }>;

@@ -98,7 +98,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     const { status, stdout, stderr } = await rex(...words, "--json");
     expect({ status, stdout }).toEqual({ status: 1, stdout: "" });
     expect([at("refused"), scratchDirectory(config())].filter((path) => existsSync(path))).toEqual([]);
-    return (JSON.parse(stderr) as { error: never }).error;
+    return (JSON.parse(stderr) as { error: { code: string; detail: string; remedy: string } }).error;
   }
 
   beforeAll(async () => {

@@ -62,9 +62,9 @@ function isRefusedOrSound(read: MemberDurable | string): boolean {
 }
 
 // Spec: ID-3
-test("state.json with mutated bytes is either refused with its file name, or read consistently", () => {
+test("state.json with mutated bytes is either refused with its file name, or read consistently", async () => {
   const { state } = filesOf(KEPT);
-  fc.assert(
+  await fc.assert(
     fc.property(mutatedText(state), (text) => {
       writeFileSync(path("state.json"), text);
       expect(readOrRefused()).toSatisfy(isRefusedOrSound);
@@ -73,9 +73,9 @@ test("state.json with mutated bytes is either refused with its file name, or rea
   );
 });
 
-test("state.json with mutated values is either refused with its file name, or read consistently", () => {
+test("state.json with mutated values is either refused with its file name, or read consistently", async () => {
   const { state } = filesOf(KEPT);
-  fc.assert(
+  await fc.assert(
     fc.property(mutated(JSON.parse(state)), (content) => {
       writeFileSync(path("state.json"), JSON.stringify(content));
       expect(readOrRefused()).toSatisfy(isRefusedOrSound);
@@ -93,9 +93,9 @@ test("the agent refuses a state.json with an empty name, or with an epoch higher
   }
 });
 
-test("lease.json with mutated bytes affects at most the lease, and no other stored state", () => {
+test("lease.json with mutated bytes affects at most the lease, and no other stored state", async () => {
   const { lease } = filesOf(KEPT);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(mutatedText(lease), mutated(JSON.parse(lease)).map(String)), (text) => {
       writeFileSync(path("lease.json"), text);
       const { lease: _, version: keptVersion, mac: __, ...kept } = KEPT;
@@ -110,11 +110,11 @@ test("lease.json with mutated bytes affects at most the lease, and no other stor
 });
 
 // Spec: NET-3
-test("peers.json with mutated bytes is either ignored with a warning or read consistently, and can be rewritten", () => {
+test("peers.json with mutated bytes is either ignored with a warning or read consistently, and can be rewritten", async () => {
   const known = { key: "key", port: 7_432, peers: [{ host: "db2", endpoint: { host: "db2.example", port: 7_432 } }] };
   new AddressBook(directory, () => {}).write({ ...known, writers: "db1" });
   const text = readFileSync(path("peers.json"), "utf8");
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.oneof(
         mutatedText(text),
@@ -158,9 +158,9 @@ read_only_port = 6433
 port = 7432
 `;
 
-test("a mutated configuration is either accepted or refused with its file name, and its token is never shown", () => {
+test("a mutated configuration is either accepted or refused with its file name, and its token is never shown", async () => {
   const file = path("agent.toml");
-  fc.assert(
+  await fc.assert(
     fc.property(mutatedText(CONFIG), (text) => {
       writeFileSync(file, text);
       expect(configOrComplaints(file)).toSatisfy((lines) =>

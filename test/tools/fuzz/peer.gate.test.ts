@@ -66,7 +66,7 @@ test("junk bytes on the peer channel trigger no poll", async () => {
     mutatedText(headerOf({}, "another key")).map((header) => requestOf(header.replaceAll(/[\r\n]/g, ""))),
   );
   await fc.assert(
-    fc.asyncProperty(junk, async (bytes) => {
+    fc.property(junk, async (bytes) => {
       expect(await exchange(bytes)).not.toContain(" 204 ");
     }),
     RUNS,
@@ -83,7 +83,7 @@ test("the peer channel refuses a request whose signature is for another request,
     fc.integer({ min: TOLERANCE_MS + 5_000, max: 1e11 }).map((ms) => ({ atWallMs: Date.now() + ms })),
   );
   await fc.assert(
-    fc.asyncProperty(wrong, async (patch) => {
+    fc.property(wrong, async (patch) => {
       expect(await exchange(requestOf(headerOf(patch)))).toMatch(/^HTTP\/1\.1 401 /);
     }),
     RUNS,

@@ -104,7 +104,7 @@ test("a response that does not match the protocol is not accepted as a reply", a
   expect(isReply(200, JSON.stringify(REPLY))).toBe(true);
   const statuses = fc.constantFrom(200, 200, 200, 201, 400, 401, 404, 409, 429, 500, 502, 503);
   await fc.assert(
-    fc.asyncProperty(statuses, bodies, async (status, body) => {
+    fc.property(statuses, bodies, async (status, body) => {
       answer = { status, body: Buffer.from(body) };
       const outcome = await client.poll(POLL);
       // What the wire carries is what was decoded: an unpaired surrogate is not the text that was written.
@@ -117,7 +117,7 @@ test("a response that does not match the protocol is not accepted as a reply", a
 
 test("a response of random bytes counts as an unreachable coordinator", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.uint8Array({ maxLength: 300 }), async (bytes) => {
+    fc.property(fc.uint8Array({ maxLength: 300 }), async (bytes) => {
       answer = { status: 200, body: Buffer.from(bytes) };
       expect((await client.poll(POLL)).kind).toBe("unreachable");
     }),
@@ -127,8 +127,8 @@ test("a response of random bytes counts as an unreachable coordinator", async ()
 
 const phases = Object.keys(memberPhases) as MemberPhaseKind[];
 
-test("no valid reply makes a member's state machine throw or lower its stored epochs", () => {
-  fc.assert(
+test("no valid reply makes a member's state machine throw or lower its stored epochs", async () => {
+  await fc.assert(
     fc.property(fc.constantFrom(...phases), fc.array(mutated(REPLY), { maxLength: 4 }), (phase, replies) => {
       const member = memberPhases[phase]();
       let { state } = member;

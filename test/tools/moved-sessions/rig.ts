@@ -126,7 +126,7 @@ export class Rig {
   async move(): Promise<Move> {
     // A switch would wait for it in vain.
     if ([...this.#keepers].some(({ isIdle }) => !isIdle)) return { kind: "stayed", reason: "busy" };
-    this.#staysFor = null;
+    this.#staysFor = null as string | null;
     const parked = await this.save();
     if (parked > 0) this.handOver();
     else this.#route({ hold: false });

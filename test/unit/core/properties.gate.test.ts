@@ -217,22 +217,21 @@ function follow({ from, acts }: { from: string; acts: Act[] }, look: Look): void
 }
 
 /** The property that every step of every course keeps its claims. */
-function always(each: Look["each"], { step = clusterStep, numRuns = 150 } = {}): () => void {
+function always(each: Look["each"], { step = clusterStep, numRuns = 150 } = {}): Promise<void> {
   const look: Look = each ? { step, each } : { step };
-  return () =>
-    fc.assert(
-      fc.property(course, (one) => follow(one, look)),
-      { numRuns },
-    );
+  return fc.assert(
+    fc.property(course, (one) => follow(one, look)),
+    { numRuns },
+  );
 }
 
 describe("the coordinator's state machine", () => {
-  test("is a pure function of plain data", () => {
-    expect(always(undefined, { step: purely(clusterStep), numRuns: 60 })).not.toThrow();
+  test("is a pure function of plain data", async () => {
+    await expect(always(undefined, { step: purely(clusterStep), numRuns: 60 })).resolves.toBeUndefined();
   });
 
-  test("never decreases an epoch, an operation number, a version or a released epoch", () => {
-    expect(
+  test("never decreases an epoch, an operation number, a version or a released epoch", async () => {
+    await expect(
       always(({ durable: a }, _, { state: { durable: b } }) => ({
         "the epoch grows": b.epoch >= a.epoch,
         "the operation grows": b.op >= a.op,
@@ -241,23 +240,23 @@ describe("the coordinator's state machine", () => {
           ([host, was]) => (b.identities[host]?.released ?? -1) >= was.released,
         ),
       })),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("logs an event for every change of phase", () => {
-    expect(
+  test("logs an event for every change of phase", async () => {
+    await expect(
       always((before, _, { state, events }) => {
         const [from, to] = [before.durable.phase, state.durable.phase];
         // The stop of a switch is told of as its step: by what was flushed before, and by the end of the reign after it.
         const isStop = to.kind === "deposing" && to.cause === "switch";
         return { "a reason is given": from.kind === to.kind || isStop || events.length > 0 };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: POLL-2
-  test("refuses an older poll from the same agent start, and leaves the state unchanged", () => {
-    expect(
+  test("refuses an older poll from the same agent start, and leaves the state unchanged", async () => {
+    await expect(
       always((_, event, { state, answer }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};
         const { seq } = event.poll;
@@ -277,11 +276,11 @@ describe("the coordinator's state machine", () => {
           ),
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("has its next deadline in the future, and a tick before it changes nothing", () => {
-    expect(
+  test("has its next deadline in the future, and a tick before it changes nothing", async () => {
+    await expect(
       always((_, __, { state }) => {
         // Within a plan somebody polls every few milliseconds, and that is soon enough to see that another is not heard.
         if (state.durable.plan) return {};
@@ -296,12 +295,12 @@ describe("the coordinator's state machine", () => {
           "nothing is moved before it": early.state.durable.phase === state.durable.phase,
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: POLL-4
-  test("sends a lease or a command only after a confirmed write to storage, and grants a lease only to the primary", () => {
-    expect(
+  test("sends a lease or a command only after a confirmed write to storage, and grants a lease only to the primary", async () => {
+    await expect(
       always((_, event, { state, answer, confirm }) => {
         if (event.kind !== "poll" || answer.kind !== "reply") return {};
         const { lease, leaseEndedEpoch, commands } = answer.reply;
@@ -317,12 +316,12 @@ describe("the coordinator's state machine", () => {
           "a route outlasts no lease": routes.every(({ validMs }) => validMs <= (state.lease?.ttlMs ?? 0)),
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: STATE-1
-  test("neither promotes nor recovers a member that an operator failed, except at an operator's request", () => {
-    expect(
+  test("neither promotes nor recovers a member that an operator failed, except at an operator's request", async () => {
+    await expect(
       always(({ durable: a }, event, { state: { durable: b } }) => {
         if (event.kind === "command" || a.plan?.kind === "recover" || b.plan?.kind === "recover") return {};
         const failed = Object.values(a.members).filter(({ reason }) => reason.kind === "manually-failed");
@@ -333,7 +332,7 @@ describe("the coordinator's state machine", () => {
           "it is not promoted": b.epoch === a.epoch || failed.every(({ name }) => name !== b.reigns.at(-1)?.member),
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 });
 
@@ -477,7 +476,7 @@ function later(now: Clocks, passed: Clocks): Clocks {
 }
 
 /** The property that every step of a member keeps its claims, whatever it meets. */
-function memberAlways(look: MemberLook, { step = memberStep, numRuns = 400 } = {}): () => void {
+function memberAlways(look: MemberLook, { step = memberStep, numRuns = 400 } = {}): Promise<void> {
   const run = ({ from, acts }: { from: MemberPhaseKind; acts: MemberAct[] }) => {
     const member = memberPhases[from]();
     let now = clocksAt(member.atMs);
@@ -490,28 +489,28 @@ function memberAlways(look: MemberLook, { step = memberStep, numRuns = 400 } = {
       hold(look(before, event, result));
     }
   };
-  return () => fc.assert(fc.property(memberDestination, run), { numRuns });
+  return fc.assert(fc.property(memberDestination, run), { numRuns });
 }
 
 describe("a member's state machine", () => {
-  test("is a pure function of plain data", () => {
-    expect(memberAlways(() => ({}), { step: purely(memberStep), numRuns: 150 })).not.toThrow();
+  test("is a pure function of plain data", async () => {
+    await expect(memberAlways(() => ({}), { step: purely(memberStep), numRuns: 150 })).resolves.toBeUndefined();
   });
 
   // Spec: ID-5, ID-6
-  test("never decreases its epoch and operation counters, and writes every increase with fsync", () => {
+  test("never decreases its epoch and operation counters, and writes every increase with fsync", async () => {
     const counts = ["epochSeen", "opSeen", "attempted", "released"] as const;
-    expect(
+    await expect(
       memberAlways(({ durable: a }, _, { state: { durable: b }, fsync }) => ({
         "nothing shrinks": counts.every((key) => b[key] >= a[key]) && b.version >= a.version,
         "growth is synced": fsync || counts.every((key) => b[key] === a[key]),
       })),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: LEASE-1
-  test("is never writable without a lease that is valid by every clock or unlimited", () => {
-    expect(
+  test("is never writable without a lease that is valid by every clock or unlimited", async () => {
+    await expect(
       memberAlways((_, { clocks }, { state: { phase, durable, live } }) => {
         if (phase.kind !== "open" && phase.kind !== "opening") return {};
         const { lease } = durable;
@@ -525,11 +524,11 @@ describe("a member's state machine", () => {
               nextDeadlineMs({ phase, durable, live }, clocks) === 0),
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("never promotes a damaged data directory, and reports the damage until a rebuild succeeds", () => {
-    expect(
+  test("never promotes a damaged data directory, and reports the damage until a rebuild succeeds", async () => {
+    await expect(
       memberAlways(({ durable: before }, event, { state, effects }) => {
         const opens = effects.some((effect) => effect.kind === "run" && effect.task.kind === "promote");
         const isHealed = before.isDamaged && !state.durable.isDamaged;
@@ -538,11 +537,11 @@ describe("a member's state machine", () => {
           "only a rebuild heals it": !isHealed || event.kind === "finished",
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("blocks sessions only while the server is writable", () => {
-    expect(
+  test("blocks sessions only while the server is writable", async () => {
+    await expect(
       memberAlways((_, { clocks }, { state }) => {
         const { phase } = state;
         const isShut = phase.kind === "open" && phase.sessionBlock !== null;
@@ -552,12 +551,12 @@ describe("a member's state machine", () => {
           "it opens by itself": !isShut || nextDeadlineMs(state, clocks) !== null,
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: OPEN-2
-  test("never attempts an epoch twice, or one that it has released", () => {
-    expect(
+  test("never attempts an epoch twice, or one that it has released", async () => {
+    await expect(
       memberAlways(({ durable: before }, _, { state, effects }) => {
         const opens = effects.some(
           (effect) => effect.kind === "run" && (effect.task.kind === "promote" || effect.task.kind === "adopt"),
@@ -566,30 +565,30 @@ describe("a member's state machine", () => {
           "the epoch is new": !opens || state.durable.attempted > Math.max(before.attempted, before.released),
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("has a running task for every command that it has accepted and not finished", () => {
-    expect(
+  test("has a running task for every command that it has accepted and not finished", async () => {
+    await expect(
       memberAlways((_, __, { state: { phase, live } }) => {
         const running = phase.kind === "observing" ? null : phase.running;
         const waiting = live.results.filter(({ outcome }) => outcome === "accepted");
         return { "what is accepted is under way": waiting.every(({ id }) => running?.command?.id === id) };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
-  test("never has its next deadline in the past", () => {
-    expect(
+  test("never has its next deadline in the past", async () => {
+    await expect(
       memberAlways((_, { clocks }, { state }) => ({
         "it is ahead or is now": (nextDeadlineMs(state, clocks) ?? 0) >= 0,
       })),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 
   // Spec: POLL-3
-  test("ignores a second reply to the same poll", () => {
-    expect(
+  test("ignores a second reply to the same poll", async () => {
+    await expect(
       memberAlways((_, event, { state }) => {
         // Whoever has just heard that its lease has an end, and that it is past, is fenced by whatever comes next.
         if (event.kind !== "replied" || nextDeadlineMs(state, event.clocks) === 0) return {};
@@ -599,6 +598,6 @@ describe("a member's state machine", () => {
           "nothing begins": again.state.phase === state.phase && again.effects.length === 0,
         };
       }),
-    ).not.toThrow();
+    ).resolves.toBeUndefined();
   });
 });

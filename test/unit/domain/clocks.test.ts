@@ -22,9 +22,9 @@ describe("elapsed time", () => {
   });
 
   // Spec: LEASE-4
-  test("has a lower bound that is never negative or above the upper bound, while one clock runs forward", () => {
+  test("has a lower bound that is never negative or above the upper bound, while one clock runs forward", async () => {
     const step = fc.integer({ min: -100_000, max: 100_000 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat({ max: 100_000 }), step, step, (mono, boot, wall) => {
         const now = after(mono, boot, wall);
         expect(smallestElapsedMs(START, now)).toBeGreaterThanOrEqual(0);

@@ -89,12 +89,11 @@ const threePositions = fc
 
 type Law = (a: Position, b: Position, c: Position) => boolean;
 
-function always(law: Law): () => void {
-  return () =>
-    fc.assert(
-      fc.property(threePositions, ([a, b, c]) => law(a, b, c)),
-      { numRuns: 2_000 },
-    );
+function always(law: Law): Promise<void> {
+  return fc.assert(
+    fc.property(threePositions, ([a, b, c]) => law(a, b, c)),
+    { numRuns: 2_000 },
+  );
 }
 
 function isSamePlace(a: Position, b: Position): boolean {
@@ -104,22 +103,22 @@ function isSamePlace(a: Position, b: Position): boolean {
 
 // Spec: CHOOSE-4
 describe("the comparison of log positions", () => {
-  test("is reflexive", () => {
-    expect(always((a) => comparePositions(a, a) === "equal")).not.toThrow();
+  test("is reflexive", async () => {
+    await expect(always((a) => comparePositions(a, a) === "equal")).resolves.toBeUndefined();
   });
 
-  test("swaps `covers` and `behind` when the arguments are swapped, and keeps `diverged`", () => {
-    expect(always((a, b) => comparePositions(b, a) === swapped[comparePositions(a, b)])).not.toThrow();
+  test("swaps `covers` and `behind` when the arguments are swapped, and keeps `diverged`", async () => {
+    await expect(always((a, b) => comparePositions(b, a) === swapped[comparePositions(a, b)])).resolves.toBeUndefined();
   });
 
-  test("is antisymmetric: two positions that cover each other are the same", () => {
+  test("is antisymmetric: two positions that cover each other are the same", async () => {
     const law: Law = (a, b) => !coversPosition(a, b) || !coversPosition(b, a) || isSamePlace(a, b);
-    expect(always(law)).not.toThrow();
+    await expect(always(law)).resolves.toBeUndefined();
   });
 
-  test("is transitive", () => {
+  test("is transitive", async () => {
     const law: Law = (a, b, c) => !coversPosition(a, b) || !coversPosition(b, c) || coversPosition(a, c);
-    expect(always(law)).not.toThrow();
+    await expect(always(law)).resolves.toBeUndefined();
   });
 });
 

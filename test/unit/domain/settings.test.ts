@@ -40,8 +40,8 @@ describe("settings", () => {
     expect(problemsOf({ ttlMs: most + 1 })).toEqual(["ttlMs"]);
   });
 
-  test("the remedy for a short lease names a valid minimum", () => {
-    fc.assert(
+  test("the remedy for a short lease names a valid minimum", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 50, max: 5_000 }), fc.integer({ min: 50, max: 5_000 }), (pollMs, pollTimeoutMs) => {
         const [problem] = checkSettings({ ...DEFAULT_SETTINGS, ttlMs: 1_000, pollMs, pollTimeoutMs });
         const named = problem ? Number(/more than (\d+)/.exec(problem.remedy)?.[1]) : 1_000;

@@ -73,7 +73,7 @@ const anyChange = fc
   .map((pairs): Partial<Old> => Object.fromEntries(pairs.map(([[key, least], ms]) => [key, Math.max(least, ms)])));
 const anySet = fc.oneof({ arbitrary: anyChange, weight: 4 }, fc.constantFrom("fast", "default", "distant"));
 
-test("every `create` and `set` that version 0.4.0 accepts is accepted", () => {
+test("every `create` and `set` that version 0.4.0 accepts is accepted", async () => {
   const property = fc.property(anyChange, fc.array(anySet), (given, sets) => {
     let old = { ...DEFAULTS, ...given };
     fc.pre(isValid(old));
@@ -89,7 +89,7 @@ test("every `create` and `set` that version 0.4.0 accepts is accepted", () => {
       [old, settings] = [after, settingsAfter(settings, change)];
     }
   });
-  fc.assert(property, {
+  await fc.assert(property, {
     seed: 1,
     numRuns: 2_000,
     examples: [

@@ -87,7 +87,7 @@ it(
       body: fc.oneof(fc.constant(undefined), fc.jsonValue(), fc.string()),
     });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.oneof(anyhow, almost),
         method,
         fc.constantFrom(...holders),

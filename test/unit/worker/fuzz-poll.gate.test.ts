@@ -47,7 +47,7 @@ function nextPoll(service: Service, name: "db1" | "db2" | "db3"): unknown {
 it("randomly mutated polls are handled without an internal error", { timeout: 600_000 }, async () => {
   const member = fc.constantFrom("db1", "db2", "db3");
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.tuple(member, changes), { minLength: 5, maxLength: 15 }), async (attempts) => {
+    fc.property(fc.array(fc.tuple(member, changes), { minLength: 5, maxLength: 15 }), async (attempts) => {
       await reset();
       const service = await foundedService();
       for (const [name, list] of attempts) {
@@ -69,7 +69,7 @@ it(
   async ({ service }) => {
     const bodies = fc.oneof(fc.json(), fc.string(), fc.constantFrom("", "null", "[]", "{}", '{"protocol":1e400}'));
     await fc.assert(
-      fc.asyncProperty(bodies, async (body) => {
+      fc.property(bodies, async (body) => {
         const handled = await handling(service, "db1", body);
         expect(handled).toSatisfy(isHandled);
         expect(handled.status).toBeGreaterThanOrEqual(400);

@@ -318,7 +318,7 @@ describe("a state that an earlier version stored", () => {
       commands: { db1: { ...fence, patienceMs: 0 } },
       settings: { ...MEDIUM_SETTINGS, degradeMs: MEDIUM_SETTINGS.silentMs },
     });
-    const economy = { ...(old(vacant) as object), settings: { silentMs: 22_000 } } as never;
+    const economy = { ...(old(vacant) as object), settings: { silentMs: 22_000 } } as ReturnType<typeof upgradeState>;
     expect(upgradeState(economy).settings.degradeMs).toBe(22_000);
     const whole = upgradeState(old(collecting));
     expect(whole.phase).toEqual({

@@ -180,7 +180,7 @@ test("a corrupted COM_CHANGE_USER exchange throws no exception, and reveals no p
   };
   expect(await play(turns)).toContain("could not pass the change of user on");
   await fc.assert(
-    fc.asyncProperty(damage, async (changes) => {
+    fc.property(damage, async (changes) => {
       expect(await play(damaged(turns, changes))).not.toContain("secret");
     }),
     RUNS,

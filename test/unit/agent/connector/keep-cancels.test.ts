@@ -45,8 +45,8 @@ describe("the connector's protection against a cancelled PostgreSQL commit that 
     return { ids, seat: idEntry, guard, up: play("toServer"), down: play("toClient") };
   }
 
-  test("replaces a success with an error if the server warns that the wait for a replica was cancelled, however the stream is split", () => {
-    fc.assert(
+  test("replaces a success with an error if the server warns that the wait for a replica was cancelled, however the stream is split", async () => {
+    await fc.assert(
       fc.property(sizes, (cuts) => {
         const { up, down } = guarded(cuts);
         const sent = [...INSERT, ...INSERT, ...INSERT];
@@ -78,8 +78,8 @@ describe("the connector's protection against a cancelled PostgreSQL commit that 
     ["unsure", "insert", false],
   ])(
     "after a cancel, forwards a success only if the server cannot have hidden a warning (warnings: %s, SQL: %j, forwarded: %s)",
-    (word, sql, passes) => {
-      fc.assert(
+    async (word, sql, passes) => {
+      await fc.assert(
         fc.property(sizes, (cuts) => {
           const { up, down, guard, seat } = guarded(cuts);
           up([query(sql)]);
@@ -120,8 +120,8 @@ describe("the connector's protection against a cancelled PostgreSQL commit that 
   });
 
   // Spec: SIGNAL-1
-  test("rewrites pg_cancel_backend() to a moved session's new id, and hides the resulting extra responses from the client", () => {
-    fc.assert(
+  test("rewrites pg_cancel_backend() to a moved session's new id, and hides the resulting extra responses from the client", async () => {
+    await fc.assert(
       fc.property(sizes, (cuts) => {
         const { ids, up, down } = guarded(cuts);
         const moved = seated(ids, "db2", 7);
@@ -142,7 +142,7 @@ describe("the connector's protection against a cancelled PostgreSQL commit that 
   });
 
   // Spec: KEEP-5
-  test("throws no exception on corrupted streams", () => {
+  test("throws no exception on corrupted streams", async () => {
     const streams = [
       Buffer.concat([
         parse("select pg_cancel_backend($1)"),
@@ -153,7 +153,7 @@ describe("the connector's protection against a cancelled PostgreSQL commit that 
       ]),
       Buffer.concat([...INSERTED, READY, CANCELLED, READY, ...said("sent")]),
     ];
-    fc.assert(
+    await fc.assert(
       fc.property(sizes, damage, (cuts, changes) => {
         const [sent = NOTHING, answered = NOTHING] = damaged(streams, changes);
         const { up, down } = guarded(cuts);

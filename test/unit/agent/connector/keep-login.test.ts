@@ -164,7 +164,7 @@ describe.each(Object.entries(EXCHANGES))("%s", (_title, exchange) => {
 
   test("has the same outcome however corrupted messages are split into chunks, and reveals no password", async () => {
     await fc.assert(
-      fc.asyncProperty(damage, sizes, async (changes, cuts) => {
+      fc.property(damage, sizes, async (changes, cuts) => {
         const changed = damaged(streams, changes);
         const whole = await play(changed, WHOLE);
         expect(await play(changed, cuts)).toEqual(whole);

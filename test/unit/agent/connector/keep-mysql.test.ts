@@ -46,8 +46,8 @@ function play(activity: MysqlActivity, turns: Buffer[], cuts = WHOLE): Buffer[] 
   });
 }
 
-test("a kept MySQL session's bytes pass unchanged however they are split, and it counts as idle only between requests", () => {
-  fc.assert(
+test("a kept MySQL session's bytes pass unchanged however they are split, and it counts as idle only between requests", async () => {
+  await fc.assert(
     fc.property(sizes, fc.integer({ min: 1, max: TURNS.length }), (cuts, count) => {
       const [activity, turns] = [follow(), TURNS.slice(0, count)];
       expect(play(activity, turns, cuts)).toEqual(turns);
@@ -58,8 +58,8 @@ test("a kept MySQL session's bytes pass unchanged however they are split, and it
   );
 });
 
-test("corrupted MySQL traffic throws no exception in the connector, and gives the same result however it is split", () => {
-  fc.assert(
+test("corrupted MySQL traffic throws no exception in the connector, and gives the same result however it is split", async () => {
+  await fc.assert(
     fc.property(sizes, damage, (cuts, changes) => {
       const [whole, split] = [WHOLE, cuts].map((each) => {
         const activity = follow();

@@ -43,8 +43,8 @@ const EXCHANGES: { up: Buffer[]; down: Buffer[]; name?: string }[] = [
 const exchanges = fc.array(fc.constantFrom(...EXCHANGES), { minLength: 1, maxLength: 12 });
 
 // Spec: KEEP-2
-test("a PostgreSQL session counts as idle only after the last byte of its last response", () => {
-  fc.assert(
+test("a PostgreSQL session counts as idle only after the last byte of its last response", async () => {
+  await fc.assert(
     fc.property(exchanges, sizes, (all, cuts) => {
       const activity = new PostgresActivity();
       for (const { up, down } of all) {
@@ -64,8 +64,8 @@ test("a PostgreSQL session counts as idle only after the last byte of its last r
 });
 
 // Spec: KEEP-5
-test("corrupted PostgreSQL traffic throws no exception in the connector, and gives the same result however it is split", () => {
-  fc.assert(
+test("corrupted PostgreSQL traffic throws no exception in the connector, and gives the same result however it is split", async () => {
+  await fc.assert(
     fc.property(exchanges, sizes, damage, (all, cuts, changes) => {
       const [up = NOTHING, down = NOTHING] = damaged(
         [Buffer.concat(all.flatMap((each) => each.up)), Buffer.concat(all.flatMap((each) => each.down))],

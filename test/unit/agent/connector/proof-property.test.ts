@@ -68,7 +68,7 @@ test(
       await connector.close();
     };
 
-    await fc.assert(fc.asyncProperty(fc.array(step, { minLength: 3, maxLength: 15 }), live), { numRuns: 40 });
+    await fc.assert(fc.property(fc.array(step, { minLength: 3, maxLength: 15 }), live), { numRuns: 40 });
     await stage.close();
   },
 );

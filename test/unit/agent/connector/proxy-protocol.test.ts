@@ -151,8 +151,8 @@ describe("a PROXY protocol header", () => {
     expect(readProxyHeader(Buffer.concat([HEADER, startup()]))).toMatchObject({ length: HEADER.length });
   });
 
-  test("is never reported as longer than the bytes received", () => {
-    fc.assert(
+  test("is never reported as longer than the bytes received", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 300 }), (tail) => {
         const bytes = Buffer.concat([Buffer.from(SIGNATURE, "hex"), tail]);
         const found = readProxyHeader(bytes);

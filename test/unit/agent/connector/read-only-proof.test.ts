@@ -66,7 +66,7 @@ describe("a connector's list of replicas for readers", () => {
   });
 });
 
-test("a connector permits reads only from replicas in the newest list of the highest epoch, in whatever order the lists arrive", () => {
+test("a connector permits reads only from replicas in the newest list of the highest epoch, in whatever order the lists arrive", async () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     names: fc.subarray(["db2", "db3"] as const),
@@ -74,7 +74,7 @@ test("a connector permits reads only from replicas in the newest list of the hig
     sentMs: fc.integer({ min: 0, max: 100 }),
   });
   const arrivals = fc.uniqueArray(arrival, { maxLength: 12, selector: ({ epoch, sentMs }) => `${epoch} ${sentMs}` });
-  fc.assert(
+  await fc.assert(
     fc.property(arrivals, fc.integer({ min: 0, max: 220 }), (heard, nowMs) => {
       const lists = heard.map(({ epoch, names, validMs, sentMs }): Arrival => {
         const ports = Object.fromEntries(names.map((name) => [name, both[name]]));

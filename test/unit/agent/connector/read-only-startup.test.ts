@@ -37,12 +37,15 @@ describe("the connector's rewriting of a startup packet to make the session read
     ["another protocol", [Buffer.from("GET / HTTP/1.1\r\n\r\n")], null],
     ["a packet of the maximum length", [startup("a".repeat(MAX_STARTUP_BYTES - 20)), rest], null],
     ["a truncated packet", [Buffer.concat([startup().subarray(0, -1), Buffer.from("x")]), rest], null],
-  ])("gives the same bytes however the client's stream is split, for a stream with %s", (_name, said, expected) => {
-    const bytes = Buffer.concat(said);
-    fc.assert(
-      fc.property(fc.array(fc.nat(), { maxLength: 6 }), (cuts) => {
-        expect(passed(bytes, cuts)).toEqual(Buffer.concat(expected ?? said));
-      }),
-    );
-  });
+  ])(
+    "gives the same bytes however the client's stream is split, for a stream with %s",
+    async (_name, said, expected) => {
+      const bytes = Buffer.concat(said);
+      await fc.assert(
+        fc.property(fc.array(fc.nat(), { maxLength: 6 }), (cuts) => {
+          expect(passed(bytes, cuts)).toEqual(Buffer.concat(expected ?? said));
+        }),
+      );
+    },
+  );
 });

@@ -110,14 +110,14 @@ describe("a route that a connector receives", () => {
 });
 
 // Spec: DOOR-1
-test("a connector forwards only with a valid route proof of the newest epoch, in whatever order the routes arrive", () => {
+test("a connector forwards only with a valid route proof of the newest epoch, in whatever order the routes arrive", async () => {
   const arrival = fc.record({
     epoch: fc.integer({ min: 1, max: 3 }),
     port: fc.option(fc.integer({ min: 1, max: 2 }), { nil: null }),
     validMs: fc.integer({ min: 0, max: 100 }),
     sentMs: fc.integer({ min: 0, max: 100 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(arrival, { maxLength: 12 }), fc.integer({ min: 0, max: 220 }), (arrivals, nowMs) => {
       const state = accept(
         ...arrivals.map((a): [ReadWriteRoute, number] => [route(a.epoch, a.port, a.validMs), a.sentMs]),

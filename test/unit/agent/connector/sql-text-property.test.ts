@@ -46,9 +46,9 @@ function spellings(statement: string, gaps: string[], wrappers: Wrapper[]): fc.A
   return fc.tuple(fc.constantFrom(...wrappers), fc.tuple(...words)).map(([wrap, parts]) => wrap(parts.join("")));
 }
 
-/** Returns the simplest spelling that is not noticed, or null if all are. */
-function search(texts: fc.Arbitrary<string>, isNoticed: (text: string) => boolean): string | null {
-  return fc.check(fc.property(texts, isNoticed), OPTIONS).counterexample?.[0] ?? null;
+/** Rejects with the simplest spelling that is not noticed. */
+function search(texts: fc.Arbitrary<string>, isNoticed: (text: string) => boolean): Promise<void> {
+  return fc.assert(fc.property(texts, isNoticed), OPTIONS);
 }
 
 /** A name that cannot be read keeps the session from moving. */
@@ -57,7 +57,7 @@ function sets(text: string, wanted: string): boolean {
 }
 
 describe("on PostgreSQL, the statement", () => {
-  const findMissed = (statement: string, isNoticed: (text: string) => boolean) =>
+  const trySpellings = (statement: string, isNoticed: (text: string) => boolean) =>
     search(spellings(statement, POSTGRES_GAPS, POSTGRES_WRAPPERS), isNoticed);
 
   test.each([
@@ -65,9 +65,9 @@ describe("on PostgreSQL, the statement", () => {
     'set "synchronous_commit" = off',
     "select set_config ( 'synchronous_commit' , 'off' , true )",
     "update pg_settings set setting = 'off' where name = 'synchronous_commit'",
-  ])("%s is detected as making commits unsafe", (statement) => {
+  ])("%s is detected as making commits unsafe", async (statement) => {
     const isNoticed = (text: string) => findSettingMentions(text).some((each) => classifyMention(each) === "unsynced");
-    expect(findMissed(statement, isNoticed)).toBeNull();
+    await expect(trySpellings(statement, isNoticed)).resolves.toBeUndefined();
   });
 
   test.each([
@@ -78,8 +78,8 @@ describe("on PostgreSQL, the statement", () => {
     ["set seed to 0.5", "seed"],
     ["set local time zone 'UTC'", "timezone"],
     ["set datestyle = 'dmy'", "datestyle"],
-  ])("%s is detected as setting %s", (statement, name) => {
-    expect(findMissed(statement, (text) => sets(text, name))).toBeNull();
+  ])("%s is detected as setting %s", async (statement, name) => {
+    await expect(trySpellings(statement, (text) => sets(text, name))).resolves.toBeUndefined();
   });
 
   test.each([
@@ -87,8 +87,8 @@ describe("on PostgreSQL, the statement", () => {
     "load 'auto_explain'",
     "select dblink_connect ( '' )",
     "do language plperl '1'",
-  ])("%s is detected as leaving hidden session state", (statement) => {
-    expect(findMissed(statement, leavesHiddenState)).toBeNull();
+  ])("%s is detected as leaving hidden session state", async (statement) => {
+    await expect(trySpellings(statement, leavesHiddenState)).resolves.toBeUndefined();
   });
 
   test.each([
@@ -100,8 +100,8 @@ describe("on PostgreSQL, the statement", () => {
     "select 1 into t",
     "declare c cursor with hold for select 1",
     "select pg_advisory_lock ( 1 )",
-  ])("%s invalidates the connector's saved copy of the session's state", (statement) => {
-    expect(findMissed(statement, (text) => mayRequestChangeState(stripNonCode(text)))).toBeNull();
+  ])("%s invalidates the connector's saved copy of the session's state", async (statement) => {
+    await expect(trySpellings(statement, (text) => mayRequestChangeState(stripNonCode(text)))).resolves.toBeUndefined();
   });
 
   test.each([
@@ -129,12 +129,15 @@ describe("on MariaDB and MySQL, the statement", () => {
     ["select 1 into @a", ({ variables }) => variables.length > 0],
     ["select sys . format_path ( '' )", () => true],
     ["create temporary table t ( id int )", () => true],
-  ])("%s is detected, and invalidates the connector's saved copy of the session's state", (statement, isNoticed) => {
-    const missed = search(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
-      const effects = findEffects(text, true);
-      // The count of rows has a check of its own.
-      return isNoticed(effects) && (effects.plainCommand === null || effects.countsRows);
-    });
-    expect(missed).toBeNull();
-  });
+  ])(
+    "%s is detected, and invalidates the connector's saved copy of the session's state",
+    async (statement, isNoticed) => {
+      const tried = search(spellings(statement, MYSQL_GAPS, MYSQL_WRAPPERS), (text) => {
+        const effects = findEffects(text, true);
+        // The count of rows has a check of its own.
+        return isNoticed(effects) && (effects.plainCommand === null || effects.countsRows);
+      });
+      await expect(tried).resolves.toBeUndefined();
+    },
+  );
 });

@@ -67,8 +67,8 @@ describe("a PostgreSQL server's first response to the connector", () => {
       expect(readFirstResponse(whole.subarray(0, at)).kind).toBe("incomplete");
   });
 
-  test("is parsed without an exception, whatever its bytes", () => {
-    fc.assert(
+  test("is parsed without an exception, whatever its bytes", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (tail) => {
         const { kind } = readFirstResponse(Buffer.from([0x45, 0, 0, 0, ...tail]));
         expect(["incomplete", "answer", "not-now"]).toContain(kind);

@@ -443,7 +443,8 @@ test("the certificate of a coordinator at an IPv6 address is also verified throu
 test("an agent stops relaying its polls through another agent once the coordinator's slow direct reply arrives", async () => {
   const asked = Promise.withResolvers<() => void>();
   const slow = await web((request, response) => asked.resolve(() => answering({})(request, response)));
-  const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", (await web(answering({}))).url)]);
+  const { url: other } = await web(answering({}));
+  const [one, two] = await Promise.all([channelOf("db1"), channelOf("db2", other)]);
   one.learn({ peers: [{ host: "db2", endpoint: two.endpoint }], peerKey: PEER_KEY });
   two.learn({ peers: [], peerKey: PEER_KEY });
   const client = clientOf(slow.url, TIMEOUT_MS.long);

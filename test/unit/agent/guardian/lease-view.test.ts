@@ -92,10 +92,10 @@ describe("when the guardian merges two reports of the lease,", () => {
     expect(mergeLeaseViews(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
   });
 
-  test("the policy with the higher version (such as MAINTENANCE) wins, and the attempted and released epochs never decrease", () => {
+  test("the policy with the higher version (such as MAINTENANCE) wins, and the attempted and released epochs never decrease", async () => {
     const count = fc.nat({ max: 5 });
     const arbitrary = fc.record({ attempted: count, released: count, policyVersion: count });
-    fc.assert(
+    await fc.assert(
       fc.property(arbitrary, arbitrary, (a, b) => {
         const [one, other] = [held({ ...a, policy: "manual" }), held({ ...b, policy: "maintenance" })];
         const joined = mergeLeaseViews(one, other, BOOT);

@@ -108,8 +108,8 @@ for (const { server, path, args } of TOOLS) {
         );
       });
 
-      test("gives the same result for randomly generated files", () => {
-        fc.assert(
+      test("gives the same result for randomly generated files", async () => {
+        await fc.assert(
           fc.property(file, (text) => {
             expect(differenceIn(text)).toEqual([]);
           }),

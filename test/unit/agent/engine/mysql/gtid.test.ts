@@ -109,10 +109,10 @@ describe("GTID sets agree with the examples of MySQL's manual", () => {
   });
 });
 
-test("union and difference of GTID sets agree with those of sets of numbers", () => {
+test("union and difference of GTID sets agree with those of sets of numbers", async () => {
   const numbers = uniqueArray(integer({ min: 1, max: 20 }), { maxLength: 12 });
   const setOf = (list: readonly number[]) => parseGtidSet(list.map((one) => `${DB1}:${one}`).join());
-  assert(
+  await assert(
     property(numbers, numbers, (a, b) => {
       const [inBoth, inA] = [new Set([...a, ...b]), a.filter((one) => !b.includes(one))];
       expect(countGtids(union(setOf(a), setOf(b)))).toBe(inBoth.size);
