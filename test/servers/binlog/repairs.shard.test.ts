@@ -103,5 +103,8 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     });
     expect(await db2.engine.restart(STEP_MS)).toEqual(OK);
     expect((await db2.engine.observe()).position).toHaveProperty("own");
+    // MariaDB has given the change the number of the first insert, so applying the rest would leave that one out.
+    const kept = (await db2.sql("SELECT * FROM app.kept")).flatMap(Object.values).map(Number);
+    expect(kept.filter((value) => value >= 3)).not.toEqual([4]);
   });
 });
