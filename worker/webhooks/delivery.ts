@@ -128,8 +128,11 @@ export function backoffMs(failures: number, random: number): number | null {
   return Math.round(baseMs * (1 - JITTER + 2 * JITTER * random));
 }
 
-/** workerd's error when the name does not resolve, the address is not allowed, or TLS fails. */
-const INTERNAL_ERROR = /^internal error\b/;
+/**
+ * workerd's error when the name does not resolve, the address is not allowed, or TLS fails. Its older versions call all
+ * of these an internal error.
+ */
+const NOT_CONNECTED = /^internal error\b|failed to lookup address|TLS handshake failed/;
 /** workerd's error when nothing listens on the port, or the connection was closed. */
 const CONNECTION_LOST = /^Network connection lost\b/;
 const PORTS: Record<string, number> = { "http:": 80, "https:": 443 };
@@ -141,7 +144,7 @@ export async function explainFetchError(
   { allowInsecure, signal }: { allowInsecure: boolean; signal: AbortSignal },
 ): Promise<string> {
   const message = error instanceof Error ? error.message : String(error);
-  if (!INTERNAL_ERROR.test(message) && !CONNECTION_LOST.test(message)) return message;
+  if (!NOT_CONNECTED.test(message) && !CONNECTION_LOST.test(message)) return message;
   const { hostname } = url;
   const port = Number(url.port) || PORTS[url.protocol] || 0;
   const isOpen = await canConnect({ hostname, port }, signal);
@@ -149,7 +152,8 @@ export async function explainFetchError(
     return isOpen ? `${hostname}:${port} hung up without an answer` : `${hostname}:${port} cannot be reached`;
   }
   if (isOpen) {
-    return `no TLS with ${hostname}:${port}: it needs a valid certificate for that name; the coordinator's log says more`;
+    const reason = /TLS handshake failed: (.+)/.exec(message)?.[1] ?? "the coordinator's log says more";
+    return `no TLS with ${hostname}:${port}: it needs a valid certificate for that name; ${reason}`;
   }
   return `the name ${hostname} does not resolve${allowInsecure ? "" : ", or leads to no public address"}`;
 }
