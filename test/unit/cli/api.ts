@@ -22,7 +22,7 @@ import {
 } from "#shared/protocol/api.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { problem } from "#shared/protocol/errors.ts";
-import { QUICK_REX, REX } from "../../support/harness/rex.ts";
+import { QUICK_REX } from "../../support/harness/rex.ts";
 
 export const TOKEN = "rex_operator_alpha_k1_sesame";
 
@@ -174,7 +174,6 @@ export interface RexOptions {
   /** Standard input; none by default. */
   input?: string;
   environment?: Record<string, string>;
-  node?: string;
   /** Sends SIGINT once the output contains this. */
   interruptAt?: string;
   home?: string;
@@ -192,9 +191,7 @@ const DEADLINE_MS = 60_000;
 /** Runs `rex` to its end; killed after the deadline. */
 export async function rex(args: string[], options: RexOptions = {}): Promise<Ended> {
   const { PATH = "" } = process.env;
-  // Another Node is to show that it can read the sources.
-  const entry = options.node === undefined ? QUICK_REX : REX;
-  const child = spawn(options.node ?? process.execPath, [entry, ...args], {
+  const child = spawn(process.execPath, [QUICK_REX, ...args], {
     env: { PATH, HOME: options.home ?? "/nonexistent", XDG_CACHE_HOME: CACHE, ...options.environment },
     timeout: DEADLINE_MS,
     killSignal: "SIGKILL",

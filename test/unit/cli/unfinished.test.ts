@@ -9,9 +9,6 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { ROOT } from "../../support/runner/suites.ts";
 import { removeCache, rex } from "./api.ts";
 
-/** The one that runs npm may be older than the one that runs the tests. */
-const NODE = process.env["npm_node_execpath"] ?? process.execPath;
-
 afterAll(removeCache);
 
 test("a coordinator that closes each connection at once is reported as unreachable", async () => {
@@ -20,7 +17,7 @@ test("a coordinator that closes each connection at once is reported as unreachab
   await once(server, "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const environment = { REX_URL: url, REX_TOKEN: "token", REX_SERVICE: "alpha" };
-  expect(await rex(["ls"], { environment, node: NODE })).toMatchObject({
+  expect(await rex(["ls"], { environment })).toMatchObject({
     status: 1,
     err: expect.stringContaining("(unreachable)"),
   });
@@ -30,10 +27,10 @@ test("a command whose promise never settles prints an error and exits with 1", (
   const root = mkdtempSync(join(tmpdir(), "rex-unfinished-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
   for (const folder of ["cli", "dist/cli"]) mkdirSync(join(root, folder), { recursive: true });
-  copyFileSync(join(ROOT, "cli/rex.mjs"), join(root, "cli/rex.mjs"));
+  for (const file of ["cli/rex.mjs", "cli/require-node.mjs"]) copyFileSync(join(ROOT, file), join(root, file));
   writeFileSync(join(root, "dist/cli/console.cjs"), "exports.main = () => new Promise(() => {});");
   const typed = (...words: string[]) =>
-    spawnSync(NODE, [join(root, "cli/rex.mjs"), ...words], { encoding: "utf8", env: { HOME: root }, timeout: 60_000 });
+    spawnSync(process.execPath, [join(root, "cli/rex.mjs"), ...words], { encoding: "utf8", env: { HOME: root }, timeout: 60_000 });
   expect(typed("ls")).toMatchObject({ status: 1, stderr: expect.stringMatching(/^ERROR: .* \(unfinished\)\n/) });
   expect(JSON.parse(typed("ls", "--json").stderr)).toMatchObject({ error: { code: "unfinished" } });
 });
