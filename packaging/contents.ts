@@ -103,7 +103,7 @@ export function stageCoordinator(prefix: string, processor: Processor): Staged {
   stage.copy(`${folder}/libexec/workerd`, workerd, PROGRAM);
   // These CA certificates are for webhooks from a host that has none.
   stage.write(`${folder}/authorities.pem`, `${rootCertificates.join("\n")}\n`);
-  // workerd needs glibc 2.35, which is newer than that of Debian 11, Red Hat 8 and 9, and Amazon Linux 2023.
+  // Some builds of workerd need glibc 2.35, which is newer than that of Debian 11, Red Hat 8 and 9, and Amazon Linux 2023.
   const glibc = glibcFor(workerd, processor);
   for (const [name, path] of glibc.files)
     stage.copy(`${folder}/glibc/${name}`, path, name === "ld.so" ? PROGRAM : DATA);

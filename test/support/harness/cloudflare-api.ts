@@ -156,7 +156,7 @@ export class CloudflareApi {
       case "GET scripts settings":
         return { result: { bindings: [] } };
       case "GET workers":
-        return { result: { subdomain: { enabled: true, previews_enabled: true } } };
+        return { result: { id: name, subdomain: { enabled: true, previews_enabled: true } } };
       case "POST scripts subdomain":
       case "POST scripts deployments":
       case "PATCH scripts script-settings":

@@ -1,14 +1,14 @@
-/** Debian unstable's Node for arm64, with all that it needs. The packages of arm64 run on it under qemu. */
+/** Debian 13's Node for arm64, with all that it needs. The packages of arm64 run on it under qemu. */
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { cached, fetchOnce, runWithProgress } from "../../support/harness/fetch/cache.mjs";
 
-const NAME = "unstable-arm64-nodejs-1";
+const NAME = "trixie-arm64-nodejs-1";
 
-/** Debian has no Node 26 for arm64 yet. With this environment, its Node 24 passes the check of the version. */
-export const AS_NODE_26 = {
-  NODE_OPTIONS: "--import=data:text/javascript,Object.defineProperty(process.versions,'node',{value:'26.0.0'})",
-};
+const DISGUISE = `Object.defineProperty(process.versions, "node", { value: "26.0.0" });
+  process.getBuiltinModule("module").enableCompileCache ??= () => {};`;
+/** Debian has no Node 26 for arm64 yet. With this environment, its Node 20 gets through the entry point of `rex`. */
+export const AS_NODE_26 = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(DISGUISE)}` };
 
 /** Returns the directory that holds `usr`. The first call fetches it. */
 export function arm64Root(): string {
@@ -16,7 +16,7 @@ export function arm64Root(): string {
     mkdirSync(directory);
     // Nothing of it is run, so the kernel need not know qemu.
     const words = ["--variant=extract", "--architectures=arm64", "--skip=check/qemu", "--include=nodejs"];
-    runWithProgress("mmdebstrap", [...words, "unstable", join(directory, "root")]);
+    runWithProgress("mmdebstrap", [...words, "trixie", join(directory, "root")]);
     symlinkSync("usr/lib", join(directory, "root/lib"));
   };
   return join(cached(NAME) ?? fetchOnce(NAME, fetch), "root");

@@ -267,7 +267,11 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
       // The kernel cannot start workerd itself.
       const folder = join(tree, "node_modules/@cloudflare/workerd-linux-arm64");
       const loader = `${folder}/glibc/ld.so --library-path ${folder}/glibc`;
-      write(join(folder, "bin/workerd"), `#!/bin/sh\nexec qemu-aarch64 ${loader} ${folder}/libexec/workerd "$@"\n`);
+      const noRestart = "export GLIBC_TUNABLES=glibc.pthread.rseq=0";
+      write(
+        join(folder, "bin/workerd"),
+        `#!/bin/sh\n${noRestart}\nexec qemu-aarch64 ${loader} ${folder}/libexec/workerd "$@"\n`,
+      );
       const [rex, env] = [
         [...qemu, join(tree, "cli/rex.mjs")],
         { PATH: process.env["PATH"], HOME: scratch, ...AS_NODE_26 },

@@ -30,7 +30,11 @@ test("a command whose promise never settles prints an error and exits with 1", (
   for (const file of ["cli/rex.mjs", "cli/require-node.mjs"]) copyFileSync(join(ROOT, file), join(root, file));
   writeFileSync(join(root, "dist/cli/console.cjs"), "exports.main = () => new Promise(() => {});");
   const typed = (...words: string[]) =>
-    spawnSync(process.execPath, [join(root, "cli/rex.mjs"), ...words], { encoding: "utf8", env: { HOME: root }, timeout: 60_000 });
+    spawnSync(process.execPath, [join(root, "cli/rex.mjs"), ...words], {
+      encoding: "utf8",
+      env: { HOME: root },
+      timeout: 60_000,
+    });
   expect(typed("ls")).toMatchObject({ status: 1, stderr: expect.stringMatching(/^ERROR: .* \(unfinished\)\n/) });
   expect(JSON.parse(typed("ls", "--json").stderr)).toMatchObject({ error: { code: "unfinished" } });
 });
