@@ -1,5 +1,5 @@
 // Makes every bundle: npm runs this when it has installed the packages of a checkout, also of one that it fetches to install
-// Interrex from git, and before it packs. Plain JavaScript: any Node from 20 on runs it.
+// Interrex from git, and before it packs.
 import { createRequire } from "node:module";
 
 const PACKING = ["pack", "publish"];
@@ -9,10 +9,12 @@ if (hasBundler()) {
   await import("./build/worker.mjs");
   await import("./build/cli.mjs");
   await import("./build/notices.mjs");
+} else if (PACKING.includes(process.env.npm_command)) {
+  // A checkout runs from its sources, but a package has nothing else.
+  process.stderr.write("Nothing can be packed without the development packages: run `npm ci` first.\n");
+  process.exitCode = 1;
 } else {
   process.stderr.write("Nothing is bundled, and agents start more slowly: that needs the development packages.\n");
-  // A checkout runs from its sources, but a package has nothing else.
-  if (PACKING.includes(process.env.npm_command)) process.exitCode = 1;
 }
 
 function hasBundler() {

@@ -1,4 +1,4 @@
-/** What the bundles have in common. Plain JavaScript, for the Node that packs and installs: 20 or newer. */
+/** What the bundles have in common. */
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { ROOT } from "../bundled.mjs";
