@@ -10,7 +10,8 @@ const TYPING_MS = 2_500;
 
 const FORGET_SOURCE = {
   postgres: ["ALTER SYSTEM SET primary_conninfo = ''", "SELECT pg_reload_conf()"],
-  binlog: ["STOP REPLICA", "RESET REPLICA ALL"],
+  // If commits wait for this replica, its agent restarts replication in the pause, so it must be stopped again.
+  binlog: ["STOP REPLICA", "STOP REPLICA; RESET REPLICA ALL"],
 };
 
 export async function typeSql(host: Machine, { engine }: Dataservice, statement: string): Promise<void> {
