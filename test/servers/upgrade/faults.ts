@@ -15,8 +15,8 @@ export async function untilStep(cluster: RealCluster, step: Step): Promise<void>
   await until(`the step ${step}`, { ...LIMITS, everyMs: 10 }, async () => {
     const { operation } = await cluster.status();
     const beyond = STEPS.indexOf(operation?.step as Step) - STEPS.indexOf(step);
-    const isAtWork = !["checking", "converting"].includes(step) || findUpgradeTool(cluster) !== undefined;
-    return beyond > 0 || (beyond === 0 && isAtWork) || notYet(JSON.stringify(operation));
+    const isAtWork = () => !["checking", "converting"].includes(step) || findUpgradeTool(cluster) !== undefined;
+    return beyond > 0 || (beyond === 0 && isAtWork()) || notYet(JSON.stringify(operation));
   });
 }
 

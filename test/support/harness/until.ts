@@ -5,6 +5,11 @@ import { gatherEvidence } from "./evidence.ts";
 /** A wait that times out fails its test and is never repeated, so a busy machine alone must not cause a timeout. */
 const MIN_DEADLINE_MS = 60_000;
 const DEFAULT_EVERY_MS = 5;
+/**
+ * Checks take CPU time from the other clusters. So a pause grows by a multiple of the last check's duration, and by a
+ * share of the time waited so far, up to `maxFactor` times `everyMs`.
+ */
+const BACKOFF = { perCheck: 2, perWait: 0.05, maxFactor: 5 };
 
 /** This is bound at once, because some tests replace the clock. */
 const nowMs = performance.now.bind(performance);
@@ -12,7 +17,7 @@ const nowMs = performance.now.bind(performance);
 export interface Limits {
   /** The timeout. It is raised to a minute, unless `isExact` is set. */
   deadlineMs?: number;
-  /** The pause between two checks. */
+  /** The shortest pause between two checks. */
   everyMs?: number;
   /** Set this if the timeout itself is what the test is about. */
   isExact?: boolean;
@@ -54,15 +59,18 @@ export async function until<T>(what: string, ...args: [Check<T>] | [Limits, Chec
   const [limits, check]: [Limits, Check<T>] = args.length === 1 ? [{}, args[0]] : args;
   const { deadlineMs = 0, everyMs = DEFAULT_EVERY_MS, isExact = false } = limits;
   const timeoutMs = isExact ? deadlineMs : Math.max(deadlineMs, MIN_DEADLINE_MS);
-  const end = nowMs() + timeoutMs;
+  const beganMs = nowMs();
   for (;;) {
+    const checkedMs = nowMs();
     const result = await check();
     const isPending = result instanceof NotYet || result === false || result === null || result === undefined;
     if (!isPending) return result as Found<T>;
-    if (nowMs() >= end) {
+    const waitedMs = nowMs() - beganMs;
+    if (waitedMs >= timeoutMs) {
       const state = result instanceof NotYet ? `: ${result.state}` : "";
       throw new WaitTimeout(`${what}: not within ${timeoutMs / 1_000} s${state}${await gatherEvidence()}`);
     }
-    await pause(everyMs);
+    const longerMs = (nowMs() - checkedMs) * BACKOFF.perCheck + waitedMs * BACKOFF.perWait;
+    await pause(Math.min(everyMs + longerMs, everyMs * BACKOFF.maxFactor));
   }
 }

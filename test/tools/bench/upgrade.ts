@@ -64,7 +64,7 @@ async function measure(stage: Stage, megabytes: number) {
   const pausedMs = performance.now();
   const isAcknowledging = `select from pg_stat_replication
     where state = 'streaming' and current_setting('server_version_num')::int >= ${NEW.major}0000`;
-  await until("a replica", { ...LIMITS, everyMs: 100 }, async () => {
+  await until("a replica", { ...LIMITS, everyMs: 20 }, async () => {
     const found = await sql(cluster.connectorPort, isAcknowledging).catch(() => []);
     return found.length > 0;
   });
