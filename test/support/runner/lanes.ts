@@ -8,8 +8,11 @@ import { setTimeout as pause } from "node:timers/promises";
 /** The memory for three MySQL servers with their agents and a coordinator. */
 const BYTES_PER_LANE = 2 * 2 ** 30;
 const MAX_LANES = 4;
-/** Most slow tests wait for timeouts, so this many can share a lane. */
-const MAX_JOBS_PER_LANE = 4;
+/**
+ * Most slow tests wait for timeouts, so this many can share a lane. More would make a run longer: a waiting cluster
+ * still needs a quarter of a core for its polls and writers, and jobs that start in a quiet moment stay for minutes.
+ */
+const MAX_JOBS_PER_LANE = 2;
 /** In this time a new job has begun to use the CPU. */
 const SAMPLE_MS = 8_000;
 const MIN_IDLE_CORES = 0.4;
