@@ -4,7 +4,7 @@
  * for it, and then all tests of the machines run. `npm run -s mutants -- --help` lists the options.
  */
 import { spawnSync } from "node:child_process";
-import { appendFileSync, cpSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, cpSync, existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { tagsIn } from "../spec-index/tags.ts";
@@ -29,9 +29,7 @@ const COPIED = [
   "test/unit/domain",
   "test/tools/mutants",
   "test/tools/fuzz/property.ts",
-];
-/** What the tests that a fault names for itself need besides. */
-const COPIED_FOR_TESTS = [
+  // Only the tests that a fault names for itself need the following.
   "agent",
   "cli",
   "test/support/harness",
@@ -51,6 +49,7 @@ const QUICK_SEEDS = 150;
 /** Most of what the tests see, these see within a few seconds. */
 const QUICK_TESTS = ["test/unit/domain", "test/unit/core/tables"];
 const MACHINE_TESTS = ["test/unit/core/**/*.test.ts", "test/unit/domain/**/*.test.ts"];
+const MACHINE_TEST = /^test\/unit\/(?:core|domain)\//;
 const TESTS_DEADLINE_MS = 300_000;
 
 const HELP = `npm run -s mutants -- [--only ID,ID] [--quick] [--by WHO] [--seeds N] [--other-seeds M] [--last] [--out FILE]
@@ -93,6 +92,7 @@ if (unknown.length > 0) {
 }
 
 beginFile();
+for (const part of values.last ? [] : COPIED) cpSync(join(ROOT, part), join(COPY, part), { recursive: true });
 for (const line of HEAD) print(line);
 const last = values.last ? readFindings() : null;
 const startedMs = performance.now();
@@ -124,7 +124,13 @@ function print(line: string): void {
 }
 
 function hunted(fault: Fault): By {
+  const file = join(COPY, fault.file);
+  const original = readFileSync(file, "utf8");
+  writeFileSync(file, plant(original, fault));
   const by = judge(fault);
+  writeFileSync(file, original);
+  // A test on real servers may have built bundles with the fault in them.
+  rmSync(join(COPY, "dist"), { recursive: true, force: true });
   if (!values.quick && (values.by === "both" || by.kind !== "nobody")) keep(fault, by);
   return by;
 }
@@ -141,14 +147,8 @@ function readFindings(): Findings {
 }
 
 function judge(fault: Fault): By {
-  rmSync(COPY, { recursive: true, force: true });
-  mkdirSync(COPY, { recursive: true });
-  for (const part of [...COPIED, ...(fault.tests ? COPIED_FOR_TESTS : [])])
-    cpSync(join(ROOT, part), join(COPY, part), { recursive: true });
-  const file = join(COPY, fault.file);
-  writeFileSync(file, plant(readFileSync(file, "utf8"), fault));
   const mayTest = !values.quick && values.by !== "simulator";
-  const again = mayTest ? likelyTest(fault) : null;
+  const again = mayTest ? (repeatLastTest(fault) ?? likelyTest(fault)) : null;
   const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(fault);
   if (caught) return { kind: "simulator", caught };
   const test = again ?? (mayTest ? failingTest(fault.tests, fault.titles) : null);
@@ -174,6 +174,18 @@ function hunt({ world }: Fault): Catch | null {
   return JSON.parse(stdout) as Catch | null;
 }
 
+/**
+ * Runs only the test that caught the fault last, and returns its name if it fails again. This is limited to the tests of
+ * the machines, because others may depend on the tests before them.
+ */
+function repeatLastTest({ id }: Fault): string | null {
+  const by = readFindings()[id];
+  const [, file = "", title = ""] = /^(.*?): (.*)$/s.exec(by?.kind === "test" ? by.test : "") ?? [];
+  if (!MACHINE_TEST.test(file) || !existsSync(join(COPY, file))) return null;
+  // A report joins the titles of a test and its suites with a space, and a filter sees " > " there.
+  return failingTest([file], RegExp.escape(title).replaceAll("\\x20", " (?:> )?"));
+}
+
 /** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
 function likelyTest({ id, rule, titles }: Fault): string | null {
   if (titles !== undefined) return null;
@@ -194,7 +206,7 @@ function failingTest(named: Fault["tests"], testNamePattern?: string): string | 
   const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
   const timeoutMs = isLive ? 120_000 : 30_000;
   // Node can import the machines' tests itself, which is faster.
-  const loader = include.every((file) => /^test\/unit\/(?:core|domain)\//.test(file))
+  const loader = include.every((file) => MACHINE_TEST.test(file))
     ? { experimental: { viteModuleRunner: false, nodeLoader: false } }
     : { fsModuleCache: true, fsModuleCachePath: join(SCRATCH, "transformed") };
   const config = {
