@@ -8,6 +8,8 @@ import { type Problem, buildProblem } from "../../../domain/problems/declare.ts"
 import {
   MEMBER_PROBLEMS,
   type MemberFacts,
+  NEEDS_REWIND,
+  NEEDS_ROOM,
   REFUSAL_PROBLEMS,
   STATE_PROBLEMS,
 } from "../../../domain/problems/members.ts";
@@ -209,14 +211,23 @@ export function recoveryProblem(
   failures: readonly FailedRecovery[],
 ): Problem | null {
   const { name: member, sinceWallMs } = record;
-  const last = failures.find((failure) => failure.member === member);
+  const last = chooseFailure(failures.filter((each) => each.member === member && each.endedWallMs >= sinceWallMs));
   // A replica whose replay has failed stays ONLINE while it still receives.
   const isRecovered = record.state === "online" && !hasReplayFailed(state, member);
-  if (isRecovered || !last || last.endedWallMs < sinceWallMs || last.code === "cancelled") return null;
+  if (isRecovered || !last || last.code === "cancelled") return null;
   const { code: cause, detail: said, agentCode = null } = last;
   const { rebuildSetting } = getEngineFacts(state, member);
   const host = { rebuildSetting, ...(allowsOnlyRewind(state, member) && { mayRewind: true }) };
   return buildProblem(MEMBER_PROBLEMS, "recovery-failed", { member, cause, agentCode, said, ...host });
+}
+
+/**
+ * Returns the newest failure, unless that is only a failed start after a copy that did not fit. Starts are retried
+ * automatically, and their remedy would lead the operator back to the same copy. Spec: RECOVER-6
+ */
+function chooseFailure(newestFirst: readonly FailedRecovery[]): FailedRecovery | undefined {
+  const other = newestFirst.find(({ code }) => code !== "server-does-not-start");
+  return other?.agentCode === NEEDS_ROOM || other?.agentCode === NEEDS_REWIND ? other : newestFirst[0];
 }
 
 /**

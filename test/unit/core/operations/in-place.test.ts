@@ -1,6 +1,8 @@
 /** Who may overwrite a member's old data when a second copy does not fit. Spec: RECOVER-6 */
 import { expect, test } from "vitest";
 import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { KNOWS_IN_PLACE } from "#shared/domain/protocol-history.ts";
@@ -54,6 +56,21 @@ test("an agent of an earlier release is never told to rebuild a member in place,
   expect(firstRepair(old(), RECOVER)).not.toHaveProperty("inPlace");
   for (const request of [RECOVER, PROVISION])
     expect(ask(old(), { ...request, inPlace: true }).answer).toMatchObject({ refusal: { code: "not-supported" } });
+});
+
+test("`ls` keeps naming --in-place after a clone did not fit, although later attempts to start the server have failed", () => {
+  const { state } = diverged({ hasThirdCopy: false });
+  const endedWallMs = state.live.wallMs;
+  const noRoom = { member: "db1", code: "provision-failed", detail: "", agentCode: "needs-room", endedWallMs } as const;
+  const noStart = { member: "db1", code: "server-does-not-start", detail: "", endedWallMs } as const;
+  const remedyAfter = (...newestFirst: FailedRecovery[]) =>
+    listProblems(state, newestFirst).find(({ code }) => code === "recovery-failed")?.remedy;
+  expect(remedyAfter(noStart, noStart, noRoom)).toContain("`datasource db1 provision --in-place`");
+  // The disk may have been enlarged since a later clone has begun, or since the member's state has changed.
+  expect(remedyAfter(noStart, { ...noRoom, agentCode: "clone-failed" }, noRoom)).toContain(
+    "`datasource db1 provision`",
+  );
+  expect(remedyAfter(noStart, { ...noRoom, endedWallMs: 0 })).toContain("`datasource db1 provision`");
 });
 
 test("recovering a member whose data directory is missing is refused, with the advice to mount its volume", () => {
