@@ -1,14 +1,10 @@
 /** Creates the directories of a real cluster's members. All members start with a copy of the first one's data. */
-import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { chown, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { promisify } from "node:util";
+import { copyFiles } from "./copy.ts";
 import type { Account, ClusterPlan, RealMember } from "./postgres.ts";
-
-const run = promisify(execFile);
-const COPY_TIMEOUT_MS = 60_000;
 
 /**
  * The environment variable that names a directory of templates. The first data directory that each server version
@@ -33,12 +29,12 @@ export async function makeMembers(
   const [first, ...others] = created;
   if (!first) return [];
   const template = templatePath(plan, logName);
-  if (template !== null && existsSync(template)) await copy(template, first.dataDirectory);
+  if (template !== null && existsSync(template)) await copyFiles([template], first.dataDirectory);
   else {
     await initialise(first);
     if (template !== null) await saveTemplate(template, first.dataDirectory);
   }
-  for (const { dataDirectory } of others) await copy(first.dataDirectory, dataDirectory);
+  for (const { dataDirectory } of others) await copyFiles([first.dataDirectory], dataDirectory);
   return created;
 }
 
@@ -57,17 +53,13 @@ function templatePath({ binDirectory, account, isOwnSystem }: ClusterPlan, logNa
 async function saveTemplate(template: string, dataDirectory: string): Promise<void> {
   const scratch = await mkdtemp(`${template}-`);
   try {
-    await copy(dataDirectory, join(scratch, "data"));
+    await copyFiles([dataDirectory], join(scratch, "data"));
     await rename(join(scratch, "data"), template);
   } catch (error) {
     if (!existsSync(template)) throw error;
   } finally {
     await rm(scratch, { recursive: true });
   }
-}
-
-async function copy(from: string, to: string): Promise<void> {
-  await run("cp", ["-a", "--reflink=auto", from, to], { timeout: COPY_TIMEOUT_MS });
 }
 
 async function makeHome({ dataDirectory, socketDirectory }: RealMember, account: Account): Promise<void> {

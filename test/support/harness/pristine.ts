@@ -2,19 +2,15 @@
  * The starting point of every run: the binaries, and a stopped cluster to copy. It is prepared once, so that runs start
  * quickly.
  */
-import { execFile } from "node:child_process";
 import { chownSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { promisify } from "node:util";
+import { copyFiles } from "./copy.ts";
 import { fixedPorts } from "./ports.ts";
 import { type Database, POSTGRES } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
 import { createServers } from "./test-servers.ts";
 
 export const MEMBERS = ["db1", "db2", "db3"] as const;
-
-const COPY_TIMEOUT_MS = 30_000;
-const copy = promisify(execFile);
 
 export interface Pristine {
   database: Database;
@@ -62,9 +58,10 @@ async function cloneMember(directory: string, member: RealMember, account: Accou
   }
   const source = dirname(member.dataDirectory);
   const files = readdirSync(source).filter((name) => name !== basename(clone.socketDirectory));
-  await copy("cp", ["-a", "--reflink=auto", ...files.map((name) => join(source, name)), home], {
-    timeout: COPY_TIMEOUT_MS,
-  });
+  await copyFiles(
+    files.map((name) => join(source, name)),
+    home,
+  );
   return clone;
 }
 

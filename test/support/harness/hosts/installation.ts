@@ -3,11 +3,12 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import type { Status } from "#shared/protocol/api.ts";
+import { copyFiles } from "../copy.ts";
 import { Signer } from "../signer.ts";
 import { type HostName, Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 import { readSectionBlocks, ROOT } from "./page.ts";
-import { copyInto, makeTemplate } from "./templates.ts";
+import { makeTemplate } from "./templates.ts";
 
 const ON_MEMBER = "interrex postgresql pgbackrest nftables";
 /** What docs/install/postgresql.md installs. */
@@ -69,7 +70,7 @@ export class Installation {
     this.revision += 1;
     if (sources !== ROOT || this.revision > 1) return buildRepository(sources, directory, this.revision);
     const template = await makeTemplate("packages", directory, (draft) => buildRepository(ROOT, draft, 1));
-    await copyInto(directory, join(template, "share"), join(template, "gpg"));
+    await copyFiles([join(template, "share"), join(template, "gpg")], directory);
   }
 
   /** `apt-get update`, without Debian's repository, which the hosts cannot reach. */

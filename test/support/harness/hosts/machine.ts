@@ -13,11 +13,11 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { copyFiles } from "../copy.ts";
 import { notYet, until } from "../until.ts";
 import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
 import { STORAGE, type Storage } from "./storage.ts";
-import { copyInto } from "./templates.ts";
 
 /** The exit status with which systemd-nspawn requests a reboot. */
 const REBOOT = 133;
@@ -137,7 +137,10 @@ export class Machine {
     await this.powerOff();
     for (const [part, folders] of Object.entries({ shared: ["usr"], own: ["etc", "var"] })) {
       mkdirSync(join(template, part), { recursive: true, mode: 0o755 });
-      await copyInto(join(template, part), ...folders.map((folder) => join(this.#directory, "upper", folder)));
+      await copyFiles(
+        folders.map((folder) => join(this.#directory, "upper", folder)),
+        join(template, part),
+      );
     }
   }
 

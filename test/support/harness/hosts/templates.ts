@@ -1,13 +1,11 @@
 /** What the test hosts of one run have in common is made once, by the first test file that needs it. */
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, existsSync, mkdtempSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
-import { promisify } from "node:util";
 import { TEMPLATES_VARIABLE } from "../members.ts";
 
 const WAIT_S = 900;
-const COPY_MS = 300_000;
 
 /**
  * Returns the directory of this name, and calls `fill` if the run does not have it yet. Outside a test run it is made in
@@ -34,9 +32,4 @@ export async function makeTemplate(
   } finally {
     closeSync(lock);
   }
-}
-
-/** Copies files with their owners, modes and the attributes of an overlay. */
-export async function copyInto(directory: string, ...sources: string[]): Promise<void> {
-  await promisify(execFile)("cp", ["-a", "--reflink=auto", ...sources, directory], { timeout: COPY_MS });
 }
