@@ -93,7 +93,7 @@ describe("the test runner's queue", () => {
       running.delete(job);
     };
     await runInLanes(buildQueue(rest), 2, run, () => new Promise((resolve) => setImmediate(resolve, true)));
-    expect(Math.max(...moments.map(({ length }) => length))).toBe(8);
+    expect(Math.max(...moments.map(({ length }) => length))).toBe(4);
     expect(moments.filter((jobs) => jobs.length > 1 && jobs.some(({ cores }) => cores === 2))).toEqual([]);
     for (const locks of moments.map((jobs) => jobs.flatMap((job) => job.locks)))
       expect(new Set(locks).size).toBe(locks.length);
