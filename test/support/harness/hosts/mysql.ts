@@ -1,10 +1,9 @@
 /** MySQL on test hosts. Debian has none, so conda-forge's build is laid out like Ubuntu's package. */
-import { execFile } from "node:child_process";
 import { existsSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
 import { MYSQL_VARIABLE, mysqlDirectory } from "../binaries.ts";
+import { copyFiles } from "../copy.ts";
 import type { Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
 
@@ -57,14 +56,14 @@ export async function installMysql({ share, all }: Hosts): Promise<void> {
   const prefix = dirname(mysqlDirectory());
   if (!existsSync(join(prefix, "conda-meta")))
     throw new Error(`the MySQL in ${prefix} is not conda-forge's, which brings its libraries: set ${MYSQL_VARIABLE}`);
-  await promisify(execFile)("cp", ["-a", prefix, join(share, "mysql")], { timeout: 300_000 });
+  await copyFiles([prefix], join(share, "mysql"));
   for (const [file, json] of Object.entries(KEYRING)) writeFileSync(join(share, "mysql", file), JSON.stringify(json));
   await Promise.all(all.filter(({ name }) => name.startsWith("db")).map(startMysql));
 }
 
 /** Gives every host `mysql` and `mysqldump`. */
 export async function installMysqlClients({ share, all }: Hosts): Promise<void> {
-  await promisify(execFile)("cp", ["-a", CLIENTS, join(share, "mysql-client")], { timeout: 300_000 });
+  await copyFiles([CLIENTS], join(share, "mysql-client"));
   await Promise.all(all.map((host) => host.type(LINK_CLIENTS)));
 }
 
