@@ -21,6 +21,8 @@ export interface Limits {
   everyMs?: number;
   /** Set this if the timeout itself is what the test is about. */
   isExact?: boolean;
+  /** Set this if the duration of the wait is measured. The pause then does not grow. */
+  isMeasured?: boolean;
 }
 
 /** The result of a check whose condition does not hold yet. */
@@ -57,7 +59,7 @@ export function until<T>(what: string, check: Check<T>): Promise<Found<T>>;
 export function until<T>(what: string, limits: Limits, check: Check<T>): Promise<Found<T>>;
 export async function until<T>(what: string, ...args: [Check<T>] | [Limits, Check<T>]): Promise<Found<T>> {
   const [limits, check]: [Limits, Check<T>] = args.length === 1 ? [{}, args[0]] : args;
-  const { deadlineMs = 0, everyMs = DEFAULT_EVERY_MS, isExact = false } = limits;
+  const { deadlineMs = 0, everyMs = DEFAULT_EVERY_MS, isExact = false, isMeasured = false } = limits;
   const timeoutMs = isExact ? deadlineMs : Math.max(deadlineMs, MIN_DEADLINE_MS);
   const beganMs = nowMs();
   for (;;) {
@@ -71,6 +73,6 @@ export async function until<T>(what: string, ...args: [Check<T>] | [Limits, Chec
       throw new WaitTimeout(`${what}: not within ${timeoutMs / 1_000} s${state}${await gatherEvidence()}`);
     }
     const longerMs = (nowMs() - checkedMs) * BACKOFF.perCheck + waitedMs * BACKOFF.perWait;
-    await pause(Math.min(everyMs + longerMs, everyMs * BACKOFF.maxFactor));
+    await pause(isMeasured ? everyMs : Math.min(everyMs + longerMs, everyMs * BACKOFF.maxFactor));
   }
 }

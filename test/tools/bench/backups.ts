@@ -32,7 +32,7 @@ import { BARE, SYNC_COPY } from "./backups/bare.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 
 const STEP_MS = 4 * 3_600_000;
-const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: STEP_MS, everyMs: 100, isMeasured: true };
 /** Of a kilobyte each. */
 const ROWS_AT_ONCE = 10_000;
 const MYSQL_CLIENTS = "/opt/interrex-mysql-client/bin";

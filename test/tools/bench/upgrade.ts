@@ -18,7 +18,7 @@ import { Writer } from "../../support/harness/writer.ts";
 
 const TABLES = 200;
 const ROWS_PER_MB = 900;
-const LIMITS = { deadlineMs: 900_000, everyMs: 10 };
+const LIMITS = { deadlineMs: 900_000, everyMs: 10, isMeasured: true };
 
 /** Returns for how long a server without Interrex takes no writes. */
 async function measureBare(cluster: RealCluster): Promise<number> {
@@ -64,7 +64,7 @@ async function measure(stage: Stage, megabytes: number) {
   const pausedMs = performance.now();
   const isAcknowledging = `select from pg_stat_replication
     where state = 'streaming' and current_setting('server_version_num')::int >= ${NEW.major}0000`;
-  await until("a replica", { ...LIMITS, everyMs: 20 }, async () => {
+  await until("a replica", { ...LIMITS, everyMs: 100 }, async () => {
     const found = await sql(cluster.connectorPort, isAcknowledging).catch(() => []);
     return found.length > 0;
   });

@@ -93,7 +93,8 @@ export class LoadedDataservice {
     for (const { member } of this.#agents) if (member !== dead.member) endStream(member);
     // Each agent notices by itself: its server has ended, or its stream.
     for (const agent of this.#agents) agent.hurry.abort();
-    await until(`another primary of ${this.name}`, { deadlineMs: DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
+    const limits = { deadlineMs: DEADLINE_MS, everyMs: POLL_EVERY_MS, isMeasured: true };
+    await until(`another primary of ${this.name}`, limits, () => {
       const isReplaced = this.#agents.some(({ member }) => member.isOpen() && member.leaseLeftMs() !== null);
       return isReplaced;
     });
