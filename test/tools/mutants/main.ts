@@ -5,13 +5,13 @@
  */
 import { spawnSync } from "node:child_process";
 import { appendFileSync, cpSync, existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, matchesGlob } from "node:path";
 import { parseArgs } from "node:util";
 import { tagsIn } from "../spec-index/tags.ts";
 import { plant, type Fault } from "./fault.ts";
 import type { Catch } from "./hunt.ts";
 import { FAULTS, QUICK } from "./list.ts";
-import { HEAD, rowOf, sumOf, type By, type Findings } from "./page.ts";
+import { HEAD, rowOf, splitTestName, sumOf, type By, type Findings } from "./page.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const NODE = process.execPath;
@@ -49,7 +49,6 @@ const QUICK_SEEDS = 150;
 /** Most of what the tests see, these see within a few seconds. */
 const QUICK_TESTS = ["test/unit/domain", "test/unit/core/tables"];
 const MACHINE_TESTS = ["test/unit/core/**/*.test.ts", "test/unit/domain/**/*.test.ts"];
-const MACHINE_TEST = /^test\/unit\/(?:core|domain)\//;
 const TESTS_DEADLINE_MS = 300_000;
 
 const HELP = `npm run -s mutants -- [--only ID,ID] [--quick] [--by WHO] [--seeds N] [--other-seeds M] [--last] [--out FILE]
@@ -148,7 +147,7 @@ function readFindings(): Findings {
 
 function judge(fault: Fault): By {
   const mayTest = !values.quick && values.by !== "simulator";
-  const again = mayTest ? (repeatLastTest(fault) ?? likelyTest(fault)) : null;
+  const again = mayTest ? likelyTest(fault) : null;
   const caught = again !== null || values.by === "tests" || fault.tests ? null : hunt(fault);
   if (caught) return { kind: "simulator", caught };
   const test = again ?? (mayTest ? failingTest(fault.tests, fault.titles) : null);
@@ -175,29 +174,28 @@ function hunt({ world }: Fault): Catch | null {
 }
 
 /**
- * Runs only the test that caught the fault last, and returns its name if it fails again. This is limited to the tests of
- * the machines, because others may depend on the tests before them.
+ * Returns the test that fails among those that are most likely to, or else null: the test that caught the fault last, and
+ * then its file. For a new fault, these are the files that cite its rule.
  */
-function repeatLastTest({ id }: Fault): string | null {
+function likelyTest({ id, rule, titles }: Fault): string | null {
   const by = readFindings()[id];
-  const [, file = "", title = ""] = /^(.*?): (.*)$/s.exec(by?.kind === "test" ? by.test : "") ?? [];
-  if (!MACHINE_TEST.test(file) || !existsSync(join(COPY, file))) return null;
+  if (by?.kind === "simulator" || titles !== undefined) return null;
+  if (by?.kind !== "test") {
+    const citesRule = (file: string): boolean =>
+      tagsIn(file, readFileSync(join(COPY, file), "utf8")).some((tag) => tag.rule === rule);
+    const files = globSync(MACHINE_TESTS, { cwd: COPY }).filter(citesRule);
+    return files.length > 0 ? failingTest(files) : null;
+  }
+  const { file, title } = splitTestName(by.test);
+  if (!existsSync(join(COPY, file))) return null;
   // A report joins the titles of a test and its suites with a space, and a filter sees " > " there.
-  return failingTest([file], RegExp.escape(title).replaceAll("\\x20", " (?:> )?"));
+  const pattern = RegExp.escape(title).replaceAll("\\x20", " (?:> )?");
+  // Other tests than those of the machines may depend on the tests before them.
+  return (isMachineTest(file) ? failingTest([file], pattern) : null) ?? failingTest([file]);
 }
 
-/** The test that fails in the file that saw the fault last, or for a new fault in those that cite its rule; else null. */
-function likelyTest({ id, rule, titles }: Fault): string | null {
-  if (titles !== undefined) return null;
-  const by = readFindings()[id];
-  if (by?.kind === "simulator") return null;
-  const citesRule = (file: string): boolean =>
-    tagsIn(file, readFileSync(join(COPY, file), "utf8")).some((tag) => tag.rule === rule);
-  const files =
-    by?.kind === "test"
-      ? by.test.split(": ", 1).filter((file) => existsSync(join(COPY, file)))
-      : globSync(MACHINE_TESTS, { cwd: COPY }).filter(citesRule);
-  return files.length > 0 ? failingTest(files) : null;
+function isMachineTest(file: string): boolean {
+  return MACHINE_TESTS.some((pattern) => file === pattern || matchesGlob(file, pattern));
 }
 
 /** The first test that fails, in the quick files or else in all of them; null when all pass. */
@@ -206,7 +204,7 @@ function failingTest(named: Fault["tests"], testNamePattern?: string): string | 
   const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
   const timeoutMs = isLive ? 120_000 : 30_000;
   // Node can import the machines' tests itself, which is faster.
-  const loader = include.every((file) => MACHINE_TEST.test(file))
+  const loader = include.every(isMachineTest)
     ? { experimental: { viteModuleRunner: false, nodeLoader: false } }
     : { fsModuleCache: true, fsModuleCachePath: join(SCRATCH, "transformed") };
   const config = {

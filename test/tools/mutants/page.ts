@@ -24,6 +24,12 @@ export function sumOf(found: readonly (By | undefined)[]): string {
   return `${found.length} faults: ${caught}${unknown > 0 ? `, ${unknown} not hunted yet` : ""}`;
 }
 
+/** A finding names a test as `FILE: TITLE`. */
+export function splitTestName(name: string): { file: string; title: string } {
+  const [file = "", ...rest] = name.split(": ");
+  return { file, title: rest.join(": ") };
+}
+
 function caughtBy(by: By | undefined): [string, string] {
   switch (by?.kind) {
     case "simulator": {
@@ -32,8 +38,8 @@ function caughtBy(by: By | undefined): [string, string] {
       return [`${rule}, ${where}: ${what}`, String(tried)];
     }
     case "test": {
-      const end = by.test.indexOf(":");
-      return [`\`${by.test.slice(0, end)}\`${by.test.slice(end)}`, "all"];
+      const { file, title } = splitTestName(by.test);
+      return [`\`${file}\`: ${title}`, "all"];
     }
     case "nobody":
       return ["**nobody**", "all"];
