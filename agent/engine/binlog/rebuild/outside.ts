@@ -119,15 +119,17 @@ export class ExternalBinlog {
 
   /**
    * Saves the binary log in the new directory `kept`. Returns null if the log is inside the data directory, and so is
-   * saved with it.
+   * saved with it, or if its index has been deleted, as by an in-place rebuild.
    */
   static async save(dataDirectory: string, kept: string): Promise<ExternalBinlog | null> {
     const { logIndex: index } = readMetadata(dataDirectory);
-    if (index === null) return null;
-    const files = (await listLogFiles(index, dataDirectory)).filter((file) =>
+    if (index === null || !existsSync(index)) return null;
+    const outside = (await listLogFiles(index, dataDirectory)).filter((file) =>
       relative(dataDirectory, file).startsWith(".."),
     );
-    if (files.length === 0) return null;
+    if (outside.length === 0) return null;
+    // A file that was deleted by hand must not prevent the repair.
+    const files = outside.filter((file) => existsSync(file));
     makeDirectory(kept);
     const log = new ExternalBinlog({ index, listed: await readFile(index, "utf8"), files }, kept);
     try {
