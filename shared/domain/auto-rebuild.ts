@@ -11,7 +11,8 @@ export type InPlace = "always" | "if-no-room";
 
 /** Whether an agent's report of a failed clone says that the disk cannot hold it. All versions say so only in words. */
 export function isLackOfRoom(detail: string): boolean {
-  return /a second copy of the|No space left on device/.test(detail);
+  // InnoDB gives only the number of that error.
+  return /a second copy of the|No space left on device|error (?:number )?28\b/.test(detail);
 }
 
 /**

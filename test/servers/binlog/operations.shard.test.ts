@@ -66,6 +66,19 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     return (await db2.engine.check()).find((check) => check.name === name);
   }
 
+  // Spec: RECOVER-6
+  test("a failed start quotes the first error, and provisioning in place repairs a server whose binary log is in its data directory", async () => {
+    expect(await db2.engine.fence(STOP)).toEqual(OK);
+    db2.sh("truncate --size 1M data/ibdata1");
+    const failed = await db2.engine.start(STEP_MS);
+    expect.soft(failed).toMatchObject({ ok: false, detail: expect.stringContaining("ibdata1") as string });
+    const copying = { ...UNWATCHED_COPY, inPlace: "always" } as const;
+    expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject(OK);
+    expect(readdirSync(db2.home).filter((name) => name.startsWith("data."))).toEqual([]);
+    await startAndFollow();
+    await expectToReplicate();
+  });
+
   // Spec: PROVISION-1
   test("data files outside the data directory are reported, and provisioning is refused until they are moved", async () => {
     const optionFile = optionFilePath(db2.member);

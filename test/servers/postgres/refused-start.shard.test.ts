@@ -121,6 +121,15 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
     writeDurably(file("backup_label"), `${lines.join("\n")}\n`);
   }
 
+  test("a start that fails because of a wrong setting names that setting", async () => {
+    await kill();
+    const settings = readFileSync(file("postgresql.conf"));
+    configure(node.member, ["work_mem = 12XB"]);
+    expect(await node.engine.start(STEP_MS)).toMatchObject({ ok: false, detail: expect.stringContaining("work_mem") });
+    writeFileSync(file("postgresql.conf"), settings);
+    await open();
+  });
+
   // Spec: OPEN-4
   test("the backup_label of a server that was killed during a backup is renamed", async () => {
     await beginBackup();

@@ -18,4 +18,5 @@ describe.runIf(process.getuid?.() === 0)("disks that are too small for a second 
     {},
   );
   for (const database of [MARIADB, MYSQL]) testCases(database, ["disk/tight/replica-is-written"], {});
+  testCases(MARIADB, ["disk/tight/copy-cannot-start"], {});
 });

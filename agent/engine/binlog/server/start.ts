@@ -177,7 +177,7 @@ async function readErrorLogFile(options: BinlogOptions, program: Program): Promi
   }
 }
 
-/** The server's last errors before it ended, or its last lines where it logged no error. */
+/** The server's errors before it ended, or its last lines where it logged no error. */
 function readLastErrors(log: number, fromByte: number): string {
   const sizeBytes = fstatSync(log).size;
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
@@ -197,8 +197,11 @@ async function readJournalErrors(pid: number | undefined): Promise<string> {
   }
 }
 
+/** Quotes the newest start's first error too, because the last ones usually only say what has failed as a result. */
 function selectErrorLines(text: string): string {
-  const lines = text.trim().split("\n");
-  const errors = lines.filter((line) => line.includes("[ERROR]"));
-  return (errors.length > 0 ? errors : lines).slice(-REPORTED_LINES).join(" | ");
+  const all = text.trim().split("\n");
+  const startAt = all.findLastIndex((line) => / as process \d/.test(line));
+  const lines = all.slice(Math.max(0, startAt));
+  const [first, ...later] = lines.filter((line) => line.includes("[ERROR]"));
+  return (first === undefined ? lines.slice(-REPORTED_LINES) : [first, ...later.slice(-REPORTED_LINES)]).join(" | ");
 }

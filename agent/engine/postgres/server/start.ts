@@ -231,7 +231,8 @@ function readLastErrors(log: number, fromByte: number, dataDirectory: string): s
   const collected = /Future log output will appear in directory "(.*)"/.exec(lines.at(-1) ?? "")?.[1];
   if (collected !== undefined)
     return `the server has logged the reason in the newest file of ${resolve(dataDirectory, collected)}`;
-  const errorLines = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
+  // A wrong setting is named only at the level LOG.
+  const errorLines = lines.filter((line) => /\b(?:FATAL|PANIC|DETAIL|HINT|error):|\bLOG: .*parameter "/.test(line));
   const last = errorLines.length > 0 ? errorLines.slice(-3) : lines.slice(-3);
   return last.join(" | ") || "the server's process exited without logging anything";
 }

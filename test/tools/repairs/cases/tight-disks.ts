@@ -1,9 +1,10 @@
 /** Repairs that must not need what is broken: room for a second copy, room on a full disk, or the data's volume. */
-import { chmodSync, renameSync, rmSync, statfsSync } from "node:fs";
+import { appendFileSync, chmodSync, renameSync, rmSync, statfsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { withClient } from "../../../support/harness/database.ts";
+import { optionFilePath } from "../../../support/harness/mariadb.ts";
 import { type Case, type Fault, Finding, type Setup } from "../case.ts";
 import type { Testbed } from "../testbed.ts";
 import { mountDisks } from "./full-disks.ts";
@@ -22,6 +23,14 @@ const ROWS_AT_ONCE = 16;
 /** The logs are on another disk, so that only data counts. */
 const SMALL_DISKS: Setup = {
   beforeStart: (members, pristine) => mountDisks(members, { what: "data" }, pristine, DISK_MIB),
+};
+
+/** A copy has no redo log, and fits. Its server then fails to start, because it cannot create that log. */
+const LARGE_REDO_LOG: Setup = {
+  beforeStart: (members, pristine) => {
+    for (const member of members) appendFileSync(optionFilePath(member), `innodb_log_file_size = ${DISK_MIB / 2}M\n`);
+    return mountDisks(members, { what: "data" }, pristine, DISK_MIB);
+  },
 };
 
 function readFreeShare(testbed: Testbed, member: string): number {
@@ -58,8 +67,13 @@ async function crashWithCommit(testbed: Testbed): Promise<Fault> {
   return { mayLose: true, ...(testbed.shape.members === 2 && { cause }) };
 }
 
+async function writeOnFullReplica(testbed: Testbed): Promise<Fault> {
+  await fillWithData(testbed);
+  return writeOnReplica(testbed);
+}
+
 async function writeOnReplica(testbed: Testbed): Promise<Fault> {
-  const { replica } = await fillWithData(testbed);
+  const { replica } = await testbed.roles();
   const unlock = testbed.engine === "mysql" ? ["SET GLOBAL super_read_only = 0"] : [];
   await testbed.sql(replica, ...unlock, "INSERT INTO items VALUES (1000, 'by hand')");
   return { mayLose: true, cause: /provision --in-place` deletes its data.*lost for good/ };
@@ -142,13 +156,20 @@ const POSTGRES = ["postgres"] as const;
 // Spec: RECOVER-6
 export const CASES: Case[] = [
   { name: "disk/tight/primary-crashes", engines: POSTGRES, setup: SMALL_DISKS, inject: crashWithCommit },
-  { name: "disk/tight/replica-is-written", engines: ["mariadb"], ...ON_PAIR, inject: writeOnReplica },
+  { name: "disk/tight/replica-is-written", engines: ["mariadb"], ...ON_PAIR, inject: writeOnFullReplica },
   {
     name: "disk/tight/replica-is-written",
     engines: ["mysql"],
     needs: { isPair: true },
     // MySQL's clone needs an empty server to receive it, which takes about 200 MB.
     setup: { beforeStart: (members, pristine) => mountDisks(members, { what: "data" }, pristine, 2 * DISK_MIB) },
+    inject: writeOnFullReplica,
+  },
+  {
+    name: "disk/tight/copy-cannot-start",
+    engines: ["mariadb"],
+    needs: { isPair: true },
+    setup: LARGE_REDO_LOG,
     inject: writeOnReplica,
   },
   { name: "disk/tight/control-file-lost", engines: POSTGRES, ...ON_PAIR, inject: loseControlFile },
