@@ -191,8 +191,7 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "does-not-stream":
     "the member's error log says why; the primary may no longer have the WAL or binary log that the member needs",
   "some-not-recovered": "the lines above say which, and why; `rex datasource MEMBER recover` tries one again",
-  "provision-failed":
-    "its data directory is as it was; the lines above say why. `datasource MEMBER provision from OTHER` copies another member",
+  "provision-failed": "its data directory is as it was; the lines above say why, and `rex ls` what to do",
   "config-rejected": "nothing was changed: correct what the lines above name, and run it again",
   "restart-needed":
     "add --restart: the replicas are then restarted one after the other, and the primary by a switch to one of them",
