@@ -1,6 +1,5 @@
 /** Parses and inspects a coordinator's certificates, on the client's side. */
 import { X509Certificate } from "node:crypto";
-import { once } from "node:events";
 import type { DetailedPeerCertificate } from "node:tls";
 import type { TrustedCas } from "../domain/secrets.ts";
 import { dial } from "./dial.ts";
@@ -43,9 +42,8 @@ export interface CertificateInspection {
  * Performs a TLS handshake to get the coordinator's certificates, trusted or not. No data is sent on the connection.
  */
 export async function inspectCertificates(target: HttpTarget, signal: AbortSignal): Promise<CertificateInspection> {
-  const socket = startTlsClient(await dial(target, { signal }), target, { rejectUnauthorized: false });
+  const socket = await startTlsClient(await dial(target, { signal }), target, { signal, rejectUnauthorized: false });
   try {
-    await once(socket, "secureConnect", { signal });
     // A root certificate is its own issuer, so the loop ends at the first repetition.
     const seen = new Set<DetailedPeerCertificate>();
     let next: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);

@@ -53,14 +53,27 @@ export function resolveApiUrl({ url }: HttpTarget, path: string): URL {
   return new URL(path.replace(/^\//, ""), url);
 }
 
-/** Starts TLS on a connection that leads to the coordinator. */
-export function startTlsClient(
+/**
+ * Does the TLS handshake on a connection that leads to the coordinator, and closes it if that fails. Start a request only
+ * afterwards, and at once: Node refuses a connection on which bytes are waiting, even those of the handshake.
+ */
+export async function startTlsClient(
   socket: Socket,
   { host, ca }: HttpTarget,
-  extraOptions: ConnectionOptions = {},
-): TLSSocket {
-  return connect({ socket, host, ca, ...(isIP(host) === 0 && { servername: host }), ...extraOptions });
+  { signal, ...extraOptions }: ConnectionOptions & { signal: AbortSignal },
+): Promise<TLSSocket> {
+  const secured = connect({ socket, host, ca, ...(isIP(host) === 0 && { servername: host }), ...extraOptions });
+  try {
+    await once(secured, "secureConnect", { signal });
+    return secured;
+  } catch (error) {
+    secured.on("error", () => {}).destroy();
+    throw signal.aborted ? signal.reason : error;
+  }
 }
+
+/** A request has its own timeout. This one ends a handshake that the request no longer waits for. */
+const HANDSHAKE_TIMEOUT_MS = 10_000;
 
 /**
  * Creates the Node HTTP agent for requests to the target. `connectMs` is the connection timeout when there is a proxy.
@@ -74,7 +87,7 @@ export function createHttpAgent(
   if (!target.proxy) return agent;
   const open = callbackify(async (): Promise<Duplex> => {
     const socket = await dial(target, { signal: AbortSignal.timeout(connectMs), lookup: options.lookup });
-    return isSecure ? startTlsClient(socket, target) : socket;
+    return isSecure ? startTlsClient(socket, target, { signal: AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS) }) : socket;
   });
   agent.createConnection = (_, done): undefined => {
     if (done) open(done);

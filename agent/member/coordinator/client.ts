@@ -6,7 +6,7 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type Agent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
 import { request as httpsRequest } from "node:https";
-import type { LookupFunction } from "node:net";
+import type { LookupFunction, Socket } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
 import { explainCloudflareResponse, type ResponseHead } from "#shared/domain/cloudflare.ts";
@@ -142,9 +142,14 @@ export class CoordinatorClient {
     this.#agent.destroy();
   }
 
+  /** The peer only relays bytes. TLS runs end to end to the coordinator, so the peer cannot read them. */
+  async #connectThrough(detour: Detour, signal: AbortSignal): Promise<Socket> {
+    const tunnel = await detour(signal);
+    return this.#route.url.protocol === "https:" ? startTlsClient(tunnel, this.#route, { signal }) : tunnel;
+  }
+
   async #post(text: string, detour: Detour | null, timeoutMs: number): Promise<RawPollResponse> {
-    const isSecure = this.#route.url.protocol === "https:";
-    const send = isSecure ? httpsRequest : httpRequest;
+    const send = this.#route.url.protocol === "https:" ? httpsRequest : httpRequest;
     const headers = {
       authorization: `Bearer ${this.#token}`,
       "user-agent": USER_AGENT.agent,
@@ -152,12 +157,8 @@ export class CoordinatorClient {
       "content-length": Buffer.byteLength(text),
     };
     const deadline = new Deadline(timeoutMs);
-    // The peer only relays bytes. TLS runs end to end to the coordinator, so the peer cannot read them.
-    const socket = detour ? await detour(AbortSignal.timeout(timeoutMs)) : null;
-    const transport =
-      socket === null
-        ? { agent: this.#agent }
-        : { createConnection: () => (isSecure ? startTlsClient(socket, this.#route) : socket) };
+    const socket = detour ? await this.#connectThrough(detour, AbortSignal.timeout(timeoutMs)) : null;
+    const transport = socket === null ? { agent: this.#agent } : { createConnection: () => socket };
     return new Promise((resolve, reject) => {
       const request = send({ ...this.#address, method: "POST", ...transport, headers }, (response) => {
         readBody(response, MAX_REPLY_BYTES)

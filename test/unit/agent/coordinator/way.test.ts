@@ -1,12 +1,16 @@
 /** The way to a coordinator: which proxy is taken, and which CA a joining host trusts. */
+import { createHook } from "node:async_hooks";
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:https";
 import type { AddressInfo, LookupFunction } from "node:net";
+import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
+import type { Poll } from "#shared/domain/messages.ts";
 import { getFingerprint } from "#shared/net/certificates.ts";
 import { dial } from "#shared/net/dial.ts";
 import { fetchFrom, createHttpTarget } from "#shared/net/http-target.ts";
+import { CoordinatorClient } from "../../../../agent/member/coordinator/client.ts";
 import { fetchCa } from "../../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, GOOD, STRANGER } from "../certificates.ts";
 import { egressProxy } from "./egress-proxy.ts";
@@ -108,6 +112,43 @@ test("a request keeps the URL's path prefix, verifies the host name through a pr
   await expect(ask(`https://rex.test:${port}`, "x")).rejects.toMatchObject({ code: "ERR_TLS_CERT_ALTNAME_INVALID" });
   expect(paths).toEqual(["/interrex/v1/x?y=1", "/moved"]);
   expect(proxy.asked).toHaveLength(3);
+});
+
+/** Starts a coordinator in a thread of its own, which reports each request. Then delays each callback of this thread. */
+async function fasterCoordinator(): Promise<{ port: number; thread: Worker }> {
+  const code = `const { parentPort, workerData } = require("node:worker_threads");
+    const server = require("node:https").createServer(workerData, ({ url }, response) => {
+      parentPort.postMessage(url);
+      response.writeHead(503).end();
+    });
+    server.listen(0, "127.0.0.1", () => parentPort.postMessage(server.address().port));`;
+  const thread = new Worker(code, { eval: true, workerData: GOOD });
+  const [port] = (await once(thread, "message")) as [number];
+  const unchanging = new Int32Array(new SharedArrayBuffer(4));
+  const delay = createHook({ before: () => void Atomics.wait(unchanging, 0, 0, 15) }).enable();
+  onTestFinished(async () => {
+    delay.disable();
+    await thread.terminate();
+  });
+  return { port, thread };
+}
+
+test("a busy host with a proxy in its environment gets an answer from a coordinator that begins TLS at once", async () => {
+  const { port } = await fasterCoordinator();
+  const target = createHttpTarget(`https://127.0.0.1:${port}`, { ca: AUTHORITY });
+  // The direct attempt wins, and the connection is then used like one through the proxy.
+  target.proxy = { url: new URL("http://127.0.0.1:1"), order: "second" };
+  expect((await fetchFrom(target, "/", { headers: {}, redirect: "error", signal: signal() })).status).toBe(503);
+});
+
+test("a busy agent's relayed poll reaches a coordinator that begins TLS at once", async () => {
+  const { port, thread } = await fasterCoordinator();
+  const options = { dataservice: "alpha", token: "secret", timeoutMs: 10_000, ca: AUTHORITY };
+  const client = new CoordinatorClient({ coordinator: "https://127.0.0.1:1", ...options });
+  onTestFinished(() => client.close());
+  const asked = once(thread, "message", { signal: signal() });
+  await client.poll({} as Poll, [(timeout) => dial({ host: "127.0.0.1", port }, { signal: timeout })]);
+  expect(await asked).toEqual(["/v1/dataservices/alpha/poll"]);
 });
 
 test("`setup --join` gets the coordinator's CA certificate without an HTTP request, directly or by proxy, and checks its fingerprint", async () => {
