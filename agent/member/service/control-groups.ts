@@ -16,6 +16,8 @@ export const AGENT_UNIT = "interrex-agent.service";
 export const DROP_IN = "zz-interrex.conf";
 /** The move is delayed so that it does not compete with clients during a failover. */
 const DELAY_MS = 200;
+/** A busy systemd may not answer in time. The pause before the next attempt doubles, up to this limit. */
+const MAX_DELAY_MS = 120_000;
 const CALL_TIMEOUT_MS = 5_000;
 const LIST_JOBS_TIMEOUT_MS = 2_000;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
@@ -37,10 +39,19 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
     await move([guardian], { unit: undefined, scope: "guardian" });
   };
   let last = "";
+  let timer: NodeJS.Timeout | undefined;
+  const schedule = (state: string, delayMs: number): void => {
+    const retry = (error: unknown): void => {
+      failed(error);
+      if (state === last && 2 * delayMs <= MAX_DELAY_MS) schedule(state, 2 * delayMs);
+    };
+    clearTimeout(timer);
+    timer = setTimeout(() => void tidy(state).catch(retry), delayMs).unref();
+  };
   return (state) => {
     if (state === last) return;
     last = state;
-    setTimeout(() => void tidy(state).catch(failed), DELAY_MS).unref();
+    schedule(state, DELAY_MS);
   };
 }
 

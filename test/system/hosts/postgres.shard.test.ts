@@ -19,6 +19,22 @@ story("postgres", (get) => {
     await company.shows(replica, `systemctl is-active ${unit}`, /^active/);
   });
 
+  test("a server that the agent has started is moved to its own unit, even if systemd does not answer at first", async () => {
+    const company = get();
+    const { replica } = await company.settled();
+    const [failing, group] = ["/usr/local/bin/busctl", "cat /proc/$(pgrep -ox postgres)/cgroup"];
+    const pid = (await replica.type("pgrep -ox postgres")).trim();
+    await replica.type(`ln -s /bin/false ${failing}; kill -QUIT ${pid}`);
+    try {
+      await company.shows(replica, group, /interrex-agent/);
+      await company.settled();
+      expect(await replica.type(group)).toContain("interrex-agent");
+    } finally {
+      await replica.type(`rm ${failing}`);
+    }
+    await company.shows(replica, group, /postgresql@17-main/);
+  });
+
   // Spec: PROC-3, PROC-4
   test("pooled clients get no error when all hosts are upgraded or their agents crash", async () => {
     const company = get();
