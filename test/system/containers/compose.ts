@@ -139,6 +139,8 @@ export function oneMachine(engine: keyof typeof READ_IDS): void {
     test("restarts after kill -9, and the dataservice is healthy again", async () => {
       const service = serviceOf(role);
       const pid = await inspect(service, "{{.State.Pid}}");
+      // A stopped container has the pid 0, which would name the whole process group.
+      expect(pid).not.toBe("0");
       // After `podman kill` the restart policy does not apply.
       await podman.type(`kill -9 ${pid}`);
       await until("its restart", POLL_LIMITS, async () => {
