@@ -1,7 +1,7 @@
 /**
  * Compares failover systems on this machine: how long an application cannot write after its primary's server was killed,
  * its host crashed or froze, and during a switchover. Every system gets the same PostgreSQL and the same client, by turns.
- * The loaded ones (`failover/load.ts`), and those named after MariaDB and MySQL, run only when `--only` names them.
+ * The loaded ones (`failover/load.ts`), the pairs, and those named after MariaDB and MySQL, run only when `--only` names them.
  * Prints a line of JSON for each run, and a table at the end.
  *
  *     node test/tools/bench/failover.ts [--runs 10] [--only SYSTEM,...] [--scenario NAME,...] [--record FILE] [--chart FILE.svg]
@@ -39,7 +39,7 @@ import { buildAgent } from "../../support/harness/build-agent.ts";
 import { type Bar, chartOf } from "./failover/chart.ts";
 import { startBare } from "./failover/bare.ts";
 import { startBareBinlog } from "./failover/bare-binlog.ts";
-import { startInterrex } from "./failover/interrex.ts";
+import { startInterrex, startPair } from "./failover/interrex.ts";
 import { Load, LOADED_SETTINGS, startLoadedServers } from "./failover/load.ts";
 import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
@@ -72,11 +72,13 @@ const BINLOG_DATABASES = [MARIADB, MYSQL];
 const SYSTEMS: Record<string, Start> = {
   ...ON_POSTGRES,
   "interrex-loaded": (stage) => startInterrex(stage, "async", { startServers: startLoadedServers }),
+  "interrex-pair": startPair,
   "patroni-fastest-loaded": (_, plan) => startPatroni(plan, "fastest", LOADED_SETTINGS),
 };
 for (const database of BINLOG_DATABASES) {
   SYSTEMS[database.engine] = (stage) => startInterrex(stage, "async");
   SYSTEMS[`${database.engine}-sync`] = (stage) => startInterrex(stage, "sync");
+  SYSTEMS[`${database.engine}-pair`] = startPair;
   SYSTEMS[`${database.engine}-bare`] = (_, plan) => startBareBinlog(plan, database);
 }
 
@@ -293,6 +295,7 @@ function titleOf(system: string): string {
     .replace("-no-firewall", ", no lease firewall")
     .replace("-before", ", earlier version")
     .replace("-loaded", ", at work")
+    .replace("-pair", ", the recommended pair")
     .replace("-sync", ", synchronous")
     .replace("-fastest", ", fastest settings");
 }

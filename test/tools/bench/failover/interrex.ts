@@ -1,12 +1,19 @@
-/** Interrex as its demo runs it, with the settings of a new dataservice. */
+/** Interrex with three members and the settings of a new dataservice, or as the recommended pair. */
+import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
+import { TIMINGS } from "#shared/domain/timing.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster, type StartOptions } from "../../../support/harness/cluster.ts";
 import type { Stage } from "../../../support/harness/stage.ts";
 import { untilSwitched } from "../../../support/harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
+
+/** The time to a coordinator on the internet and back. */
+const ROUND_TRIP_MS = 100;
+/** After any event, agents poll each second for a while. */
+const SETTLE_MS = 8_000;
 
 export async function recover(cluster: RealCluster): Promise<void> {
   await cluster.rex(["recover"]);
@@ -22,6 +29,26 @@ export async function startInterrex(
   const cluster = await stage.cluster({ create: { durability, settings: MANY_FAILOVERS }, ...hosts });
   // A synchronous failover begins with a suspicion, and a coordinator has none before it has run for a lease. In real use it has.
   await Promise.all([cluster.untilOnline(), pause(durability === "sync" ? DEFAULT_SETTINGS.ttlMs : 0)]);
+  return toSystem(cluster);
+}
+
+/** Starts two members as `create --production --timing economy` makes them, far from their coordinator. */
+export async function startPair(stage: Stage): Promise<System> {
+  const { economy } = TIMINGS;
+  const cluster = await stage.cluster({
+    count: 2,
+    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: { ...economy, ...MANY_FAILOVERS } },
+    roundTripMs: ROUND_TRIP_MS,
+  });
+  // A fault must find the agents at rest, at any moment between two of their rare polls.
+  const rest = (leastMs: number): Promise<void> => pause(leastMs + randomInt(economy.pollMs));
+  await cluster.untilOnline();
+  await cluster.untilSettled();
+  await rest(economy.ttlMs);
+  return { ...toSystem(cluster), recover: () => recover(cluster).then(() => rest(SETTLE_MS)) };
+}
+
+function toSystem(cluster: RealCluster): System {
   return {
     servers: cluster.servers,
     homes: (member) => [join(cluster.directory, member), join(cluster.directory, `${member}-agent`)],

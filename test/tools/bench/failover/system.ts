@@ -1,4 +1,4 @@
-/** What the comparison needs of a failover system: three servers on this machine, kept available by it. */
+/** What the comparison needs of a failover system: servers on this machine, kept available by it. */
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -44,23 +44,24 @@ export function processesOf(system: System, member: string, { serverOnly }: { se
     .filter((pid, index, all) => all.indexOf(pid) === index);
 }
 
-/** Waits for one server that accepts writes and has two replicas that stream from it. Returns its member. */
+/** Waits for one server that accepts writes and from which all others stream. Returns its member. */
 export function untilReady({ servers }: Pick<System, "servers">, database = POSTGRES): Promise<string> {
-  return until("a primary with two replicas", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
-    for (const { member, port } of servers) if (await isReady(port, database).catch(() => false)) return member;
-    return notYet("no server has both");
+  return until("a primary with its replicas", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
+    for (const { member, port } of servers)
+      if (await isReady(port, database, servers.length - 1).catch(() => false)) return member;
+    return notYet("no server has them all");
   });
 }
 
-const HAS_REPLICAS =
-  "SELECT count(*) = 2 AS value FROM pg_stat_replication WHERE state = 'streaming' AND NOT pg_is_in_recovery()";
+const COUNT_REPLICAS =
+  "SELECT count(*) AS value FROM pg_stat_replication WHERE state = 'streaming' AND NOT pg_is_in_recovery()";
 /** An application's account sees no streams. These servers are started by code that waits for their replicas. */
 const IS_OPEN = "SELECT NOT @@read_only AS value";
 
-async function isReady(port: number, database: Database): Promise<boolean> {
-  const sql = database === POSTGRES ? HAS_REPLICAS : IS_OPEN;
+async function isReady(port: number, database: Database, replicas: number): Promise<boolean> {
+  const sql = database === POSTGRES ? COUNT_REPLICAS : IS_OPEN;
   const { rows } = await withClient(database, { port, deadlineMs: ANSWER_MS }, (client) => client.query(sql));
-  return Number(rows[0]?.["value"]) === 1;
+  return Number(rows[0]?.["value"]) === (database === POSTGRES ? replicas : 1);
 }
 
 /** Runs a program of the system's to its end. Rejects with what it said. */
