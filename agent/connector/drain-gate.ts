@@ -3,7 +3,8 @@
  * waiting for one of them. The gate opens for two reasons:
  *
  * - The coordinator begins another round. The waiting clients may then run one transaction each. If the connector sees
- *   the idle transactions, it lets in only the likeliest client for each of them, for as many as it needs.
+ *   the idle transactions, it lets in only the likeliest client for each of them, for as many as it needs. If that does
+ *   not help, it tries the others in turn.
  * - The transaction of a kept session is idle. Logins and statements outside of transactions pass, until no transaction
  *   is left. That is all that most applications need their second session for, and it starts nothing new to wait for.
  *
@@ -63,6 +64,10 @@ export class DrainGate {
   #timer: NodeJS.Timeout | null = null;
   /** When transactions have ended whose threads have not come back yet, oldest first. */
   #commitsMs: number[] = [];
+  /** When waiting clients were last let in. */
+  #guessedMs = -Infinity;
+  /** When a stalled transaction was last seen. */
+  #stalledAtMs = -Infinity;
 
   constructor(options: DrainGateOptions) {
     this.#options = options;
@@ -81,13 +86,15 @@ export class DrainGate {
     }
     const clients = this.#listClients();
     const idleSinceMs = this.#listTransactionsIdleMs().flatMap((idleMs) => (idleMs >= IDLE_MS ? nowMs - idleMs : []));
-    const isGuessing = idleSinceMs.length > 0 && round.number % ROUNDS_PER_FULL_ROUND !== 0;
-    const guessedMs = round.number > 1 ? this.#round?.sinceMs : undefined;
+    // The stall that has caused this round may have ended while the round was on its way. Then nobody needs to enter.
+    const hasStalled = idleSinceMs.length > 0 || this.#stalledAtMs >= (this.#round?.sinceMs ?? nowMs);
+    const isGuessing = hasStalled && round.number % ROUNDS_PER_FULL_ROUND !== 0;
     this.#round = { ...round, sinceMs: nowMs, ...(isGuessing && { openMs: 0 }) };
     const waiting = clients.filter(({ isWaiting }) => isWaiting).map(({ pass }) => pass);
-    for (const pass of isGuessing ? guessSecondSessions(idleSinceMs, waiting, guessedMs) : waiting)
+    for (const pass of isGuessing ? guessSecondSessions(idleSinceMs, waiting, this.#guessedMs) : waiting)
       if (idleSinceMs.length > 0) pass.allowRepeats();
       else pass.allowTransaction();
+    this.#guessedMs = nowMs;
     for (const client of clients) client.onRound();
     this.#open();
   }
@@ -157,13 +164,36 @@ export class DrainGate {
     const transactions = this.#listTransactionsIdleMs();
     const stalledMs = transactions.reduce((most, idleMs) => Math.max(most, Math.floor(idleMs)), 0);
     this.report = { number, stalledMs };
+    if (stalledMs >= IDLE_MS) this.#stalledAtMs = now();
     // A session can also stall on a lock, which it releases without a commit.
     if (!this.#listClients().some(({ pass, transactionIdleMs }) => pass.hasStalled && transactionIdleMs !== null))
       this.endRepeats();
     const isBeginning = keepsSessions && number > 0 && ageMs < openMs + BEGIN_MS;
     if (ageMs >= forMs || (transactions.length === 0 && !isBeginning)) this.#close();
     else if (!this.isOpen && stalledMs >= IDLE_MS) this.#open();
+    else if (this.isOpen && number > 0) this.#guessAgain(sinceMs, transactions);
     if (wasEntering) onProgress();
+  }
+
+  /**
+   * Lets in the next candidates if nothing moves, and a transaction has been idle since before the round began at
+   * `sinceMs`. With one guess in each round, a switch could give up before it has tried the right client. Threads that
+   * have finished a transaction in this round are left out, so the search ends.
+   */
+  #guessAgain(sinceMs: number, transactionsIdleMs: readonly number[]): void {
+    const [nowMs, clients] = [this.#options.now(), this.#listClients()];
+    const idleSinceMs = transactionsIdleMs.map((idleMs) => nowMs - idleMs);
+    const isStill = [this.#guessedMs, ...idleSinceMs].every((ms) => nowMs - ms >= IDLE_MS);
+    if (!isStill || idleSinceMs.every((ms) => ms >= sinceMs)) return;
+    if (clients.some(({ isEntering, pass }) => isEntering || pass.isAtWork)) return;
+    const candidates = clients.flatMap(({ isWaiting, pass }) =>
+      isWaiting && pass.arrival && (pass.arrival.firstMs < sinceMs || !pass.arrival.followsCommit) ? pass : [],
+    );
+    const chosen = guessSecondSessions(idleSinceMs, candidates, this.#guessedMs);
+    if (chosen.length === 0) return;
+    for (const pass of chosen) pass.allowRepeats();
+    this.#guessedMs = nowMs;
+    this.#open();
   }
 
   #open(): void {

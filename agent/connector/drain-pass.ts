@@ -67,6 +67,11 @@ export class DrainPass {
     return this.#hasBegunUnseen ? "nothing" : "statements";
   }
 
+  /** Whether the client was let in, and has just had traffic. */
+  get isAtWork(): boolean {
+    return this.#wasLetIn && this.#now() - this.#trafficMs < IDLE_MS;
+  }
+
   /** Called when the client connects during a hold, or has a request that must wait. */
   recordWaiting(): void {
     const nowMs = this.#now();
@@ -86,8 +91,8 @@ export class DrainPass {
 
   /** With `quietSinceMs`, a session is spared if it is about to begin, or has been at work since then. */
   endRepeats(quietSinceMs?: number): void {
-    const isAtWork = this.#repeat === "first" || this.#isInTransaction || this.#trafficMs > (quietSinceMs ?? 0);
-    if (quietSinceMs !== undefined && isAtWork) return;
+    const isNeeded = this.#repeat === "first" || this.#isInTransaction || this.#trafficMs > (quietSinceMs ?? 0);
+    if (quietSinceMs !== undefined && isNeeded) return;
     if (this.#repeat === "again" && !this.#isInTransaction) this.allowance = this.#allowanceAfterTransaction;
     this.#repeat = "no";
   }
@@ -145,7 +150,8 @@ export class DrainPass {
  * Guesses which waiting clients are the second sessions of the idle transactions, whose last traffic was at `idleSinceMs`.
  * Each transaction gets the first client that came after that moment. An earlier one cannot be meant, because the
  * transaction's thread was still working when that one had to wait. If a transaction has been idle since before the
- * previous guess at `guessedMs`, that guess was wrong, and it gets the client that has waited longest since then.
+ * previous guess at `guessedMs`, that guess was wrong. It then gets another likely client of that time, or else the one
+ * that has waited longest, so that newcomers cannot keep the right one waiting.
  *
  * Letting all clients in would be simpler. But those that wait for their first session would then begin transactions
  * that stall in their turn, and under constant load that need never end. Spec: SWITCH-12
@@ -160,8 +166,11 @@ export function guessSecondSessions<Client extends Pick<DrainPass, "arrival">>(
   const chosen: Client[] = [];
   for (const sinceMs of idleSinceMs.toSorted((a, b) => a - b)) {
     const later = [...left].filter(({ latestMs }) => latestMs >= sinceMs);
-    const likeliest = later.find(({ firstMs, followsCommit }) => firstMs >= sinceMs && !followsCommit);
-    const best = sinceMs < guessedMs ? later.toSorted((a, b) => a.latestMs - b.latestMs)[0] : (likeliest ?? later[0]);
+    const wasWrong = sinceMs < guessedMs;
+    const likeliest = later.find(
+      ({ firstMs, followsCommit }) => firstMs >= sinceMs && !followsCommit && !(wasWrong && firstMs > guessedMs),
+    );
+    const best = likeliest ?? (wasWrong ? later.toSorted((a, b) => a.latestMs - b.latestMs) : later)[0];
     if (!best) continue;
     left.delete(best);
     chosen.push(best.client);

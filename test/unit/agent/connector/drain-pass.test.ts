@@ -35,6 +35,11 @@ test("if admitting one client has not unblocked an idle transaction during a swi
   expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["held again"]);
 });
 
+test("after a wrong guess in a switch, a client that was waiting then and follows no commit is admitted first", () => {
+  const waiting = [client("next transaction", 110, { followsCommit: true }), client("second session", 150)];
+  expect(guessSecondSessions([100], waiting, 600).map(({ name }) => name)).toEqual(["second session"]);
+});
+
 test("in a switch, a session may still run statements on the old primary after its transaction ends, until it begins another one", () => {
   const gate = { isDraining: false, recordCommit: () => {}, endRepeats: () => {}, takeRecentCommit: () => false };
   const pass = new DrainPass(gate, () => 0);
