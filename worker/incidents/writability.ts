@@ -11,6 +11,7 @@ import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
+import { isMemberStream } from "#shared/domain/host-replacement.ts";
 import { computeCoarsenessMs, LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } from "./log-activity.ts";
 import type { IncidentCause } from "./record.ts";
 
@@ -214,9 +215,9 @@ function findPrimarySymptom(state: ClusterState, primary: string): Symptom | nul
  */
 function findReplicaSymptom(state: ClusterState, primary: string): Symptom | null {
   const { at, hosts } = state.live;
-  const { k = 0, members: names = [] } = hosts[primary]?.poll.server?.sync ?? {};
-  const possible = names
-    .map((name) => hosts[name])
+  const { k = 0, members: streams = [] } = hosts[primary]?.poll.server?.sync ?? {};
+  const possible = streams
+    .map((stream) => Object.values(hosts).find(({ poll }) => isMemberStream(stream, poll.host)))
     .filter((host) => {
       const { receiver, report } = host?.poll.server ?? {};
       return (

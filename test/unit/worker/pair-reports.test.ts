@@ -101,6 +101,20 @@ it("an incident in which the primary refuses writes starts at the last poll that
   expect(await report(1)).toMatchObject({ isAtMost: true, fromWallMs: refusedMs - 20 });
 });
 
+it("a wait for a replica whose host was replaced ends as an incident when the commits continue", async () => {
+  const pair = await foundPair();
+  pair.members.db2.poll.streamTag = "4f07c2";
+  await rest(pair, 3);
+  expect(pair.members.db1.server.sync?.members).toEqual(["db2--4f07c2"]);
+  pass(3_000);
+  pair.members.db1.server.health = { ...UNKNOWN_HEALTH, ackWaitMs: 2_000 };
+  await round(pair);
+  pair.members.db1.server.health = UNKNOWN_HEALTH;
+  await rest(pair, 2);
+  expect((await report(1)).toWallMs).not.toBeNull();
+  expect(await status()).not.toHaveProperty("writesInDoubt");
+});
+
 it("a wait for replicas is reported less than 2 s too long, even if one probe sees it at once and the next after its end is late", async () => {
   const pair = await foundPair({ durability: "sync", sync: { k: 1, onLoss: "block" } });
   pass(2_000);
