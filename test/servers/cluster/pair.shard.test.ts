@@ -1,11 +1,11 @@
 /** Two members with `sync 1 degrade` and the timing `economy`, on each engine. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { TIMINGS } from "#shared/domain/timing.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { ALL_DATABASES } from "../../support/harness/databases.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
+import { pairOptions } from "../../support/harness/pair.ts";
 import { until } from "../../support/harness/until.ts";
 import { Writer } from "../../support/harness/writer.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
@@ -13,8 +13,7 @@ import { stageForTest } from "../../support/servers/fixtures.ts";
 const { degradeMs } = DEFAULT_SETTINGS;
 
 async function startPair(database: Database): Promise<{ cluster: RealCluster; writer: Writer }> {
-  const create = { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: TIMINGS.economy } as const;
-  const cluster = await (await stageForTest(database)).cluster({ count: 2, create, roundTripMs: 100 });
+  const cluster = await (await stageForTest(database)).cluster(pairOptions());
   await cluster.untilOnline();
   const open = () => database.open(cluster.connectorPort);
   const writer = new Writer({ open, sessions: 3, pauseMs: 100, retryPauseMs: 100 });

@@ -7,7 +7,6 @@ import type { Dataservice } from "./dataservice.ts";
 import { typeSql } from "./habits.ts";
 import { command, type Strike } from "./strike.ts";
 
-export const COORDINATOR_ROUND_TRIP_MS = 100;
 export const CONNECTOR_PORT = 6432;
 export const PAIR_SETUP = `--backups ${STORAGE} --connector-port ${CONNECTOR_PORT} --keep-sessions`;
 /** The clients run on a third host, so that they outlive each member. They have the addresses of both. */

@@ -15,6 +15,7 @@ import { DISTURBANCES, UNITS } from "../../support/harness/hosts/disturbances/ki
 import { LongSessions } from "../../support/harness/hosts/disturbances/long-sessions.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { until } from "../../support/harness/until.ts";
+import { COORDINATOR_ROUND_TRIP_MS } from "../../support/harness/pair.ts";
 import { seededRandom, type Random } from "../../sim/simulator/random.ts";
 import { standingAt } from "./alarms.ts";
 import { Auditor } from "./auditor.ts";
@@ -27,7 +28,7 @@ import { SETTINGS } from "./settings.ts";
 import { Refused } from "./strike.ts";
 import { clockOf, entriesOf, monotonicMs, type Entry, UNKNOWN_SERVER, type Write } from "./history.ts";
 import type { ObserverOptions } from "./observer.ts";
-import { CONNECTOR_PORT, COORDINATOR_ROUND_TRIP_MS } from "./pair.ts";
+import { CONNECTOR_PORT } from "./pair.ts";
 import { calmPlanOf, MAX_BRIEF_MS, planOf, slownessMs, type Episode, type Role, type Step } from "./plan.ts";
 import type { ReceiverOptions } from "./receiver.ts";
 import type { RelayMode, RelayOptions } from "./relay.ts";

@@ -7,6 +7,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { computeTimingChange } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/harness/cluster.ts";
+import { COORDINATOR_ROUND_TRIP_MS, PAIR_SYNC } from "../../support/harness/pair.ts";
 import { withClient } from "../../support/harness/database.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Pristine } from "../../support/harness/pristine.ts";
@@ -28,10 +29,9 @@ const COMMAND_TIMEOUT_MS = 240_000;
 const PAIR = {
   options: {
     hasMemberConnectors: true,
-    roundTripMs: 100,
+    roundTripMs: COORDINATOR_ROUND_TRIP_MS,
     connector: { keep_sessions: "true", client_tls: '"terminate"' },
   },
-  sync: { k: 1, onLoss: "degrade" },
   settings: { ...computeTimingChange("economy", DEFAULT_SETTINGS), autoRebuild: true },
 } as const;
 const ITEMS = Array.from({ length: 200 }, (_, index) => `(${index + 1}, 'item ${index + 1}')`);
@@ -79,7 +79,7 @@ export class Testbed {
       ...(shape.isPair && PAIR.options),
       create: {
         durability: shape.durability,
-        ...(shape.isPair && shape.durability === "sync" && { sync: PAIR.sync }),
+        ...(shape.isPair && shape.durability === "sync" && { sync: PAIR_SYNC }),
         // Cases share a dataservice, and together fail over more often than the shipped budget allows.
         settings: {
           ...(shape.isPair && PAIR.settings),

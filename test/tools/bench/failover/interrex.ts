@@ -6,12 +6,11 @@ import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { TIMINGS } from "#shared/domain/timing.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster, type StartOptions } from "../../../support/harness/cluster.ts";
+import { pairOptions } from "../../../support/harness/pair.ts";
 import type { Stage } from "../../../support/harness/stage.ts";
 import { untilSwitched } from "../../../support/harness/scenarios/switch.ts";
 import type { System } from "./system.ts";
 
-/** The time to a coordinator on the internet and back. */
-const ROUND_TRIP_MS = 100;
 /** After any event, agents poll each second for a while. */
 const SETTLE_MS = 8_000;
 
@@ -32,14 +31,9 @@ export async function startInterrex(
   return toSystem(cluster);
 }
 
-/** Starts two members as `create --production --timing economy` makes them, far from their coordinator. */
 export async function startPair(stage: Stage): Promise<System> {
   const { economy } = TIMINGS;
-  const cluster = await stage.cluster({
-    count: 2,
-    create: { durability: "sync", sync: { k: 1, onLoss: "degrade" }, settings: { ...economy, ...MANY_FAILOVERS } },
-    roundTripMs: ROUND_TRIP_MS,
-  });
+  const cluster = await stage.cluster(pairOptions(MANY_FAILOVERS));
   // A fault must find the agents at rest, at any moment between two of their rare polls.
   const rest = (leastMs: number): Promise<void> => pause(leastMs + randomInt(economy.pollMs));
   await cluster.untilOnline();
