@@ -262,11 +262,14 @@ test("the chaos checker does not report two writers for a write whose server is 
 describe("the chaos checker gives the right verdict on the agents' rate of requests to the coordinator if the requests", () => {
   const sent = (from: number, to: number, count: number): Entry[] =>
     range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
+  const change = (at: number): Entry => ({ kind: "change", atMs: at * 1_000, value: "1", isDone: false });
 
   test.each<Case>([
     ["just fit the free plan", PASSES, [sent(1, END, 1)]],
     ["come in a burst", PASSES, [sent(1, 30, 30), sent(31, END, 0)]],
     ["come in bursts, one for each fault", PASSES, [sent(1, 90, 30), fault("reboot", "replica", 45)]],
+    ["come in bursts, one for each change of the configuration", PASSES, [sent(1, 90, 30), [change(45)]]],
+    ["stay frequent during one change of the configuration", /172800 a day/, [[change(20)], sent(1, END, 2)]],
     ["stay frequent", /after backlog of db2.* 172800 a day/, [fault("backlog", "replica", 20, 120), sent(1, END, 2)]],
   ])("%s", (_, verdict, parts) => expect(judge("request-rate", [writes("db1", 0), ...parts])).toMatch(verdict));
 });

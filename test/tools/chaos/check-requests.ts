@@ -8,11 +8,12 @@ const DAY_MS = 86_400_000;
 /** A burst is too short to exceed the rate in each of so many slices in a row. */
 const [SLICES, SLICE_MS] = [6, 10_000];
 
-/** Each fault and each repair may set off a burst, so only the times between them are judged. */
+/** Each fault, repair and change of the configuration may set off a burst, so only the times between them are judged. */
 export function costlyStates(history: readonly Entry[]): string[] {
   const counts = entriesOf(history, "requests");
   const spans = listFaultSpans(history);
-  const changes = [0, ...spans.flatMap(({ fromMs, toMs }) => [fromMs, toMs])].toSorted((a, b) => a - b);
+  const configured = entriesOf(history, "change").flatMap(({ atMs, isDone }) => (isDone ? [] : atMs));
+  const changes = [0, ...configured, ...spans.flatMap(({ fromMs, toMs }) => [fromMs, toMs])].toSorted((a, b) => a - b);
   const countADay = (fromMs: number, ms: number): number => {
     const within = counts.filter(({ atMs }) => fromMs < atMs && atMs <= fromMs + ms);
     return Math.round((within.reduce((sum, { count }) => sum + count, 0) * DAY_MS) / ms);
