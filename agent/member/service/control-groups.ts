@@ -10,14 +10,15 @@ import type { ServerConfig } from "../../config/config.ts";
 import { serverProcesses, readSystemdUnit } from "../../os/processes.ts";
 import { OrderFiles } from "./order.ts";
 import { runQuick, runForOutput } from "../../os/programs.ts";
+import { pause, retry } from "../../os/wait.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
 /** Drop-ins are read in name order, and the last setting wins. */
 export const DROP_IN = "zz-interrex.conf";
 /** The move is delayed so that it does not compete with clients during a failover. */
 const DELAY_MS = 200;
-/** A busy systemd may not answer in time. The pause before the next attempt doubles, up to this limit. */
-const MAX_DELAY_MS = 120_000;
+/** A busy systemd may not answer in time. The attempts go on for about three minutes. */
+const RETRIES = { times: 10, everyMs: (attemptIndex: number) => 2 * DELAY_MS * 2 ** attemptIndex, ref: false };
 const CALL_TIMEOUT_MS = 5_000;
 const LIST_JOBS_TIMEOUT_MS = 2_000;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
@@ -39,19 +40,19 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
     await move([guardian], { unit: undefined, scope: "guardian" });
   };
   let last = "";
-  let timer: NodeJS.Timeout | undefined;
-  const schedule = (state: string, delayMs: number): void => {
-    const retry = (error: unknown): void => {
-      failed(error);
-      if (state === last && 2 * delayMs <= MAX_DELAY_MS) schedule(state, 2 * delayMs);
-    };
-    clearTimeout(timer);
-    timer = setTimeout(() => void tidy(state).catch(retry), delayMs).unref();
-  };
   return (state) => {
     if (state === last) return;
     last = state;
-    schedule(state, DELAY_MS);
+    const attempts = { ...RETRIES, asLongAs: () => state === last };
+    void pause(DELAY_MS, attempts)
+      .then(() =>
+        retry(
+          attempts,
+          () => tidy(state),
+          () => true,
+        ),
+      )
+      .catch(failed);
   };
 }
 
