@@ -121,11 +121,14 @@ describe.each(newestOnly)("on PostgreSQL $major", (tested) => {
     writeDurably(file("backup_label"), `${lines.join("\n")}\n`);
   }
 
-  test("a start that fails because of a wrong setting names that setting", async () => {
+  test.each([
+    ["work_mem = 12XB", "work_mem"],
+    ["work_mem = 12 MB", "syntax error"],
+  ])("a start that fails because of the line `%s` says what is wrong", async (line, cause) => {
     await kill();
     const settings = readFileSync(file("postgresql.conf"));
-    configure(node.member, ["work_mem = 12XB"]);
-    expect(await node.engine.start(STEP_MS)).toMatchObject({ ok: false, detail: expect.stringContaining("work_mem") });
+    configure(node.member, [line]);
+    expect(await node.engine.start(STEP_MS)).toMatchObject({ ok: false, detail: expect.stringContaining(cause) });
     writeFileSync(file("postgresql.conf"), settings);
     await open();
   });

@@ -232,7 +232,9 @@ function readLastErrors(log: number, fromByte: number, dataDirectory: string): s
   if (collected !== undefined)
     return `the server has logged the reason in the newest file of ${resolve(dataDirectory, collected)}`;
   // A wrong setting is named only at the level LOG.
-  const errorLines = lines.filter((line) => /\b(?:FATAL|PANIC|DETAIL|HINT|error):|\bLOG: .*parameter "/.test(line));
+  const errorLines = lines.filter((line) =>
+    /\b(?:FATAL|PANIC|DETAIL|HINT|error):|\bLOG: .*(?:parameter|syntax error in file) "/.test(line),
+  );
   const last = errorLines.length > 0 ? errorLines.slice(-3) : lines.slice(-3);
   return last.join(" | ") || "the server's process exited without logging anything";
 }
