@@ -363,7 +363,8 @@ const LINES: Renderers = {
     `DATA SERVER '${member}' IS NOW AVAILABLE FOR CONNECTIONS`,
   ],
   "recovery-rebuilding": ({ member, fork, end, ...amount }, { dataservice: s }) => [
-    formatDivergence(member, { fork, end, ...amount }, s),
+    // A member that only lacks removed log is rebuilt too.
+    ...(amount.bytes === 0 ? [] : [formatDivergence(member, { fork, end, ...amount }, s)]),
     `REBUILDING '${member}@${s}'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST`,
   ],
   "recovery-rebuilt": ({ member, how }, { dataservice: s }) =>

@@ -32,7 +32,7 @@ export function reportedProblem(state: ClusterState, member: MemberName, report:
   const server = state.live.hosts[member]?.poll.server;
   const isStuck = server?.report.state !== "running" || server.health.noSpaceMs !== undefined;
   const stuck = (code === "disk-full" || code === "disk-low") && isStuck && { isStuck };
-  const needsClone = code === "was-filtered" || isMemoryTableLost(report);
+  const needsClone = code === "was-filtered" || code === "data-deleted" || isMemoryTableLost(report);
   const needed =
     (needsClone || code === "replay-failed") && repairFacts(state, member, needsClone ? "provision" : "recover");
   const row = Object.hasOwn(SERVER_PROBLEMS, code)

@@ -112,7 +112,8 @@ function rebuildRemedy(facts: MemberFacts) {
   return autoRebuildRemedyOr(facts, recoverCommand(facts.member), manualRebuildRemedy(facts));
 }
 
-function manualRebuildRemedy({ member, rebuildSetting, isRepairable }: MemberFacts) {
+function manualRebuildRemedy({ member, rebuildSetting, isRepairable, autoRebuild }: MemberFacts) {
+  if (autoRebuild === "no-data") return advise`Mount it, or run ${rex(`datasource ${member} provision`)}.`;
   if (isRepairable === true) return advise`Run ${recoverCommand(member)}.`;
   return advise`Run ${recoverCommand(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
@@ -492,7 +493,7 @@ export const MEMBER_PROBLEMS = {
         return advise`The source refuses the replication account. If setup has made it, run \`rex agent setup --apply\` on the primary. Then run ${recoverCommand(member)}, even if setup says that commits wait.`;
       if (cause === "server-does-not-start")
         return advise`Its server's error log says why. If its data is damaged, ${clone} replaces it with a clone.`;
-      if (cause === "rebuild-failed") return "The log of its agent says why.";
+      if (cause === "rebuild-failed") return "Correct that, and try again. The log of its agent may say more.";
       // Such a refusal is the coordinator's, and says itself what to do.
       return cause === "rebuild-refused" && agentCode === null ? "" : "Correct that, and try again.";
     },

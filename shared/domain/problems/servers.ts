@@ -85,6 +85,15 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "The agent and the connector of that host run meanwhile. In AUTOMATIC the member returns with its data. `ls` says how to fill an empty directory.",
   }),
+  "data-deleted": serverRow({
+    detail: ({ member }) => `The files of ${member} were deleted, and its data ends with its running server.`,
+    remedy: (facts) =>
+      facts.isPrimary
+        ? advise`If no replica is up to date, dump what you can first. Then run ${rex(`datasource ${facts.member} fail`)}.`
+        : advise`Run ${buildRepairCommands(facts.member, "provision", facts)}.`,
+    severity: criticalOnPrimary,
+    note: "MariaDB and MySQL.",
+  }),
   "disk-low": serverRow({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,
     remedy: freeSpaceRemedy,
@@ -222,11 +231,14 @@ export const SERVER_PROBLEMS = {
     note: "The agent cannot read enough of the server's state to manage it.",
   }),
   "question-refused": serverRow({
-    detail: ({ member, said }) => `The server of ${member} refuses its agent's queries: ${said}`,
-    remedy: (facts) =>
-      hasWal(facts)
+    detail: ({ member, said }) => withFullStop(`The server of ${member} refuses its agent's queries: ${said}`),
+    remedy: (facts) => {
+      // These classes of SQLSTATE are lack of resources, I/O errors and damaged data, which no privilege cures.
+      if (/^(?:53|58|XX)\w{3} /.test(facts.said)) return "Its server's error log says more.";
+      return hasWal(facts)
         ? "The agent's role must be a superuser. Clients are served meanwhile."
-        : "`rex agent --check` on its host names the privileges that the agent's account lacks. Clients are served meanwhile.",
+        : "`rex agent --check` on its host names the privileges that the agent's account lacks. Clients are served meanwhile.";
+    },
     severity: "warning",
     note: "The agent cannot read enough of the server's state to manage it.",
   }),

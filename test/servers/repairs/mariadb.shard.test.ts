@@ -2,6 +2,7 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { testCases } from "./cases.ts";
 
 testCases(MARIADB, [
+  "typed/empty-data-directory/primary",
   "typed/read-only-on/primary",
   "typed/reset-everything/replica",
   "typed/remove-relay-logs/replica",

@@ -2,6 +2,7 @@ import { MYSQL } from "../../support/harness/mysql.ts";
 import { testCases } from "./cases.ts";
 
 testCases(MYSQL, [
+  "typed/empty-data-directory/replica",
   "typed/gtid-purged/primary",
   "typed/offline-mode/primary",
   "repair/reset-log/after-switches",

@@ -15,7 +15,7 @@ export interface Case {
   /** What the seed may not draw. */
   needs?: Partial<Shape>;
   /** A case that has this gets a dataservice of its own. The others share one for as long as they pass. */
-  setup?: Setup;
+  setup?: Setup | undefined;
   /** Begins with a healthy dataservice, to which a client writes five times a second. */
   inject: (testbed: Testbed) => Promise<Fault>;
 }
@@ -45,6 +45,8 @@ export interface Fault {
   mayLose?: boolean;
   /** No member's data directory may be replaced by a clone. */
   forbidsClone?: boolean;
+  /** The member whose own settings the fault has deleted, so that no repair can keep them. */
+  withoutOwnSettings?: string;
   /** Further assertions, made when every member is back. */
   verify?: () => Promise<void> | void;
 }

@@ -1,5 +1,6 @@
 /** Turns what an administrator types into cases: each habit is typed on the primary and on a replica, at human speed. */
 import { execFile } from "node:child_process";
+import { readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -37,7 +38,19 @@ export interface Habit extends Pick<Case, "needs">, Pick<Fault, "showsAtStart"> 
   losesOn?: Role;
   /** The role in which it damages the member's data or history, so that a clone is justified. */
   damages?: Role | "both";
+  /** It deletes the member's own settings, so the dataservice cannot be shared with later cases. */
+  deletesSettings?: true;
 }
+
+/** `rm -rf` under a running server, which may write new files before it notices. */
+export const EMPTY_DATA_DIRECTORY: Habit = {
+  name: "empty-data-directory",
+  actions: [(terminal) => terminal.emptyDataDirectory()],
+  cause: /were deleted|directory is empty/,
+  losesOn: "primary",
+  damages: "both",
+  deletesSettings: true,
+};
 
 /** The administrator's shell and SQL client on one host. */
 export class Terminal {
@@ -94,6 +107,12 @@ export class Terminal {
     );
   }
 
+  emptyDataDirectory(): void {
+    this.testbed.log(`${this.member.name}$ rm -rf ${this.path("*")}`);
+    for (const name of readdirSync(this.path(".")))
+      rmSync(this.path(name), { recursive: true, force: true, maxRetries: 5 });
+  }
+
   /** The path of a file in the data directory. */
   path(name: string): string {
     return join(this.member.dataDirectory, name);
@@ -107,10 +126,11 @@ export class Terminal {
 
 export function casesFor(engine: EngineName, habits: readonly Habit[]): Case[] {
   return habits.flatMap((habit) =>
-    (["replica", "primary"] as const).map((role) => ({
+    (["replica", "primary"] as const).map((role): Case => ({
       name: `typed/${habit.name}/${role}`,
       engines: [engine],
       needs: habit.needs ?? {},
+      setup: habit.deletesSettings && {},
       inject: (testbed: Testbed) => typeHabit(testbed, habit, role),
     })),
   );
@@ -126,6 +146,7 @@ async function typeHabit(testbed: Testbed, habit: Habit, role: Role): Promise<Fa
   return {
     ...(cause && { cause, mayBeHarmless: true, showsAtStart }),
     ...(undo && { removeCause: () => terminal.type(undo, expected) }),
+    ...(habit.deletesSettings && { withoutOwnSettings: terminal.member.name }),
     mayLose: losesOn === role,
     // A primary that is stopped may have a commit in flight that no replica has, so only a replica can be sure.
     forbidsClone: role === "replica" && losesOn !== role && damages !== role && damages !== "both",

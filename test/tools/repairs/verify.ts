@@ -37,7 +37,7 @@ export async function verify(testbed: Testbed, fault: Fault): Promise<void> {
     await verifyEqualData(testbed, primary, replica);
     await verifyReadOnly(testbed, replica);
   }
-  for (const member of testbed.members) {
+  for (const member of testbed.members.filter((each) => each !== fault.withoutOwnSettings)) {
     const query = (sql: string) => testbed.sql(member, sql);
     const lost = await findLostMarks(testbed.engine, testbed.cluster.member(member), query);
     if (lost.length > 0) throw new Finding(`${member} has lost its own configuration: ${lost.join("; ")}`);

@@ -10,6 +10,7 @@ import type { CopyOptions } from "../../engine.ts";
 import { getErrorCode } from "../connection/connection.ts";
 import { emptyDirectory } from "../../../os/files.ts";
 import { assertOk, Refusal } from "../../refusal.ts";
+import { findConfigPaths } from "../config/files.ts";
 import type { Control } from "../connection/control.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { findPackagedCluster } from "../files/packaging.ts";
@@ -18,7 +19,7 @@ import type { PostgresOptions } from "../options.ts";
 import { clone, isWithoutData, assertCanClone, type Clone } from "./clone.ts";
 import { CLONE_COMMAND } from "./clone-command.ts";
 import { clearRewindMarker, unfinishedRewind } from "./unfinished-rewind.ts";
-import { carryConfiguration, restoreConfiguration } from "./files.ts";
+import { carryConfiguration, keepConfiguration, restoreConfiguration } from "./files.ts";
 import { savedConfigurationPath } from "./keep-wal.ts";
 import { assertNoWriters } from "./rebuild.ts";
 import { readSourceTimeline } from "./source.ts";
@@ -44,10 +45,11 @@ export async function provision(control: Provisioning): Promise<string> {
   if (control.inPlace) await discardData(control);
   const configure = async (fresh: string) => {
     control.editCopy?.(fresh);
-    if (!isNew) return carryConfiguration(dataDirectory, fresh);
-    return unfinished === null
-      ? fixListenAddresses(fresh, options)
-      : restoreConfiguration(savedConfigurationPath(unfinished), fresh);
+    if (!isNew && existsSync(findConfigPaths(options).main)) return carryConfiguration(dataDirectory, fresh);
+    if (unfinished !== null) return restoreConfiguration(savedConfigurationPath(unfinished), fresh);
+    // If this host's configuration was deleted, the source's files fill the gaps, as they do on a new host.
+    if (!isNew) await keepConfiguration(dataDirectory, fresh);
+    fixListenAddresses(fresh, options);
   };
   const method = await clone({ ...control, command, oldAs: "replaced", configure });
   if (unfinished === null) return method;

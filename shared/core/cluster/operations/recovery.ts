@@ -336,6 +336,10 @@ const NEEDS_OPERATOR = {
   detail:
     "it has writes that the primary does not have: an operator's `recover` saves them in a directory and rebuilds it",
 } as const;
+const NO_DATA = {
+  code: "rebuild-refused",
+  detail: "its data directory is empty: mount its disk, or provision it",
+} as const;
 const LOG_REMOVED = {
   code: "does-not-stream",
   detail:
@@ -365,6 +369,8 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   const blocker = isAutomatic ? findRebuildBlocker(ctx, name, rebuildNeeded(ctx, name) ?? "clone") : null;
   if (blocker !== null)
     return failMember(ctx, plan, { code: "rebuild-refused", detail: describeRebuildBlocker(blocker) });
+  // An agent remembers the last position of a data directory that has been emptied since.
+  if (ctx.live.hosts[name]?.poll.rebuild?.hasData === false) return failMember(ctx, plan, NO_DATA);
   if ((!fork || server.isDamaged) && tryClone(ctx, plan)) return;
   if (!own || !fork) {
     const detail =

@@ -1,7 +1,7 @@
 /** What administrators and their scripts type on MariaDB and MySQL, after their manuals and public reports. */
 import { randomUUID } from "node:crypto";
 import { readdirSync, rmSync } from "node:fs";
-import { type Action, casesFor, type Habit, type Terminal } from "../typing.ts";
+import { type Action, casesFor, EMPTY_DATA_DIRECTORY, type Habit, type Terminal } from "../typing.ts";
 
 const [STOP, START] = ["STOP REPLICA", "START REPLICA"];
 const STOPPED = /stopp|shut|has failed/i;
@@ -146,6 +146,7 @@ function commonHabits(dialect: Dialect): Habit[] {
       actions: [removeFiles(/relay.*\.\d+$/, { keep: 0 }), "FLUSH RELAY LOGS"],
       damages: "replica",
     },
+    EMPTY_DATA_DIRECTORY,
 
     { name: "server-id", actions: ["SET GLOBAL server_id = 77"] },
     { name: "semi-sync-off", actions: semiSync.map((name) => `SET GLOBAL ${name} = 0`), needs: { durability: "sync" } },

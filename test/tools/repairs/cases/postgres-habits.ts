@@ -2,7 +2,7 @@
 import { appendFileSync, chmodSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { findRunningPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { readProcessTitle } from "../../../../agent/os/processes.ts";
-import { type Action, casesFor, type Habit, type Terminal } from "../typing.ts";
+import { type Action, casesFor, EMPTY_DATA_DIRECTORY, type Habit, type Terminal } from "../typing.ts";
 
 const RELOAD = "select pg_reload_conf()";
 const STOPPED = /stopp|shut|has failed/i;
@@ -190,6 +190,13 @@ const FILES: Habit[] = [
     cause: /postmaster\.pid|stopp/,
   },
   { name: "remove-old-wal", actions: ["select pg_switch_wal()", "checkpoint", removeOldWal], damages: "both" },
+  {
+    name: "remove-control-file",
+    actions: [(terminal) => rmSync(terminal.path("global/pg_control")), signalPostmaster("SIGQUIT")],
+    cause: /pg_control/,
+    damages: "both",
+  },
+  EMPTY_DATA_DIRECTORY,
   {
     name: "reset-wal",
     errors: START_FAILS,

@@ -93,6 +93,18 @@ describe("with auto_rebuild, a member", () => {
     expect(problemOf(cluster, "db1")?.remedy).toContain(why);
   });
 
+  test("whose data directory is empty is not rebuilt by `recover` from the position that its agent remembers", () => {
+    const cluster = allow(diverged());
+    const told = listen(cluster);
+    say(cluster, "db1", { ...DAMAGED, rebuild: { method: "clone", hasData: false } });
+    live(cluster, 2_000);
+    expect(problemOf(cluster, "db1")?.commands).toEqual(["datasource db1 provision"]);
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    live(cluster, 2_000);
+    expect(told.commands.filter(({ command }) => isCopy(command))).toEqual([]);
+    expect(reasonsOf(told, "recovery-failed")).toMatchObject([{ detail: expect.stringContaining("is empty") }]);
+  });
+
   test.each([
     ["with writes of its own", diverged],
     ["without writes of its own", runningCluster],
