@@ -81,3 +81,13 @@ export async function emptyDirectory(directory: string, keeps: (name: string) =>
   for (const name of names.filter((each) => !keeps(each)))
     await rm(join(directory, name), { recursive: true, force: true, maxRetries: 5 });
 }
+
+/** Whether a path is known not to exist. One that cannot be examined may exist. */
+export function isAbsent(path: string): boolean {
+  try {
+    statSync(path);
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === "ENOENT";
+  }
+}

@@ -35,6 +35,8 @@ export type MemberFacts = typeof MEMBER_EXAMPLE & {
   isInDoubt?: boolean;
   /** Its host was shut down a short while ago. */
   mayBeBooting?: boolean;
+  /** Its data directory has no data. */
+  isEmpty?: boolean;
   /** The server has lost GTIDs, because its binary log was reset. */
   isLogReset?: boolean;
   /** Set if `auto_rebuild` applies to the member: `due`, or what blocks the rebuild. */
@@ -80,12 +82,17 @@ function lostHostAdvice({ member, primary, mayBeBooting }: MemberFacts): string 
   return primary === null || mayBeBooting ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
 }
 
+function emptyDirectoryRemedy({ member }: MemberFacts) {
+  return advise`Its data directory is empty. If its disk is not mounted, mount it. Otherwise run ${rex(`datasource ${member} provision`)}, which clones another member.`;
+}
+
 /**
  * Describes what `auto_rebuild` will do for the member, and falls back to the `manual` remedy if it will do nothing.
  */
 function autoRebuildRemedyOr(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
   const { autoRebuild, onReturn } = facts;
   if (onReturn === "auto_rebuild") return advise`${ON_RETURN[onReturn]}${lostHostAdvice(facts)}`;
+  if (facts.isEmpty === true) return emptyDirectoryRemedy(facts);
   if (autoRebuild === undefined) return manual;
   if (autoRebuild === "primary-unwell" || autoRebuild === "another-copy")
     return advise`It is rebuilt automatically, but not while ${REBUILD_BLOCKERS[autoRebuild]}.`;
@@ -98,7 +105,7 @@ function autoRebuildRemedyOr(facts: MemberFacts, command: Remedy, manual: Remedy
 function recoveryRemedy(facts: MemberFacts) {
   const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
   if (onReturn) return `${ON_RETURN[onReturn]}${lostHostAdvice(facts)}`;
-  if (how === "automatic" && autoRebuild !== "due") return rebuildRemedy(facts);
+  if (facts.isEmpty === true || (how === "automatic" && autoRebuild !== "due")) return rebuildRemedy(facts);
   const command = recoverCommand(member);
   return {
     impossible: "",
@@ -112,8 +119,7 @@ function rebuildRemedy(facts: MemberFacts) {
   return autoRebuildRemedyOr(facts, recoverCommand(facts.member), manualRebuildRemedy(facts));
 }
 
-function manualRebuildRemedy({ member, rebuildSetting, isRepairable, autoRebuild }: MemberFacts) {
-  if (autoRebuild === "no-data") return advise`Mount it, or run ${rex(`datasource ${member} provision`)}.`;
+function manualRebuildRemedy({ member, rebuildSetting, isRepairable }: MemberFacts) {
   if (isRepairable === true) return advise`Run ${recoverCommand(member)}.`;
   return advise`Run ${recoverCommand(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }

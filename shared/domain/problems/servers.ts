@@ -86,13 +86,13 @@ export const SERVER_PROBLEMS = {
     note: "The agent and the connector of that host run meanwhile. In AUTOMATIC the member returns with its data. `ls` says how to fill an empty directory.",
   }),
   "data-deleted": serverRow({
-    detail: ({ member }) => `The files of ${member} were deleted, and its data ends with its running server.`,
+    detail: ({ member }) => `The server of ${member} runs, but files that it needs were deleted.`,
     remedy: (facts) =>
       facts.isPrimary
         ? advise`If no replica is up to date, dump what you can first. Then run ${rex(`datasource ${facts.member} fail`)}.`
         : advise`Run ${buildRepairCommands(facts.member, "provision", facts)}.`,
     severity: criticalOnPrimary,
-    note: "MariaDB and MySQL.",
+    note: "It cannot start again.",
   }),
   "disk-low": serverRow({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,

@@ -6,6 +6,7 @@ testCases(POSTGRES, [
   "typed/read-only/primary",
   "typed/no-hot-standby/primary",
   "typed/reset-wal/primary",
+  "typed/remove-databases/replica",
   "typed/empty-data-directory/primary",
   "repair/follow/torn-last-record",
   "repair/rewind/killed",

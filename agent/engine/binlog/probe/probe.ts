@@ -389,7 +389,7 @@ export class Probe {
     if (!isReadOnly) problems.push(...findOutsideSourceProblems(connections), ...findReadOnlyProblems(facts));
     if (!isReadOnly && !this.commitsBypassReplicas)
       problems.push(...(await this.#globalLock.findProblems((sql) => this.query(sql))));
-    // Unlike PostgreSQL, the server can go on for hours in the files that it has open.
+    // The server can go on for hours in the files that it has open.
     if (isWithoutTables(dataDirectory)) problems.unshift(problemReport("data-deleted", ""));
     if (this.#hasLogStopped) problems.push(problemReport("log-stopped", "the server could not rotate it"));
     if (!logsAll) problems.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));

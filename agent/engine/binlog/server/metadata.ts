@@ -3,10 +3,9 @@
  * its logs are. MariaDB stores its upstream too, but has no way to record that replication must stay stopped for now.
  */
 import { dirname, join } from "node:path";
-import { statSync } from "node:fs";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { writeDurably } from "../../../os/files.ts";
+import { isAbsent, writeDurably } from "../../../os/files.ts";
 import type { ServerDirectories } from "../../space.ts";
 
 export interface Metadata {
@@ -123,10 +122,5 @@ export function serverDirectories(dataDirectory: string): ServerDirectories {
 
 /** Whether a data directory is missing or empty, as on a new host, or when its disk is not mounted. */
 export function isWithoutTables(dataDirectory: string): boolean {
-  try {
-    statSync(join(dataDirectory, "mysql"));
-    return false;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === "ENOENT";
-  }
+  return isAbsent(join(dataDirectory, "mysql"));
 }

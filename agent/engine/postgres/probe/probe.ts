@@ -64,6 +64,7 @@ import type { ShutdownCheckpoint } from "../server/shutdown-checkpoint.ts";
 import { isWithoutCluster } from "../server/version.ts";
 import {
   diagnoseConnectionLimit,
+  findDeletedData,
   missingLockFile,
   diagnoseReplayPause,
   diagnoseRefusal,
@@ -417,6 +418,7 @@ export class Probe {
           diagnoseConnectionLimit(row),
           hanging,
           missingLockFile(this.#dataDirectory),
+          findDeletedData(this.#dataDirectory),
           diagnoseReplayPause(row, this.#dataDirectory),
           diagnoseStandbyNames(row, this.#dataDirectory),
           this.#wraparound.problem,
@@ -476,7 +478,8 @@ export class Probe {
     const commitWaitMs = this.#commits.update(hasServer ? sample : "none");
     const partial = last?.health.partialBytes === undefined ? {} : this.#extent.partialRecord(found.position);
     const unfinished = report.state === "stopped" ? unfinishedUpgrade(this.#dataDirectory) : null;
-    const health = { ...this.#buildHealth(found.position, [problem, unfinished]), ...partial, commitWaitMs };
+    const deleted = problem && findDeletedData(this.#dataDirectory);
+    const health = { ...this.#buildHealth(found.position, [deleted, problem, unfinished]), ...partial, commitWaitMs };
     const isEmpty = report.state === "stopped" && isWithoutCluster(this.#dataDirectory);
     return { ...found, health, ...(isEmpty && { isEmpty }) };
   }

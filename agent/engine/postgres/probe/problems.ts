@@ -1,8 +1,9 @@
 /** Detects the server's problems that need no query beyond the probe's. */
-import { existsSync } from "node:fs";
+import { existsSync, globSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
+import { isAbsent } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
 import { getErrorCode, isServerError, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
@@ -64,6 +65,14 @@ export function diagnoseLockFile(dataDirectory: string): ProblemReport | null {
  */
 export function missingLockFile(dataDirectory: string): ProblemReport | null {
   return existsSync(join(dataDirectory, "postmaster.pid")) ? null : problemReport("lock-file-missing", "");
+}
+
+/** Reports a server that runs on without its control file, or without any database. Call this only if it has responded. */
+export function findDeletedData(dataDirectory: string): ProblemReport | null {
+  const has = (path: string): boolean => !isAbsent(join(dataDirectory, path));
+  // The first database is template1, which is rarely dropped.
+  const hasDatabase = has("base/1/PG_VERSION") || globSync("base/*/PG_VERSION", { cwd: dataDirectory }).length > 0;
+  return hasDatabase && has("global/pg_control") ? null : problemReport("data-deleted", "");
 }
 
 /**

@@ -3,6 +3,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { getEngineFacts } from "../engines.ts";
 import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused } from "../responses.ts";
 import { isReporting, isUsableReplica, activePrimary } from "../datasources.ts";
+import { listDefects } from "../defects.ts";
 import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { findRunningCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
@@ -112,14 +113,15 @@ function whyNoSource(
 
 /**
  * Chooses the source of a copy: the replica with the fewest sessions through connectors, then the one with the least
- * lag, and the primary if there is no replica. A source in the member's own site is preferred to all others.
+ * lag, and the primary if there is no replica without a grave defect. A source in the member's own site is preferred.
  * Spec: PROVISION-1
  */
 function chooseSource(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
   if (!getEngineFacts(ctx, primary).canCopyReplica) return primary;
   const replicas = Object.keys(ctx.durable.members)
     .filter((other) => other !== name && other !== primary)
-    .filter((other) => isReporting(ctx, other) && isUsableReplica(ctx, other, primary));
+    .filter((other) => isReporting(ctx, other) && isUsableReplica(ctx, other, primary))
+    .filter((other) => listDefects(ctx, other).every(({ grade }) => grade !== "grave"));
   const lagMs = (other: MemberName): number => dataAgeMs(ctx, other) ?? Infinity;
   const sorted = replicas.toSorted(
     (a, b) => countSessions(ctx, a) - countSessions(ctx, b) || Math.sign(lagMs(a) - lagMs(b)) || (a < b ? -1 : 1),

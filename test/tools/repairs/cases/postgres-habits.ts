@@ -56,6 +56,17 @@ function restarted(name: string, settings: Record<string, string>, cause: RegExp
   return { name, actions: [...changes, pgCtl("restart")], errors: START_FAILS, undo, cause, showsAtStart: true };
 }
 
+function removed(name: string, path: string): Habit {
+  const remove: Action = (terminal) => rmSync(terminal.path(path), { recursive: true, maxRetries: 5 });
+  return {
+    name,
+    actions: [remove],
+    cause: /were deleted|exited when it was started/,
+    losesOn: "primary",
+    damages: "both",
+  };
+}
+
 function removeOldWal(terminal: Terminal): void {
   const segments = readdirSync(terminal.path("pg_wal")).filter((name) => /^[0-9A-F]{24}$/.test(name));
   rmSync(terminal.path(`pg_wal/${segments.toSorted()[0]}`));
@@ -190,12 +201,8 @@ const FILES: Habit[] = [
     cause: /postmaster\.pid|stopp/,
   },
   { name: "remove-old-wal", actions: ["select pg_switch_wal()", "checkpoint", removeOldWal], damages: "both" },
-  {
-    name: "remove-control-file",
-    actions: [(terminal) => rmSync(terminal.path("global/pg_control")), signalPostmaster("SIGQUIT")],
-    cause: /pg_control/,
-    damages: "both",
-  },
+  removed("remove-control-file", "global/pg_control"),
+  removed("remove-databases", "base"),
   EMPTY_DATA_DIRECTORY,
   {
     name: "reset-wal",

@@ -105,6 +105,13 @@ describe("with auto_rebuild, a member", () => {
     expect(reasonsOf(told, "recovery-failed")).toMatchObject([{ detail: expect.stringContaining("is empty") }]);
   });
 
+  test("whose data directory is empty gets the same advice once auto_rebuild is off", () => {
+    const cluster = diverged();
+    say(cluster, "db1", { ...DAMAGED, rebuild: { method: "clone", hasData: false } });
+    live(cluster, 2_000);
+    expect(problemOf(cluster, "db1")?.commands).toEqual(["datasource db1 provision"]);
+  });
+
   test.each([
     ["with writes of its own", diverged],
     ["without writes of its own", runningCluster],

@@ -6,6 +6,7 @@ import {
   estimateCopyRemainingMs,
   parseCopyProgress,
 } from "#shared/domain/copy-progress.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { backupSummary } from "#shared/core/cluster/problems/backups.ts";
@@ -74,6 +75,14 @@ describe("a provision (a member's data is replaced by a clone)", () => {
     liveUntil(cluster, () => operationOf(cluster) === null);
     expect(cluster.state.durable.members["db4"]).toMatchObject({ state: "online" });
     expect(cluster.polls["db4"]?.incarnation).toContain("rebuilt");
+  });
+
+  test("clones the primary if the files of the other replicas were deleted", () => {
+    const cluster = healthy();
+    const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "data-deleted" as const, detail: "" }] };
+    for (const name of ["db2", "db3"]) poll(cluster, name, { server: { health } });
+    expect(codeOf(provision(cluster, "db4"))).toBe("accepted");
+    expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "provisioning", source: "db1" } });
   });
 
   test("of MariaDB clones only the primary, never a replica", () => {
