@@ -10,7 +10,7 @@ import type { DurabilityChange, OperatorCommand, OperationStatus, Status } from 
 import { copyView } from "#shared/core/cluster/operation-view.ts";
 import { getPreparingStage } from "#shared/core/cluster/operations/long-transactions.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
-import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
+import { type FailedRecovery, isRecovered } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../rpc-result.ts";
 import type { Store } from "./store.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
@@ -85,12 +85,12 @@ export function withTransactions(status: Status, store: Pick<Store, "transcript"
 /** Only this many of the newest operations are searched, because older failures no longer matter. */
 const OPERATIONS_READ = 10;
 
-/** Lists the recent failed recoveries, newest first. The list is empty if every member is ONLINE. */
+/** Lists the recent failed recoveries, newest first. The list is empty if no member needs a recovery. */
 export function failedRecoveries(
   store: Pick<Store, "operations" | "transcript">,
-  { durable }: ClusterState,
+  cluster: ClusterState,
 ): FailedRecovery[] {
-  if (Object.values(durable.members).every(({ state }) => state === "online")) return [];
+  if (Object.values(cluster.durable.members).every((record) => isRecovered(cluster, record))) return [];
   return store
     .operations(OPERATIONS_READ)
     .filter(({ state }) => state === "failed")

@@ -209,6 +209,11 @@ export interface FailedRecovery {
   endedWallMs: number;
 }
 
+/** A replica whose replay has failed stays ONLINE while it still receives, so its state alone does not tell. */
+export function isRecovered(state: ClusterState, record: MemberRecord): boolean {
+  return record.state === "online" && !hasReplayFailed(state, record.name);
+}
+
 /** Reports why the last recovery failed, as long as the member's state has not changed since. */
 export function recoveryProblem(
   state: ClusterState,
@@ -217,9 +222,7 @@ export function recoveryProblem(
 ): Problem | null {
   const { name: member, sinceWallMs } = record;
   const last = chooseFailure(failures.filter((each) => each.member === member && each.endedWallMs >= sinceWallMs));
-  // A replica whose replay has failed stays ONLINE while it still receives.
-  const isRecovered = record.state === "online" && !hasReplayFailed(state, member);
-  if (isRecovered || !last || last.code === "cancelled") return null;
+  if (isRecovered(state, record) || !last || last.code === "cancelled") return null;
   const { code: cause, detail: said, agentCode = null } = last;
   const { rebuildSetting } = getEngineFacts(state, member);
   const host = { rebuildSetting, ...(allowsOnlyRewind(state, member) && { mayRewind: true }) };
