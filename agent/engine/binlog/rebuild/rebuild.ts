@@ -142,6 +142,8 @@ export async function rebuild(control: RebuildContext, copier: Copier): Promise<
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
       throw new Refusal(CLONE_FAILED, "the server accepts writes: fence it first");
     if (!control.restore) await assertSourceCopyable(control);
+    // A server whose files were deleted can hang, or spin on errors, and would hold up the copy.
+    if (isWithoutTables(data) && serverProcesses(data).length > 0) await stopForRebuild(control);
     // Clean up the copies that killed agents have left behind.
     await copier.stopOrphanedCopy?.(control);
     for (const orphan of listSiblingDirectories(data, "clone")) await removeCopy(orphan);
