@@ -145,13 +145,6 @@ SWITCH TO 'db2@alpha' WAS SUCCESSFUL`),
 });
 
 describe("the transcript of a rolled-back switch", () => {
-  it("with a rebuild of a member that only lacks removed log does not say that it has diverged", () => {
-    const fork = { timeline: 1, lsn: "0/3000000" };
-    expect(told([{ kind: "recovery-rebuilding", op: 5, member: "db1", fork, end: fork.lsn, bytes: 0 }])).toEqual([
-      "REBUILDING 'db1@alpha'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST",
-    ]);
-  });
-
   /** Every reason there is, complete by type. */
   const CODES: Record<SwitchFailure, true> = {
     "catch-up-timed-out": true,
@@ -410,6 +403,13 @@ SET POLICY: AUTOMATIC => MAINTENANCE
 REVERT POLICY: MAINTENANCE => AUTOMATIC
 DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
     );
+  });
+
+  it("with a rebuild of a member that only lacks removed log does not say that it has diverged", () => {
+    const fork = { timeline: 1, lsn: "0/3000000" };
+    expect(told([{ kind: "recovery-rebuilding", op: 5, member: "db1", fork, end: fork.lsn, bytes: 0 }])).toEqual([
+      "REBUILDING 'db1@alpha'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST",
+    ]);
   });
 
   it("with a rebuild says where the log diverged, and by how many bytes", () => {
