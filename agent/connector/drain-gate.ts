@@ -181,10 +181,11 @@ export class DrainGate {
    * have finished a transaction in this round are left out, so the search ends.
    */
   #guessAgain(sinceMs: number, transactionsIdleMs: readonly number[]): void {
-    const [nowMs, clients] = [this.#options.now(), this.#listClients()];
+    const nowMs = this.#options.now();
     const idleSinceMs = transactionsIdleMs.map((idleMs) => nowMs - idleMs);
     const isStill = [this.#guessedMs, ...idleSinceMs].every((ms) => nowMs - ms >= IDLE_MS);
     if (!isStill || idleSinceMs.every((ms) => ms >= sinceMs)) return;
+    const clients = this.#listClients();
     if (clients.some(({ isEntering, pass }) => isEntering || pass.isAtWork)) return;
     const candidates = clients.flatMap(({ isWaiting, pass }) =>
       isWaiting && pass.arrival && (pass.arrival.firstMs < sinceMs || !pass.arrival.followsCommit) ? pass : [],

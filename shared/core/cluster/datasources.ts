@@ -415,3 +415,8 @@ export function lastReadReport({ live }: ClusterState, name: MemberName): Member
     poll?.server?.engine === "postgres" && poll.server.report.state === "stopped" && !poll.server.position;
   return isUnreadable && downtime?.isRead ? { ...downtime.server, isWhole: true } : poll?.server;
 }
+
+/** Whether the member's data directory is empty. Its agent may still report the position that it last saw there. */
+export function hasEmptyDataDirectory({ live }: Pick<ClusterState, "live">, name: MemberName): boolean {
+  return live.hosts[name]?.poll.rebuild?.hasData === false;
+}

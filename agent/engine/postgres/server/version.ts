@@ -1,7 +1,7 @@
 /** The versions of PostgreSQL that the engine works with. */
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { readOrEmpty } from "#shared/io/read-file.ts";
+import { isAbsent } from "../../../os/files.ts";
 import { Refusal } from "../../refusal.ts";
 import { isTestedVersion } from "../../versions.ts";
 import { readControlFile } from "../files/control-file.ts";
@@ -19,12 +19,7 @@ export function readMajorVersion(dataDirectory: string): number | null {
 
 /** Whether a data directory is missing or holds no cluster, as on a new host or when its disk is not mounted. */
 export function isWithoutCluster(dataDirectory: string): boolean {
-  try {
-    readFileSync(join(dataDirectory, "PG_VERSION"));
-    return false;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === "ENOENT";
-  }
+  return isAbsent(join(dataDirectory, "PG_VERSION"));
 }
 
 /**

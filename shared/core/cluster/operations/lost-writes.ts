@@ -17,7 +17,7 @@ import {
 } from "../../../domain/position.ts";
 import { listAncestry } from "../../../domain/reign.ts";
 import { emit, identity, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, isReporting, activePrimary, lastReadReport } from "../datasources.ts";
+import { hasDiverged, hasEmptyDataDirectory, isReporting, activePrimary, lastReadReport } from "../datasources.ts";
 import { findErrantTransactions } from "../errant.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
@@ -29,9 +29,7 @@ import { findOwnEpoch } from "../voucher.ts";
  * member's old data directory keeps that part. Spec: G5
  */
 export function divergedLog(ctx: StepContext, name: MemberName, primary: MemberName) {
-  const { server, rebuild } = ctx.live.hosts[name]?.poll ?? {};
-  // An agent remembers the last position of a data directory that has been emptied since.
-  const own = rebuild?.hasData === false ? null : server?.position;
+  const own = hasEmptyDataDirectory(ctx, name) ? null : ctx.live.hosts[name]?.poll.server?.position;
   const primaryEnd = ctx.live.hosts[primary]?.poll.server?.position;
   const fork =
     own && primaryEnd && hasDiverged(ctx, name) && !isLogReset(ctx, name) ? commonPoint(own, primaryEnd) : null;

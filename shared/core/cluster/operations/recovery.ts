@@ -29,7 +29,15 @@ import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
 import { type InPlace, isLackOfRoom } from "../../../domain/auto-rebuild.ts";
 import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
 import { NEEDS_CLONE, NEEDS_REWIND, NEEDS_ROOM, describeRebuildBlocker } from "../../../domain/problems/members.ts";
-import { hasDiverged, isReporting, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
+import {
+  hasDiverged,
+  hasEmptyDataDirectory,
+  isReporting,
+  isReplicating,
+  isSilent,
+  isStoppedByHost,
+  activePrimary,
+} from "../datasources.ts";
 import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
 import { isLastAcknowledger, repairFacts } from "../durability/too-few.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
@@ -369,8 +377,7 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   const blocker = isAutomatic ? findRebuildBlocker(ctx, name, rebuildNeeded(ctx, name) ?? "clone") : null;
   if (blocker !== null)
     return failMember(ctx, plan, { code: "rebuild-refused", detail: describeRebuildBlocker(blocker) });
-  // An agent remembers the last position of a data directory that has been emptied since.
-  if (ctx.live.hosts[name]?.poll.rebuild?.hasData === false) return failMember(ctx, plan, NO_DATA);
+  if (hasEmptyDataDirectory(ctx, name)) return failMember(ctx, plan, NO_DATA);
   if ((!fork || server.isDamaged) && tryClone(ctx, plan)) return;
   if (!own || !fork) {
     const detail =

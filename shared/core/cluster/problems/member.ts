@@ -22,6 +22,7 @@ import {
   isSilent,
   activePrimary,
   streamsFrom,
+  hasEmptyDataDirectory,
 } from "../datasources.ts";
 import { getMemberEngine, getEngineFacts } from "../engines.ts";
 import { findErrantTransactions, isOwnWriteUnknown } from "../errant.ts";
@@ -98,15 +99,13 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
     ...(findErrantTransactions(state, member)?.isRepairable === true && { isRepairable: true }),
     ...(isOwnWriteUnknown(state, member) && { isInDoubt: true }),
     ...(isLogReset(state, member) && { isLogReset: true }),
-    ...(recovery !== "impossible" && recovery !== "needs-agent" && isEmpty(state, member) && { isEmpty: true }),
+    ...(recovery !== "impossible" &&
+      recovery !== "needs-agent" &&
+      hasEmptyDataDirectory(state, member) && { isEmpty: true }),
     ...agentFinding(state, record),
     log,
     rebuildSetting,
   };
-}
-
-function isEmpty({ live }: Pick<ClusterState, "live">, member: MemberName): boolean {
-  return live.hosts[member]?.poll.rebuild?.hasData === false;
 }
 
 /** Whether the member's host has stopped its server in good order, and has fallen silent only recently. */
@@ -264,7 +263,7 @@ export function lostWritesProblem(
     isRebuilt: lostWrites.every(({ foundBy }) => foundBy !== "failover"),
     isRetrievable:
       state !== "online" &&
-      !isEmpty({ live }, member) &&
+      !hasEmptyDataDirectory({ live }, member) &&
       lostWrites.some(
         (loss) => loss.foundBy === "failover" && loss.incarnation === durable.identities[member]?.incarnation,
       ),
