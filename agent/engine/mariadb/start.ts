@@ -6,6 +6,7 @@ import { readDefaults } from "../binlog/server/defaults.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { formatArguments, type Program } from "../binlog/server/start.ts";
 import { startupOptions } from "../binlog/settings.ts";
+import { reopenLog } from "./reopen-log.ts";
 
 /**
  * The settings that every start needs, whether by the agent or by hand. The last value of an option wins, so an option
@@ -33,6 +34,7 @@ export const MARIADBD: Program = {
   name: "mariadbd",
   args: [...formatArguments(REQUIRED_SETTINGS), DISABLE_SEMI_SYNC_MASTER],
   moreArgs: relayLogArguments,
+  repair: reopenLog,
 };
 
 // If no option names the relay log, MariaDB names it after the pid file. The agent uses a different pid file than some

@@ -33,6 +33,8 @@ export interface Program {
   moreArgs?: (options: BinlogOptions, deadline: Deadline) => Promise<string[]>;
   /** Corrects anything that would override the arguments. Throws a Refusal. */
   beforeStart?: (dataDirectory: string) => void;
+  /** Removes the cause of a failed start, if it can. Returns whether another attempt is worthwhile. */
+  repair?: (dataDirectory: string, failure: string) => Promise<boolean>;
 }
 
 export function formatArguments(settings: Readonly<Record<string, string>>): string[] {
@@ -51,6 +53,20 @@ export interface StartContext extends TaskContext {
  * Refusal. Spec: OPEN-7
  */
 export async function startServer(context: StartContext, program: Program): Promise<void> {
+  const { dataDirectory, log } = context.options;
+  try {
+    await startOnce(context, program);
+  } catch (error) {
+    const hasExited = error instanceof Refusal && error.code === "exited";
+    // If the repair fails too, the server's own error says more.
+    if (!hasExited || !(await program.repair?.(dataDirectory, error.message).catch(() => false))) throw error;
+    log.warn({ failure: error.message }, "the cause of a failed start was removed");
+    context.deadline.restart();
+    await startOnce(context, program);
+  }
+}
+
+async function startOnce(context: StartContext, program: Program): Promise<void> {
   const { options, deadline, signal } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
   const awaitRunning = () => waitUntilResponding(context, () => (isGone() ? "the server's process ended" : null));
