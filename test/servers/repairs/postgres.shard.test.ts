@@ -22,6 +22,7 @@ testCases(POSTGRES, [
   "report/commits-local",
   "report/coordinator-away",
   "outage/paused-replica/primary-crashes",
+  "outage/replica-without-databases/primary-crashes",
   "outage/replica-then-primary-lost",
   "outage/primary-lost-without-coordinator",
 ]);

@@ -31,6 +31,8 @@ export function findPromotionObstacle(state: ClusterState, name: MemberName): Pr
   if (findRefusal(state, name, name) && getMemberEngine(state, name) !== "postgres")
     return { reason: "its server refuses new sessions of its agent", retryInMs: null };
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
+  if (troubles.some(({ code }) => code === "data-deleted"))
+    return { reason: "files that its server needs were deleted", retryInMs: null };
   const since = durable.reigns.slice(durable.reigns.findLastIndex(({ opened }) => opened) + 1);
   // A full disk is worth one attempt, because PostgreSQL may have WAL segments to reuse.
   if (since.some(({ member }) => member === name) && troubles.some(({ code }) => code === "disk-full"))

@@ -1,7 +1,9 @@
 /** Nobody can write, or nobody could after one more failure: what `why` forecasts, and what `ls` says is awaited. */
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
+import { emptyDirectory } from "../../../../agent/os/files.ts";
 import { DATASERVICE } from "../../../support/harness/cluster.ts";
 import { type Case, type Fault, Finding } from "../case.ts";
 import { formatProblem } from "../remedy.ts";
@@ -190,6 +192,18 @@ export const CASES: Case[] = [
       const pause = testbed.engine === "postgres" ? "select pg_wal_replay_pause()" : "STOP REPLICA SQL_THREAD";
       await testbed.sql(replica, pause);
       await waitForProblem(testbed, replica, "replay-paused");
+      return expectForecastToComeTrue(testbed);
+    },
+  },
+  {
+    name: "outage/replica-without-databases/primary-crashes",
+    engines: ["postgres"],
+    needs,
+    inject: async (testbed) => {
+      const { replica } = await testbed.roles();
+      await emptyDirectory(join(testbed.cluster.member(replica).dataDirectory, "base"));
+      await waitForProblem(testbed, replica, "data-deleted");
+      await expectForecast(testbed, null);
       return expectForecastToComeTrue(testbed);
     },
   },

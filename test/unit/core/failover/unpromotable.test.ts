@@ -81,6 +81,15 @@ test("a failover skips a replica whose replay has failed, and the old primary ta
   expectQuickReturn(cluster);
 });
 
+test("a failover skips a replica whose files were deleted, and the old primary takes over again as soon as it is back", () => {
+  const cluster = pair({ health: { ...UNKNOWN_HEALTH, troubles: [{ code: "data-deleted", detail: "" }] } });
+  expect(evaluateReadiness(cluster.state).successor).toBeNull();
+  killServer(cluster, "db1");
+  untilVacant(cluster);
+  expect(epochOf(cluster)).toBe(1);
+  expectQuickReturn(cluster);
+});
+
 test.each([
   ["a lock", "1205 Lock wait timeout exceeded"],
   ["a stop within a transaction", "1756 The replica coordinator and worker threads are stopped"],
