@@ -363,8 +363,7 @@ const LINES: Renderers = {
     `DATA SERVER '${member}' IS NOW AVAILABLE FOR CONNECTIONS`,
   ],
   "recovery-rebuilding": ({ member, fork, end, ...amount }, { dataservice: s }) => [
-    // A member that only lacks removed log is rebuilt too.
-    ...(amount.bytes === 0 ? [] : [formatDivergence(member, { fork, end, ...amount }, s)]),
+    ...formatDivergence(member, { fork, end, ...amount }, s),
     `REBUILDING '${member}@${s}'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST`,
   ],
   "recovery-rebuilt": ({ member, how }, { dataservice: s }) =>
@@ -376,11 +375,9 @@ const LINES: Renderers = {
     `SETTING THE ROLE OF DATASOURCE '${member}@${s}' FROM '${ROLES[from]}' TO '${ROLES[to]}'`,
   ],
   "provision-started": ({ member, source, own, fromBackup, isInPlace }, { dataservice: s }) => [
-    ...(own === null
-      ? []
-      : [
-          `${formatDivergence(member, own, s)}. ${isInPlace ? "THEY ARE DELETED" : "ITS OLD DATA DIRECTORY KEEPS THEM"}`,
-        ]),
+    ...formatDivergence(member, own, s).map(
+      (line) => `${line}. ${isInPlace ? "THEY ARE DELETED" : "ITS OLD DATA DIRECTORY KEEPS THEM"}`,
+    ),
     fromBackup
       ? `RESTORING '${member}@${s}' FROM THE NEWEST BACKUP`
       : `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,
@@ -418,12 +415,17 @@ function formatTransactionsHeading(event: TransactionFate, subject: string): str
   return event.fate === "terminated" ? `TERMINATED ${subject}` : `${subject} DID NOT END, AND MUST NOT BE TERMINATED`;
 }
 
+/** Returns no line for a member that is rebuilt although none of its log is known to differ. */
 function formatDivergence(
   member: MemberName,
-  { fork, end, ...amount }: { fork: LogPoint; end: Lsn } & LogAmount,
+  own: ({ fork: LogPoint; end: Lsn } & LogAmount) | null,
   dataservice: string,
-): string {
-  return `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${formatAmount(amount)} UP TO ${end} ARE NOT ON THE MASTER`;
+): string[] {
+  if (own === null || own.bytes === 0) return [];
+  const { fork, end } = own;
+  return [
+    `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${formatAmount(own)} UP TO ${end} ARE NOT ON THE MASTER`,
+  ];
 }
 
 /** The name of the action that the operation performs on each of its members. */

@@ -412,6 +412,13 @@ DATA SERVICE 'alpha' DOES NOT HAVE AN ACTIVE PRIMARY`),
     ]);
   });
 
+  it("with a clone does not say that a member has diverged by no transaction", () => {
+    const own = { fork: { timeline: 1, lsn: "0/8" }, end: "0/8", bytes: 0, unit: "transactions" as const };
+    expect(told([{ kind: "provision-started", op: 5, member: "db2", source: "db1", own }])).toEqual([
+      "PROVISIONING 'db2@alpha' FROM 'db1@alpha'",
+    ]);
+  });
+
   it("with a rebuild says where the log diverged, and by how many bytes", () => {
     const fork = { timeline: 1, lsn: "0/3000000" };
     const events: LogEvent[] = [
