@@ -37,14 +37,16 @@ applications that write through it. Everything is in one temporary directory and
   --scenario NAME       measure one of
                         ${SCENARIOS.slice(0, 5).join(", ")},
                         ${SCENARIOS.slice(5).join(", ")}
+  --json                nothing but JSON on stdout
+  --help                this text
+
+Only with --scenario:
   --away-s N            for how many seconds the coordinator of coordinator-away is away (default 600)
   --runs N              so many times, each on a fresh cluster (default 1)
   --sync                replicate synchronously: one replica acknowledges every commit
   --writers N           so many sessions write without a pause, instead of one with pauses
   --no-door             the same without lease firewalls
   --timeline            show where the milliseconds of each run go
-  --json                nothing but JSON on stdout
-  --help                this text
 
 A server that is not installed is fetched by micromamba, mamba, conda or apt-get into a cache: ~/.cache/interrex, or INTERREX_CACHE.
 INTERREX_POSTGRES_BIN in the environment names the bin directory of a PostgreSQL, 13 to 18; by default the newest installed one runs.
