@@ -105,7 +105,8 @@ function autoRebuildRemedyOr(facts: MemberFacts, command: Remedy, manual: Remedy
 function recoveryRemedy(facts: MemberFacts) {
   const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
   if (onReturn) return `${ON_RETURN[onReturn]}${lostHostAdvice(facts)}`;
-  if (facts.isEmpty === true || (how === "automatic" && autoRebuild !== "due")) return rebuildRemedy(facts);
+  if (facts.isEmpty === true) return emptyDirectoryRemedy(facts);
+  if (how === "automatic" && autoRebuild !== "due") return rebuildRemedy(facts);
   const command = recoverCommand(member);
   return {
     impossible: "",
@@ -223,7 +224,8 @@ export const STATE_PROBLEMS = {
     note: "`recover` saves those writes in a directory before it rebuilds the member.",
   }),
   "needs-provision": stateRow({
-    detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
+    detail: ({ member, isEmpty }) =>
+      `${member} has no usable data${isEmpty === true ? "" : ": its data directory is empty, or a rebuild of it has failed"}.`,
     remedy: (facts) => {
       const command = rex(`datasource ${facts.member} provision`);
       const manual = advise`Run ${command}, which clones another member. Its agent's log says why the last attempt failed.`;

@@ -1,9 +1,9 @@
 /** Turns what an administrator types into cases: each habit is typed on the primary and on a replica, at human speed. */
 import { execFile } from "node:child_process";
-import { readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
+import { emptyDirectory } from "../../../agent/os/files.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { AdminSession, Rows } from "./admin-session.ts";
 import type { Case, Fault } from "./case.ts";
@@ -107,10 +107,9 @@ export class Terminal {
     );
   }
 
-  emptyDataDirectory(): void {
+  emptyDataDirectory(): Promise<void> {
     this.testbed.log(`${this.member.name}$ rm -rf ${this.path("*")}`);
-    for (const name of readdirSync(this.path(".")))
-      rmSync(this.path(name), { recursive: true, force: true, maxRetries: 5 });
+    return emptyDirectory(this.member.dataDirectory);
   }
 
   /** The path of a file in the data directory. */

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
 import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import { profileOrder } from "#shared/core/cluster/profiles.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
@@ -315,4 +316,12 @@ describe("read-only connections", () => {
     });
     expect(routed(cluster).listed).toEqual(["db3", "db4"]);
   });
+});
+
+test.each([
+  ["42501 permission denied for function pg_ls_dir", "must be a superuser"],
+  ["58030 could not read block 0", "error log"],
+])("if PostgreSQL refuses its agent's query with %s, the remedy fits that error", (detail, remedy) => {
+  const cluster = having({ db2: { troubles: [{ code: "question-refused", detail }] } });
+  expect(listProblems(cluster.state).find(({ code }) => code === "question-refused")?.remedy).toContain(remedy);
 });
