@@ -124,7 +124,7 @@ export const MEANINGS = defineMeanings({
   // What an agent reports about its server.
   "disk-full": { writes: "hang", validate: "fails", defect: ["fails-as-primary", "has a full disk"], traits: ["unfit"], explains: ["not-streaming", "not-replicating", "slot-refused"] },
   "data-missing": { writes: "continue", validate: "fails", defect: null, traits: ["out-of-service", "no-data"], explains: ["dataserver-stopped", "needs-provision", "start-failed", "recovery-failed"] },
-  "data-deleted": { writes: "may-fail", validate: "fails", defect: ["wrong-results", "runs without its files"], traits: ["unfit"], explains: ["acknowledgements-changed", "persisted-variables", "login-refused", "question-refused", "lock-file-missing"] },
+  "data-deleted": { writes: "may-fail", validate: "fails", defect: ["wrong-results", "runs without its files"], traits: ["unfit"], explains: ["acknowledgements-changed", "persisted-variables", "login-refused", "question-refused", "lock-file-missing", "not-replicating", "not-streaming"] },
   "disk-low": { writes: "continue", validate: "fails", defect: ["may-fail-later", "has a nearly full disk"] },
   "archive-failing": { writes: "continue", validate: "warns", defect: null },
   "archive-lacks-wal": { writes: "continue", validate: "warns", defect: null },

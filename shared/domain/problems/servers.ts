@@ -86,7 +86,8 @@ export const SERVER_PROBLEMS = {
     note: "The agent and the connector of that host run meanwhile. In AUTOMATIC the member returns with its data. `ls` says how to fill an empty directory.",
   }),
   "data-deleted": serverRow({
-    detail: ({ member }) => `The server of ${member} runs, but files that it needs were deleted.`,
+    detail: ({ member, isPrimary }) =>
+      `The server of ${member} runs, but files that it needs were deleted.${isPrimary ? "" : " It gets no readers."}`,
     remedy: (facts) =>
       facts.isPrimary
         ? advise`If no replica is up to date, dump what you can first. Then run ${rex(`datasource ${facts.member} fail`)}.`

@@ -19,6 +19,7 @@ import {
   ROUTER,
   runningCluster,
   send,
+  setDurable,
 } from "./builders.ts";
 import { endOf, listen, reasonsOf } from "./listening.ts";
 import { killServer, live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
@@ -324,4 +325,13 @@ test.each([
 ])("if PostgreSQL refuses its agent's query with %s, the remedy fits that error", (detail, remedy) => {
   const cluster = having({ db2: { troubles: [{ code: "question-refused", detail }] } });
   expect(listProblems(cluster.state).find(({ code }) => code === "question-refused")?.remedy).toContain(remedy);
+});
+
+test("a replica whose files were deleted and that has stopped replicating gets one remedy, which is a clone", () => {
+  const cluster = having({ db2: { troubles: [{ code: "data-deleted", detail: "" }] } });
+  const { members } = cluster.state.durable;
+  const db2 = { ...members["db2"]!, state: "failed", reason: { kind: "not-replicating" } } as const;
+  setDurable(cluster, { members: { ...members, db2 } });
+  const own = listProblems(cluster.state).filter(({ member }) => member === "db2");
+  expect(own).toMatchObject([{ code: "data-deleted", commands: ["datasource db2 provision"] }]);
 });

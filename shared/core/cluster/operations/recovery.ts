@@ -732,7 +732,7 @@ function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, pr
 function describeProblems(ctx: StepContext, name: MemberName): string {
   const problems = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
   const harmful = problems.filter(({ code }) => code !== "restart-pending" && code !== "hook-failed");
-  return harmful.map(({ detail }) => detail).join("; ");
+  return harmful.flatMap(({ detail }) => detail || []).join("; ");
 }
 
 /** Fails the recovery of one member, sets its state to say why, and continues with the next member. */
