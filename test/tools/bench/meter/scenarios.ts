@@ -132,15 +132,12 @@ export class Meter {
 
   async #startSimulated(directory: string, settings: Partial<Settings>): Promise<RealCoordinator> {
     const { checkout, agents: count } = this.#options;
-    const { startAgents } = (await import(join(checkout, "agent/tools/simulated/main.ts"))) as {
-      startAgents: StartAgents;
-    };
     const coordinator = await RealCoordinator.start(directory, METERED_REX);
     this.#cleanups.push(() => coordinator.end());
     const client = clientFor(coordinator.url, coordinator.adminToken, this.#ended.signal);
     const members = Array.from({ length: count }, (_, index) => ({ name: `db${index + 1}` }));
     const { tokens } = await client.create({ name: DATASERVICE, members, primary: FIRST_PRIMARY, settings });
-    const agents = startAgents({
+    const options: Parameters<StartAgents>[0] = {
       coordinator: coordinator.url,
       ca: undefined,
       dataservice: DATASERVICE,
@@ -149,8 +146,16 @@ export class Meter {
       // A slow poll on a busy machine would otherwise be repeated, and counted twice.
       timeoutMs: REQUEST_TIMEOUT_MS,
       fenceMs: DEFAULT_SETTINGS.fenceMs,
+    };
+    const agents = await OwnedChild.start({
+      name: "the simulated agents",
+      command: process.execPath,
+      args: [join(import.meta.dirname, "agents.ts")],
+      cwd: directory,
+      env: { ...process.env, SIMULATED_AGENTS: JSON.stringify({ checkout, ...options }) },
+      logFile: join(directory, "agents.log"),
     });
-    this.#cleanups.push(() => agents.stop());
+    this.#cleanups.push(() => agents.end(END_GRACE_MS));
     await until("the bootstrap", STEP, async () => {
       const { primary, datasources } = await client.status(DATASERVICE);
       return primary !== null && datasources.every(({ state }) => state === "online");
