@@ -79,8 +79,8 @@ export class LogActivity {
     else if (at - pause.fromAt <= HANG_DETECTION_MS) pause.disturbance = { at, cause };
   }
 
-  /** Processes a poll from the primary, or from a replica that follows the primary's log. */
-  recordPoll(state: ClusterState, { poll, sentAt }: LiveHost): void {
+  /** Processes a poll from the primary, or from a replica that follows the primary's log. `previous` came before it. */
+  recordPoll(state: ClusterState, { poll, sentAt }: LiveHost, previous: LiveHost | undefined): void {
     const {
       durable,
       live: { at },
@@ -90,8 +90,9 @@ export class LogActivity {
     const pause = this.#pause;
     if (pause && at - (pause.disturbance?.at ?? pause.fromAt) > CLIENT_RETURN_MS) this.#pause = null;
     // On a busy host, a poll can repeat the result of an earlier probe. Its unchanged position then does not show that
-    // the log has stopped growing.
-    const isRepeated = position === this.#end.position && poll.server.lookedAfter !== poll.nonce;
+    // the log has stopped growing. A probe is known to be new only if it followed a reply that the last poll lacked.
+    const isNewProbe = poll.server.lookedAfter === poll.nonce && poll.nonce !== previous?.poll.nonce;
+    const isRepeated = position === this.#end.position && !isNewProbe;
     if (epoch !== this.#end.epoch) this.#recordIdle();
     else if (position < this.#end.position || isRepeated) return;
     else if (position === this.#end.position && sentAt - this.growth.seenAt >= IDLE_MS) this.#recordIdle();

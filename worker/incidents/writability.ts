@@ -84,7 +84,7 @@ export class Writability {
     // A primary that has closed can be ahead of a replica that reported first, which is no growth.
     const isOpen = polled?.poll.server?.phase === "open";
     if (polled && (polled.poll.host === primary ? trustsPrimary && isOpen : isFollowing(polled, primary)))
-      this.log.recordPoll(state, polled);
+      this.log.recordPoll(state, polled, before.live.hosts[polled.poll.host]);
     const isLate = (polled && isDisturbed(before, state, polled)) || isRouterLate(state);
     const disturbance = closed ?? symptom?.cause ?? (isLate ? "disturbed" : null);
     if (disturbance !== null) this.log.recordDisturbance(at, disturbance);

@@ -230,6 +230,23 @@ it("no incident is recorded if the log position seems to stand still only becaus
   expect((await list()).incidents).toEqual([]);
 });
 
+it("no incident is recorded if polls repeat an old probe of the server while their agents hear no replies", async ({
+  service,
+}) => {
+  await write(service, 5);
+  const loseReply =
+    (unansweredMs: number | undefined): Send =>
+    (poll, token) =>
+      send({ ...poll, unansweredMs }, token).then(() => Response.error());
+  for (const member of Object.values(service.members)) await member.speak(loseReply(undefined));
+  for (const unansweredMs of [1_000, 2_000, 3_000]) {
+    pass(1_000);
+    for (const member of Object.values(service.members)) await member.speak(loseReply(unansweredMs));
+  }
+  await write(service, 5);
+  expect((await list()).incidents).toEqual([]);
+});
+
 it("an incident that began while the coordinator was down is dated from the primary's last write", async ({
   service,
 }) => {
