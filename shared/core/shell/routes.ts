@@ -10,6 +10,11 @@ import type { AgentShell } from "./shell.ts";
 
 /** How often peers are asked while routes run, and after they have expired. Polls may be too rare to keep them alive. */
 const ASK_AGAIN_MS = { running: 200, expired: 1_000 };
+/**
+ * The primary's agent knows of a switch only once it blocks sessions, so its route would end the hold before that. Saved
+ * sessions would return to that server, just before it terminates them. So a hold outlasts a few late polls.
+ */
+const HOLD_GRACE_MS = 3_000;
 
 export interface RoutePorts {
   clocks: () => Clocks;
@@ -39,6 +44,8 @@ export class Routes {
   #provedUntilBootMs = Number.NEGATIVE_INFINITY;
   /** The primary according to the newest read-write route. */
   #primary: string | null = null;
+  /** Until then the coordinator's last order to hold clients stands, on the boot clock. */
+  #heldUntilBootMs = Number.NEGATIVE_INFINITY;
   #isRequestingRoute = false;
   #cancelNextRequest: () => void = () => {};
   #readers: ReplicaList | null = null;
@@ -63,6 +70,8 @@ export class Routes {
     // A coordinator that is taking over, or has no reports from the members yet, omits the routes that it does not
     // know. Spec: DOOR-6
     const writeRoute = routes.find((route) => route.service === "read-write");
+    // The other half of the route's time is left for a peer to renew it.
+    this.#heldUntilBootMs = sent.bootMs + (writeRoute?.hold ? Math.min(HOLD_GRACE_MS, writeRoute.validMs / 2) : 0);
     if (!writeRoute) this.requestRoutesFromPeers();
     else if (!routes.some(({ service }) => service === "read-only")) this.#renewReplicaList(writeRoute, sent);
   }
@@ -85,7 +94,7 @@ export class Routes {
     this.#cancelNextRequest();
     const delayMs = this.letsClientsThrough ? ASK_AGAIN_MS.running : ASK_AGAIN_MS.expired;
     this.#cancelNextRequest = this.#shell.after(delayMs, () => this.requestRoutesFromPeers());
-    if (this.#isRequestingRoute) return;
+    if (this.#isRequestingRoute || clocks().bootMs < this.#heldUntilBootMs) return;
     // No route is requested from a host that an operator has removed, or whose last token was revoked. Spec: TOKEN-5
     if (this.#shell.state.live.barred.includes(member)) return;
     this.#isRequestingRoute = true;

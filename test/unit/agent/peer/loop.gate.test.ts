@@ -183,6 +183,24 @@ test("if the coordinator's reply has no route for writers, the route is fetched 
   await expect.poll(() => routes, SOON).toContainEqual({ ...writers, heardMsAgo: 0 });
 });
 
+// Spec: DOOR-6
+test("the hold of a switch outlasts a few failed polls, and the primary's agent ends it only if the coordinator stays away", async () => {
+  const target = { member: "db1", host: "127.0.0.1", port: 5_432 };
+  const held = { service: "read-write", epoch: 2, target, hold: true, validMs: 12_000 } as const;
+  const askedMs: number[] = [];
+  const { routes, polls } = run(
+    (poll) => (poll.seq === 1 ? reply(poll, { routes: [held], nextPollMs: 50 }) : UNREACHABLE),
+    {
+      askRoute: () => {
+        askedMs.push(performance.now());
+        return Promise.resolve({ ...held, hold: false });
+      },
+    },
+  );
+  await expect.poll(() => routes.at(-1), { timeout: 20_000 }).toMatchObject({ hold: false });
+  expect(askedMs[0]! - polls[0]!.atMs).toBeGreaterThan(2_500);
+});
+
 // Spec: READ-2
 describe("while the coordinator is down, an agent whose connector has a port for readers", () => {
   const at = (member: string) => ({ member, host: "127.0.0.1", port: 5_432 });
