@@ -31,6 +31,8 @@ export interface Loss {
  * and found no commit. Spec: LOSS-2
  */
 export const NO_COMMIT = "it holds no commit";
+/** How the report of a rebuild begins whose agent has found that the member's own transactions changed no data. */
+export const ONLY_GTIDS_RESET = "a reset of its GTIDs, without a copy";
 
 /** The report of a `provision --in-place` contains this text. Spec: RECOVER-6 */
 export const DATA_DELETED = "the old data was deleted";

@@ -6,7 +6,7 @@ import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import { listProblems } from "#shared/core/cluster/problems.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { NO_COMMIT } from "#shared/domain/loss.ts";
+import { NO_COMMIT, ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
 import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, poll, releasedPatch, runningCluster } from "./builders.ts";
 import { further, killServer, live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
@@ -181,6 +181,20 @@ test.each([NO_COMMIT, "1 commit"])(
     expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(found === NO_COMMIT ? undefined : 1);
   },
 );
+
+test.each([
+  [`${ONLY_GTIDS_RESET}, because no data was changed by its 1 errant transaction`, undefined],
+  [`CLONE; it had 1 errant transaction: INSERT INTO notes VALUES ('${ONLY_GTIDS_RESET}')`, 1],
+])("a recorded loss is withdrawn only if the rebuild finds that no data was changed: %s", (report, losses) => {
+  const cluster = hostLost();
+  writeUnsent(cluster);
+  comeBack(cluster);
+  ask(cluster, { kind: "datasource-recover", member: "db1" });
+  liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "rebuilding");
+  const ctx = newContext(cluster.state);
+  recordRebuildReport(ctx, "db1", report);
+  expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(losses);
+});
 
 test("the command that reads a rebuilt member's lost transactions is named once", () => {
   const cluster = hostLost();

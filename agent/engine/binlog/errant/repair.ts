@@ -10,6 +10,7 @@
  */
 import { join } from "node:path";
 import { formatErrant } from "#shared/domain/errant.ts";
+import { ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
 import { makeDirectory } from "#shared/io/write-file.ts";
 import { CLONE_STUCK } from "../../exchange.ts";
 import { assertOk, Refusal } from "../../refusal.ts";
@@ -92,7 +93,7 @@ function resetGtids(
     await difference.restore(locked).catch((error: unknown) => {
       throw gtidsLostError(error);
     });
-    return `a reset of its GTIDs, without a copy, because no data was changed by its ${formatErrant(found.errant)}. Their binary log is kept in ${savedLogDirectory}`;
+    return `${ONLY_GTIDS_RESET}, because no data was changed by its ${formatErrant(found.errant)}. Their binary log is kept in ${savedLogDirectory}`;
   });
 }
 

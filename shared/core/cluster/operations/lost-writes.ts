@@ -4,7 +4,7 @@
  * before anybody has noticed. Spec: LOSS-1, REBUILD-4
  */
 import { MAX_REBUILD_REPORT } from "../../../domain/auto-rebuild.ts";
-import { type Loss, NO_COMMIT } from "../../../domain/loss.ts";
+import { type Loss, NO_COMMIT, ONLY_GTIDS_RESET } from "../../../domain/loss.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
@@ -82,7 +82,8 @@ export function recordLostWrites(ctx: StepContext, name: MemberName, amount: Log
 
 /**
  * Adds the agent's report on the data that a rebuild has just saved. The loss is withdrawn if that data contains no
- * commit. PostgreSQL's amount is in bytes of WAL, so only a rebuild finds that out. Spec: LOSS-1
+ * commit, or changed no data. PostgreSQL's amount is in bytes of WAL, so only a rebuild finds that out. On MariaDB and
+ * MySQL, a busy agent can finish reading the transactions only after the loss was recorded. Spec: LOSS-1
  */
 export function recordRebuildReport(ctx: StepContext, name: MemberName, report: string): void {
   const { lostWrites = [] } = member(ctx, name);
@@ -92,7 +93,8 @@ export function recordRebuildReport(ctx: StepContext, name: MemberName, report: 
   if (!isFromThisRebuild || report === "") return;
   // If the amount is unknown, the saved WAL may not be all that the member had, so finding no commit in it proves
   // nothing.
-  const isEmpty = report.includes(`(${NO_COMMIT})`) && last.amount !== null && last.cause === undefined;
+  const hasFoundNothing = report.includes(`(${NO_COMMIT})`) || report.startsWith(ONLY_GTIDS_RESET);
+  const isEmpty = hasFoundNothing && last.amount !== null && last.cause === undefined;
   setLosses(ctx, name, [...lostWrites.slice(0, -1), ...(isEmpty ? [] : [{ ...last, report }])]);
   if (isEmpty) releaseSavedData(ctx, name, [last]);
 }
