@@ -25,6 +25,8 @@ const RETRY_INTERVAL_MS = 500;
 interface AdoptionRequest {
   found: FoundServer;
   view: HostView;
+  /** Returns the view anew, with the present peer key. */
+  readView: () => Promise<HostView>;
   options: SetupOptions;
   login: Arrangement["login"];
 }
@@ -73,7 +75,7 @@ export async function planAdoption(host: Host, request: AdoptionRequest): Promis
 
 /** Returns the primary's configuration, or a string that says why this host must do without it. */
 async function fetchPrimaryConfiguration(
-  { found, view, options, login }: AdoptionRequest,
+  { found, view, readView, options, login }: AdoptionRequest,
   isOptional: boolean,
 ): Promise<Configuration | string> {
   const { member: to = "", agent: endpoint, server } = view.members.find(({ member }) => member === view.primary) ?? {};
@@ -83,7 +85,8 @@ async function fetchPrimaryConfiguration(
   const password = getSoftware(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
   if (password === "") return `it has no password for ${user}, which is needed to read the primary's configuration`;
   try {
-    const fetch = () => fetchConfiguration({ from: view.host, to, endpoint, key }, { user, password });
+    const fetch = async () =>
+      fetchConfiguration({ from: view.host, to, endpoint, key: (await readView()).peerKey ?? key }, { user, password });
     const pollOptions = { everyMs: RETRY_INTERVAL_MS, deadline: new Deadline(FETCH_TIMEOUT_MS) };
     return (await retry(pollOptions, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
   } catch (error) {

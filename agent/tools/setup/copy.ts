@@ -47,10 +47,12 @@ interface CopyInput {
    * The coordinator's view of the dataservice. It must already contain the addresses of the primary's agent and server.
    */
   view: HostView;
+  /** Returns the view anew, with the present peer key. */
+  readView: () => Promise<HostView>;
   adopted: AdoptionPlan;
 }
 
-export function copyPrimary(host: Host, { found, values, token, view, adopted }: CopyInput): Change {
+export function copyPrimary(host: Host, { found, values, token, view, readView, adopted }: CopyInput): Change {
   const { dataDirectory } = found.server;
   const unit = getServerUnit(host, found.server);
   const software = getSoftware(found.server);
@@ -75,7 +77,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
         throw error;
       });
     beginStateWithCopy(config, view);
-    const engine = await engineForCopy(config, view, pino({ level: "silent" }));
+    const engine = await engineForCopy(config, readView, pino({ level: "silent" }));
     const cancel = (): void => engine.cancelCopy();
     for (const name of EXIT_SIGNALS) process.on(name, cancel);
     try {

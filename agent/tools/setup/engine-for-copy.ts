@@ -11,16 +11,20 @@ import { fetchCopy } from "../../member/peer/copy.ts";
 import { unlockData } from "../../os/lock.ts";
 
 /**
- * Creates an engine whose `provision` can fetch a copy from another member's agent, at the address in `view`. The data
- * directory must exist, and may be empty. `close` releases the lock on it, so that the agent can use it. Throws a
+ * Creates an engine whose `provision` can fetch a copy from another member's agent, at the address in the view. The
+ * data directory must exist, and may be empty. `close` releases the lock on it, so that the agent can use it. Throws a
  * ConfigError as `makeEngine` does.
  */
-export async function engineForCopy(config: AgentConfig, view: HostView, log: Logger): Promise<Engine> {
+export async function engineForCopy(
+  config: AgentConfig,
+  readView: () => Promise<HostView>,
+  log: Logger,
+): Promise<Engine> {
   if (!config.server) throw new RangeError(`the configuration of '${config.host}' has no [server]`);
   const engine = await makeEngine(config.server, config.host, log);
   const [provision, close] = [engine.provision.bind(engine), engine.close.bind(engine)];
   engine.provision = (upstream, deadlineMs, copying = UNWATCHED_COPY) => {
-    const fetch = async (request: CopyRequest) => fetchCopy(findSourceAgent(upstream, view), request);
+    const fetch = async (request: CopyRequest) => fetchCopy(findSourceAgent(upstream, await readView()), request);
     return provision(upstream, deadlineMs, { ...copying, fetchCopy: fetch });
   };
   engine.close = () => close().finally(unlockData);

@@ -230,7 +230,11 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   const assertReady = (): void => software.assertNoOtherManager?.(found, arranged.checks ?? []);
   if (isCopied && !hasPrimary(view))
     return { found: seen, tasks: [], assertReady, ...planWaitForPrimary(host, context, primary) };
-  const adopted = isCopied ? await planAdoption(host, { found, view, options, login: arrangement.login }) : null;
+  // `member replace` rotates the peer key, so the one in `view` can be retired before it is used. Spec: TOKEN-7
+  const readView = (): Promise<HostView> => context.fetchView().catch(() => view);
+  const adopted = isCopied
+    ? await planAdoption(host, { found, view, readView, options, login: arrangement.login })
+    : null;
   // A host that adopts the primary's `pg_hba.conf` admits the same clients as the primary, so its socket is not
   // restricted by default.
   const restrictsSocket = options.hasFirewall === true || (isCopied && !adopted?.hasRules);
@@ -243,7 +247,7 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
     ...arranged.changes,
     ...(role?.changes ?? []),
     ...stanza,
-    ...(adopted ? [copyPrimary(host, { found, values, token, view, adopted })] : []),
+    ...(adopted ? [copyPrimary(host, { found, values, token, view, readView, adopted })] : []),
   ];
   const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
     ({ requirement }) => requirement !== "stanza" || (stanza.length === 0 && options.backups === undefined),

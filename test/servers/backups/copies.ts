@@ -174,7 +174,7 @@ export function withCopies(
     const hosts = configs.map(async (config, index) => ({
       member: members[index]!,
       config,
-      engine: await engineForCopy(config, { ...view, host: config.host }, log),
+      engine: await engineForCopy(config, () => Promise.resolve({ ...view, host: config.host }), log),
     }));
     [copies.source, copies.target] = (await Promise.all(hosts)) as [Host, Host];
     await assertOk(copies.source.engine.start(STEP_MS));

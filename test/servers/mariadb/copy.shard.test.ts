@@ -91,7 +91,7 @@ beforeAll(async () => {
     return {
       member: members[index]!,
       config,
-      engine: await engineForCopy(config, { ...view, host: config.host }, log),
+      engine: await engineForCopy(config, () => Promise.resolve({ ...view, host: config.host }), log),
     };
   });
   [db1, db2, db3] = (await Promise.all(hosts)) as [Host, Host, Host];
@@ -175,6 +175,19 @@ test("a cancelled clone leaves nothing behind", async () => {
   const copying = { ...UNWATCHED_COPY, onProgress: () => db2.engine.cancelCopy() };
   expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject({ code: "called-off" });
   expect([...copiesOf(db2), ...readdirSync(db2.member.dataDirectory)]).toEqual([]);
+});
+
+test("a clone starts although the peer key was rotated after setup first read it", async ({ onTestFinished }) => {
+  const useKey = (peerKey: string): void => {
+    channel.learn({ peers: [], peerKey });
+    view = { ...view, peerKey };
+  };
+  useKey("the next key of alpha");
+  onTestFinished(() => useKey(KEY));
+  const onProgress = vi.fn(() => db2.engine.cancelCopy());
+  const result = await db2.engine.provision(db1.engine.endpoint, STEP_MS, { ...UNWATCHED_COPY, onProgress });
+  expect(result).toMatchObject({ code: "called-off" });
+  expect(onProgress).toHaveBeenCalled();
 });
 
 test("a clone fails with the error of mariadb-backup if that fails midway", async () => {
