@@ -1,28 +1,26 @@
-/** The rehearsal of a major upgrade, from the oldest PostgreSQL that is installed to the newest. */
+/** The rehearsal of a major upgrade. */
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { rehearseMain } from "../../../agent/tools/setup/main.ts";
-import { allPostgres } from "../../support/harness/binaries.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
+import { hasUpgradeVersions, NEW, OLD } from "../../support/harness/upgrade-versions.ts";
 import { PlainPostgres } from "./plain-postgres.ts";
 
-const installed = allPostgres().toSorted((a, b) => a.major - b.major);
-const [oldest, newest] = [installed[0], installed.at(-1)];
-const isPossible = process.getuid?.() === 0 && (oldest?.major ?? 99) <= 15 && (newest?.major ?? 0) >= 17;
+const isPossible = process.getuid?.() === 0 && hasUpgradeVersions();
 
 describe.skipIf(!isPossible)(
-  "the rehearsal of a major upgrade (skipped without root, and PostgreSQL 15 and 17)",
+  "the rehearsal of a major upgrade (skipped without root, and PostgreSQL 15 and 18)",
   { timeout: 240_000 },
   () => {
     const directory = makeTempdir();
     let server: PlainPostgres;
-    const rehearsing = (to = newest?.binDirectory ?? "", json = false) =>
+    const rehearsing = (to = NEW.binDirectory, json = false) =>
       server.saying((host) => rehearseMain({ to, dataDirectory: server.data }, json, host));
 
     beforeAll(async () => {
       const [port = 0] = await fixedPorts(1);
-      server = new PlainPostgres(join(directory, "db1"), oldest?.binDirectory ?? "", port);
+      server = new PlainPostgres(join(directory, "db1"), OLD.binDirectory, port);
       await server.initialise("wal_level = logical", "fsync = off", "shared_preload_libraries = 'pg_stat_statements'");
       await server.start();
       await server.sql(
@@ -59,7 +57,7 @@ describe.skipIf(!isPossible)(
     });
 
     test("refuses a version that is not later, or not installed", async () => {
-      expect(await rehearsing(oldest?.binDirectory)).toMatchObject({
+      expect(await rehearsing(OLD.binDirectory)).toMatchObject({
         status: 1,
         text: expect.stringContaining("name a later version"),
       });

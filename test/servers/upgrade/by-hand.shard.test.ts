@@ -5,7 +5,8 @@ import { expect } from "vitest";
 import { demoAccount } from "../../support/harness/postgres.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { NEW, OLD, sql } from "../../support/harness/upgradable.ts";
+import { sql } from "../../support/harness/upgradable.ts";
+import { NEW, OLD } from "../../support/harness/upgrade-versions.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { expectWhole, LIMITS, majorOf, startWriting } from "./outcome.ts";
 

@@ -2,7 +2,8 @@
 import { expect } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { findProcesses, NEW, OLD } from "../../support/harness/upgradable.ts";
+import { findProcesses } from "../../support/harness/upgradable.ts";
+import { NEW, OLD } from "../../support/harness/upgrade-versions.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { expectWhole, LIMITS, majorOf, startWriting, untilEnded } from "./outcome.ts";
 

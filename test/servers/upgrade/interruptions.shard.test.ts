@@ -1,6 +1,6 @@
 /** A major upgrade is cancelled, or loses `pg_upgrade` or its coordinator. Spec: UPGRADE-3 */
 import { DATASERVICE } from "../../support/harness/cluster.ts";
-import { OLD } from "../../support/harness/upgradable.ts";
+import { OLD } from "../../support/harness/upgrade-versions.ts";
 import { findUpgradeTool, STEPS, testFault } from "./faults.ts";
 
 for (const step of ["checking", "pausing", "entering", "converting"] as const)

@@ -3,7 +3,8 @@ import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { openSession } from "../../support/harness/session.ts";
-import { NEW, OLD, sql } from "../../support/harness/upgradable.ts";
+import { sql } from "../../support/harness/upgradable.ts";
+import { NEW, OLD } from "../../support/harness/upgrade-versions.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { expectWhole, majorOf, startWriting } from "./outcome.ts";
 

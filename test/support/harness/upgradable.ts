@@ -1,4 +1,4 @@
-/** A dataservice of the oldest installed PostgreSQL that `upgrade to` can take to the newest, with data of every kind. */
+/** A dataservice of PostgreSQL that `upgrade to` can take to a newer major version, with data of every kind. */
 import {
   chmodSync,
   chownSync,
@@ -14,15 +14,14 @@ import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parse } from "smol-toml";
 import { signal } from "../../../agent/os/processes.ts";
-import { allPostgres, POSTGRES_VARIABLE } from "./binaries.ts";
+import { POSTGRES_VARIABLE } from "./binaries.ts";
 import type { RealCluster, StartOptions } from "./cluster.ts";
 import type { RealHost } from "./host.ts";
 import { runToEnd } from "./rex.ts";
 import { withSession } from "./session.ts";
 import type { Stage } from "./stage.ts";
+import { hasUpgradeVersions, NEW, OLD } from "./upgrade-versions.ts";
 
-const INSTALLED = allPostgres();
-export const [NEW, OLD] = [INSTALLED[0]!, INSTALLED.at(-1)!];
 /** As in the agent's unit. */
 const RESTART_MS = 500;
 const ANY_PASSWORD = "*:*:*:*:unused\n";
@@ -94,10 +93,7 @@ export async function crashHost(cluster: RealCluster, name: string): Promise<voi
 
 /** Returns the options for such a dataservice. Must be called before the stage has made any server. */
 export async function prepareUpgrade(stage: Stage): Promise<Required<Pick<StartOptions, "binDirectoryOf" | "server">>> {
-  if (NEW.major === OLD.major)
-    throw new Error(
-      "two major versions of PostgreSQL are needed: add the directory of the other's programs to the PATH",
-    );
+  if (!hasUpgradeVersions()) throw new Error("two major versions of PostgreSQL are needed: run `sudo .ci/install`");
   process.env[POSTGRES_VARIABLE] = OLD.binDirectory;
   const { account } = await stage.pristine();
   // The agent looks for the new programs beside the old ones.

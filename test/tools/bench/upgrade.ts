@@ -13,7 +13,8 @@ import { demoAccount } from "../../support/harness/postgres.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
-import { NEW, OLD, sql, startUpgradable } from "../../support/harness/upgradable.ts";
+import { sql, startUpgradable } from "../../support/harness/upgradable.ts";
+import { NEW, OLD } from "../../support/harness/upgrade-versions.ts";
 import { Writer } from "../../support/harness/writer.ts";
 
 const TABLES = 200;
