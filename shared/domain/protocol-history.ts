@@ -164,3 +164,5 @@ export const KNOWS_OWN_REACH = 7;
 export const KNOWS_IN_PLACE = 7;
 /** Agents run the jobs of a major upgrade, and connectors let clients wait for as long as a route says (`holdMs`). */
 export const KNOWS_UPGRADES = 7;
+
+// Version 8, since release 0.8.0

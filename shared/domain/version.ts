@@ -3,11 +3,11 @@
  * release. An agent rejects a reply with a field, command or name that its version does not have, so the coordinator
  * leaves those out. `protocol-history.ts` lists what each version added.
  */
-export const PROTOCOL_VERSION = 7;
+export const PROTOCOL_VERSION = 8;
 export const OLDEST_PROTOCOL_VERSION = 1;
 
 /** The release's version. A test checks that it matches package.json. */
-export const RELEASE = "0.7.0";
+export const RELEASE = "0.8.0";
 
 /** The `User-Agent` header of each program that sends requests. */
 export const USER_AGENT = {

@@ -110,6 +110,8 @@ export const MIGRATIONS: readonly Migration[] = [
   { id: 11, name: "the state of version 0.6.0", statements: ["DROP TABLE timers"] },
   // Version 0.6.0 would ignore what later versions add to the state, so it must refuse this storage.
   { id: 12, name: "the state of version 0.7.0", statements: [] },
+  // Version 0.7.0 would promote a member that lacks commits, and ignore the default durability.
+  { id: 13, name: "the state of version 0.8.0", statements: [] },
 ];
 
 /** Whether this object has tables. This only reads, because a write would make the platform persist the object. */

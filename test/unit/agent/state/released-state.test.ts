@@ -22,7 +22,8 @@ const SHOWN: [string, Partial<MemberDurable>][] = [
 
 function contentOf(directory: string, file: string): Content {
   const { format, ...content } = JSON.parse(readFileSync(`${directory}/${file}`, "utf8")) as Content;
-  expect(format).toBe(1);
+  // Since version 7, the address book of a host with a connector also has the routes for readers.
+  expect(format).toBe(file === "peers.json" && "readers" in content ? 2 : 1);
   return content;
 }
 
