@@ -6,9 +6,12 @@ import type { Destination } from "#shared/core/connector/route-rules.ts";
 import type { Attempt, AttemptEvents } from "./attempt.ts";
 import type { ConnectionContext } from "./connection-context.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
-import { completeCancelLater } from "./keep/cancels.ts";
+import { type CancelDone, combineCancels, completeCancelLater } from "./keep/cancels.ts";
 
-interface CancelRelayOptions extends Pick<ConnectionContext, "moves" | "covers"> {
+/** The offset of the process id in a CancelRequest. */
+const PID_OFFSET = 8;
+
+interface CancelRelayOptions extends Pick<ConnectionContext, "moves" | "covers" | "cancels" | "isForReaders"> {
   request: Buffer;
   startAttempt: (destination: Destination, events: AttemptEvents) => Attempt;
   /** Whether the client has stopped waiting, so that a server may still handle the request later. */
@@ -27,28 +30,37 @@ export class CancelRelay {
   }
 
   send(destinations: readonly Destination[]): void {
-    const { moves, covers, startAttempt, isGivenUp, onEnd } = this.#options;
+    const { moves, covers, cancels, isForReaders, startAttempt, isGivenUp, onEnd } = this.#options;
     const request = moves?.protocol.translateCancel(this.#options.request) ?? this.#options.request;
-    const markDone = moves?.protocol.recordCancel?.(this.#options.request) ?? (() => {});
+    const pid = request.length < PID_OFFSET + 4 ? 0 : request.readInt32BE(PID_OFFSET);
     for (const destination of destinations) {
       // A server closes the connection once it has handled the cancel request. Drivers wait for that close, so that the
       // request cannot hit their next statement.
       let abandon = (): void => attempt.abandon();
+      let markDone: CancelDone = () => {};
       const end = (): void => {
         abandon();
         this.#waits.delete(destination);
-        if (this.#waits.size > 0) return;
         if (isGivenUp()) completeCancelLater(markDone);
         else markDone();
-        onEnd();
+        if (this.#waits.size === 0) onEnd();
       };
-      const sendRequest = (): void => {
+      const sendRequest = async (): Promise<void> => {
+        const isPrimary = !isForReaders || destination.isFallback;
+        const done = isPrimary ? await cancels.admit(destination.target.member, pid) : undefined;
+        if (!this.#waits.has(destination)) return done?.();
+        if (done === null) return end();
+        if (done) markDone = combineCancels([done, moves?.protocol.recordCancel?.(this.#options.request)]);
         const mayPass = (): boolean => covers(destination);
         if (moves) abandon = sendCancel(attempt, { request, target: destination.target, moves, mayPass, onEnd: end });
         else if (mayPass()) attempt.write(request);
         else end();
       };
-      const attempt = startAttempt(destination, { onConnected: sendRequest, onResponse: end, onFailed: end });
+      const attempt = startAttempt(destination, {
+        onConnected: () => void sendRequest().catch(end),
+        onResponse: end,
+        onFailed: end,
+      });
       this.#waits.set(destination, end);
     }
   }

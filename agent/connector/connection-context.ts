@@ -2,6 +2,7 @@
 import type { LookupFunction } from "node:net";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
 import type { MemberName } from "#shared/domain/names.ts";
+import type { CancelGuard } from "./cancel-guard.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { DrainGate } from "./drain-gate.ts";
 import type { Moves } from "./keep/moves.ts";
@@ -39,6 +40,7 @@ export interface ConnectionContext<Client = never> {
     client: { isMoving: boolean; isLetIn: boolean },
   ) => Destination | null;
   gate: DrainGate;
+  cancels: CancelGuard;
   /** Whether a switch is about to end the sessions on this destination. */
   isVacated: (destination: Destination) => boolean;
   /** Whether a switch is being prepared: idle sessions are being saved, but new clients do not have to wait yet. */

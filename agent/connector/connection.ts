@@ -105,6 +105,10 @@ export class Connection {
     return this.#phase.kind === "session" && this.#phase.session.isClientOpen;
   }
 
+  get session(): Session | null {
+    return this.#phase.kind === "session" ? this.#phase.session : null;
+  }
+
   /** Whether the client's login has been sent to a server that has not responded yet. */
   get isWaitingForResponse(): boolean {
     const phase = this.#phase;
@@ -279,7 +283,7 @@ export class Connection {
 
   /** Returns false if the client has not sent a cancel request, or if no server is reachable now. */
   #relayCancel(): boolean {
-    const { protocol, reachable, moves, covers } = this.#context;
+    const { protocol, reachable, moves, covers, cancels, isForReaders } = this.#context;
     if (this.#mover?.isParked || !protocol.isCancel(this.#client.early)) return false;
     const destinations = reachable();
     if (destinations.length === 0) return false;
@@ -289,6 +293,8 @@ export class Connection {
       request: this.#client.early,
       moves,
       covers,
+      cancels,
+      isForReaders,
       startAttempt: (destination, events) => this.#startAttempt(destination, events),
       isGivenUp: () => this.#hasHoldTimedOut || this.#client.stream.destroyed,
       onEnd: () => this.#client.stream.destroySoon(),
@@ -359,7 +365,7 @@ export class Connection {
 
   /** Starts forwarding, beginning with the bytes that are already buffered. Spec: DOOR-2 */
   #startForwarding(destination: Destination, { server, fromServer, own = NOTHING, edits, watcher }: Forwarding): void {
-    const { nextCarrier, covers, coveredForMs, isVacated, now } = this.#context;
+    const { nextCarrier, covers, coveredForMs, isVacated, now, cancels, isForReaders } = this.#context;
     const [{ toServer, toClient, isHolding }, { gated }] = [edits ?? {}, this];
     this.#client.stopReadingEarly();
     const early = this.#client.takeEarly();
@@ -371,7 +377,9 @@ export class Connection {
     });
     const [carrier, sinceMs] = [nextCarrier(), now()];
     const mayPass = (): boolean => covers(destination);
-    const session = new Session({
+    // A keeper guards the commits of its session by itself. Spec: COMMIT-1
+    const isGuarded = !watcher && (!isForReaders || destination.isFallback === true);
+    const session: Session = new Session({
       client: this.#client.stream,
       server,
       toServer: {
@@ -386,6 +394,7 @@ export class Connection {
       hasLoggedIn: watcher !== undefined,
       mayForward: mayPass,
       mayForwardRequest: (request) => gated.pass.mayPassThrough(request, gated.awaitsTermination),
+      onWarning: isGuarded ? () => cancels.holdWarned(session, destination.target.member) : undefined,
       // During a switch the carrier thread gets no time to forward, so it hands the traffic back. The connector must
       // see how the session ends.
       lending: carrier && {

@@ -11,6 +11,8 @@ import type { FailoverForecast } from "#shared/domain/cut-forecast.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
+import type { InspectSession } from "../engine/session-state.ts";
+import { CancelGuard } from "./cancel-guard.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection-context.ts";
 import { DrainGate } from "./drain-gate.ts";
@@ -72,6 +74,8 @@ export interface ConnectorOptions {
    * finished, or all moving sessions have been saved or restored. `report` has the details.
    */
   onHeld: () => void;
+  /** Without it, every cancel is sent. */
+  inspectSession?: InspectSession;
   log: ConnectorLog;
 }
 
@@ -86,6 +90,7 @@ export class Connector {
   isWatched = false;
   /** Null unless sessions are kept in a failover. */
   readonly snapshots: Snapshots | null;
+  readonly cancels: CancelGuard;
   readonly #options: ConnectorOptions;
   readonly #troubleSignal: ThrottledSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
@@ -125,7 +130,19 @@ export class Connector {
     const [ports, keepsSessions] = [() => this.#listeners(), this.#moves !== null];
     this.#gate = new DrainGate({ ports, keepsSessions, now, onProgress: options.onHeld });
     this.snapshots = this.#moves?.keepsInFailover ? new Snapshots(() => this.#readWrite.listMovable(), now) : null;
-    const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins, gate: this.#gate };
+    this.cancels = new CancelGuard({
+      inspect: options.inspectSession ?? (() => Promise.resolve(null)),
+      findSession: (target) => this.#readWrite.findSession(target) ?? this.#readOnly?.findSession(target),
+      log,
+    });
+    const passing = {
+      acceptProxy,
+      sendProxy,
+      nextCarrier,
+      moves: this.#logins,
+      gate: this.#gate,
+      cancels: this.cancels,
+    };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onProblem, log };
     this.#readWrite = new Listener({
       ...common,
@@ -192,6 +209,7 @@ export class Connector {
   #setWritersRoute(route: ReadWriteRoute, sentMs: number): void {
     // This comes first, because sessions look at the gate when they get the route.
     if (sentMs >= this.#newestRouteMs) {
+      this.cancels.isAsync = route.isAsync === true;
       if (route.round) this.#gate.isDraining = true;
       else if (!route.hold) this.#gate.reset();
     }

@@ -8,6 +8,7 @@ import { createServer, type AddressInfo, type LookupFunction, type Server, type 
 import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
 import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
+import type { CancelTarget } from "./cancel-guard.ts";
 import { keepAlive } from "./keepalive.ts";
 import type { ConnectionContext, SendProxy } from "./connection-context.ts";
 import { Connection } from "./connection.ts";
@@ -15,6 +16,7 @@ import type { DrainGate, GatedClient, GatedPort } from "./drain-gate.ts";
 import type { PredictedCut } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import type { SessionMover } from "./keep/mover.ts";
+import type { Session } from "./session.ts";
 import { withKeptBuffer, getDescriptor } from "./socket-io.ts";
 import { AdmissionPacer, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -60,6 +62,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   nextCarrier: ConnectionContext["nextCarrier"];
   moves: ConnectionContext["moves"];
   gate: DrainGate;
+  cancels: ConnectionContext["cancels"];
   /**
    * The errors for refused clients: `unavailable` after the hold timeout, `offline` while the connector is offline, and
    * `unproxied` if the required PROXY header is missing.
@@ -309,6 +312,12 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
     );
   }
 
+  findSession({ member, port }: CancelTarget): Session | undefined {
+    for (const { destination, session } of this.#connections)
+      if (destination?.target.member === member && session?.server.raw.localPort === port) return session;
+    return undefined;
+  }
+
   get clients(): GatedClient[] {
     return Array.from(this.#connections, ({ gated }) => gated);
   }
@@ -526,6 +535,7 @@ export class Listener<State, AnyRoute extends Route> implements GatedPort {
       lookup,
       moves: this.#options.moves,
       gate: this.#options.gate,
+      cancels: this.#options.cancels,
       isForReaders: this.#options.service === "read-only",
       nextDestination: this.#createDestinationPicker(this.#leastLoaded),
       // Every switch ends the sessions of readers that have fallen back to the primary.

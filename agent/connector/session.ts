@@ -1,6 +1,7 @@
 /** An established session: it forwards bytes in both directions between a client and one server. */
 import type { Socket } from "node:net";
 import { resetServer } from "./attempt.ts";
+import { mayWarnOfCancel } from "./cancel-signs.ts";
 import { keepAliveSoon } from "./keepalive.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
@@ -13,6 +14,8 @@ export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForward
   mayForward: () => boolean;
   /** A further condition for the client's bytes. It is not checked while the carrier thread forwards them. */
   mayForwardRequest: (chunk: Buffer) => boolean;
+  /** Called before a response is forwarded that may warn of a cancelled wait for a replica. */
+  onWarning?: (() => void) | undefined;
   client: Socket;
   server: Link;
   toServer: Direction;
@@ -38,6 +41,10 @@ const LOGOUTS = ["5800000004", "0100000001"].map((hex) => Buffer.from(hex, "hex"
 
 export class Session {
   readonly server: Link;
+  /** The server's chunk that waits for `holdResponses`, if any. */
+  heldResponse: Buffer | null = null;
+  /** For each hold, the chunk that it lets pass. */
+  readonly #holds = new Map<object, Buffer | null>();
   readonly #options: SessionOptions;
   readonly #up: Flow;
   readonly #down: Flow;
@@ -51,10 +58,11 @@ export class Session {
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
-    const { client, server, toServer, toClient, mayForward, lending = null, onForwarded, onFault } = options;
+    const { client, server, toServer, toClient, lending: given, onForwarded, onFault } = options;
     this.#options = options;
     this.server = server;
-    const rules = { mayForward, lending, onForwarded, onFault };
+    const lending = given ? { ...given, provedForMs: () => (this.#holds.size > 0 ? 0 : given.provedForMs()) } : null;
+    const rules = { lending, onForwarded, onFault };
     this.#up = new Flow({
       source: client,
       destination: server.stream,
@@ -62,10 +70,21 @@ export class Session {
       ...rules,
       mayForward: this.#mayForwardRequest,
     });
-    this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
+    this.#down = new Flow({
+      source: server.stream,
+      destination: client,
+      ...toClient,
+      ...rules,
+      mayForward: this.#mayForwardResponse,
+    });
     client.once("end", this.#onClientEnd);
     // The listener is prepended so that it runs before the flow forwards the EOF.
     server.stream.prependOnceListener("end", this.#onServerEnd).once("close", this.#onServerClose);
+  }
+
+  /** Whether its commits need `CancelGuard`. */
+  get isGuarded(): boolean {
+    return this.#options.onWarning !== undefined;
   }
 
   get isServerClosed(): boolean {
@@ -102,6 +121,22 @@ export class Session {
   advance(): void {
     this.#up.advance();
     this.#down.advance();
+  }
+
+  /** Until `release`, only a `heldResponse` that is given to `pass` reaches the client. Spec: COMMIT-2 */
+  holdResponses(): { pass: (response: Buffer | null) => void; release: () => void } {
+    const hold = {
+      pass: (response: Buffer | null) => this.#holds.set(hold, response) && this.#advanceHeld(),
+      release: () => void (this.#holds.delete(hold) && this.#advanceHeld()),
+    };
+    this.#holds.set(hold, null);
+    // This takes the flow from the carrier thread.
+    if (!this.heldResponse) this.#down.advance();
+    return hold;
+  }
+
+  #advanceHeld(): void {
+    if (!this.#wasReset && !this.#options.client.destroyed) this.advance();
   }
 
   /** Forwards the client bytes that the filter has held back. */
@@ -148,6 +183,17 @@ export class Session {
   readonly #mayForwardRequest = (chunk: Buffer): boolean => {
     this.#hasLoggedOut ||= LOGOUTS.some((logout) => logout.length === chunk.length && logout.equals(chunk));
     return this.#options.mayForward() && this.#options.mayForwardRequest(chunk);
+  };
+
+  readonly #mayForwardResponse = (chunk: Buffer): boolean => {
+    const { onWarning, mayForward } = this.#options;
+    const isNew = chunk !== this.heldResponse;
+    this.heldResponse = chunk;
+    if (isNew && onWarning && mayWarnOfCancel(chunk)) onWarning();
+    if (!mayForward() || (this.#holds.size > 0 && this.#holds.values().some((passed) => passed !== chunk)))
+      return false;
+    this.heldResponse = null;
+    return true;
   };
 
   readonly #onClientEnd = (): void => keepAliveSoon(this.server.raw);

@@ -66,6 +66,7 @@ export interface BackgroundWork {
 
 type PassThroughMethod =
   | "endpoint"
+  | "sessions"
   | "observe"
   | "fence"
   | "probeUpstream"

@@ -27,6 +27,7 @@ import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { EngineCheck } from "./requirements.ts";
 import type { RawProfile } from "./raw-profile.ts";
 import type { Restore } from "./restore.ts";
+import type { SessionQuestion, SessionState } from "./session-state.ts";
 
 /** The state of the server at one moment. It is passed to the member's state machine unchanged. */
 export type Observation = ServerView;
@@ -190,6 +191,8 @@ export interface Engine {
   /** Where clients and replicas reach this server. */
   readonly endpoint: Endpoint;
   readonly config?: ConfigDriver;
+  /** Absent if a cancel cannot end a commit's wait. `inspect` is like `InspectSession`, and may reject. */
+  readonly sessions?: { inspect(question: SessionQuestion): Promise<SessionState | null> } | undefined;
   /**
    * Probes the server, and returns within the probe timeout. A server that has not responded by then is `unresponsive`.
    * Only one probe may run at a time.

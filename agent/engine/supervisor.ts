@@ -95,6 +95,10 @@ export class Supervisor implements Engine, Supervision {
     return this.#driver.endpoint;
   }
 
+  get sessions(): Engine["sessions"] {
+    return this.#driver.sessions;
+  }
+
   get isIdle(): boolean {
     return this.#tasks === 0 && !this.isClosed;
   }

@@ -17,6 +17,7 @@ import {
   makeReplicationLogin,
   makeRebuildSettings,
 } from "../engine/registry.ts";
+import type { SessionQuestion, SessionAnswer } from "../engine/session-state.ts";
 import { GuardianLink } from "../guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
 import { JobRunner, type JobDefinition } from "./jobs/runner.ts";
@@ -98,6 +99,7 @@ export async function serve(deps: {
     ending: ending.signal,
     log,
   };
+  const inspectOwnSession = async (question: SessionQuestion) => engine?.sessions?.inspect(question) ?? null;
   const { connector, certificate } = config.connector
     ? await (
         await import("./connector/open.ts")
@@ -109,6 +111,10 @@ export async function serve(deps: {
         pollSoon,
         pollOnTrouble: () => shell?.pollOnTrouble(),
         pollWithNews: () => shell?.pollWithNews(),
+        inspectSession: async (member, question): Promise<SessionAnswer> => {
+          if (member === config.host) return inspectOwnSession(question);
+          return shell ? peers.channel?.inspectSession(member, question) : undefined;
+        },
       })
     : {};
   const backups = watchesOnly ? null : BackupHost.open(config, log);
@@ -151,6 +157,7 @@ export async function serve(deps: {
         return response;
       },
       giveTail: async (wanted) => (engine && shell ? readTailIfAllowed(engine, shell.state, wanted) : null),
+      inspectSession: inspectOwnSession,
       route: (asker) => shell?.route(asker) ?? null,
       readable: (question) => shell?.readable(question) ?? null,
     },

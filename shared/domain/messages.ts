@@ -697,6 +697,8 @@ export type Route =
        * 3.
        */
       inherits?: Epoch | undefined;
+      /** No commit waits for a replica, so no cancel can end such a wait. Protocol version 8. */
+      isAsync?: true | undefined;
     }
   /** The replicas that may serve readers. None has data older than `maxLatencyMs`. */
   | { service: "read-only"; epoch: Epoch; targets: Upstream[]; maxLatencyMs: number; validMs: number };

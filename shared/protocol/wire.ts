@@ -636,6 +636,7 @@ export const zRoute = z.discriminatedUnion("service", [
     prepareFor: z.strictObject({ op: zCount, target: zName, readersMs: zCount.optional() }).optional(),
     round: z.strictObject({ op: zCount, number: zCount, openMs: zCount, forMs: zCount }).optional(),
     inherits: zCount.optional(),
+    isAsync: z.literal(true).optional(),
   }),
   /** The replicas that may serve readers. */
   z.strictObject({

@@ -5,6 +5,7 @@
  */
 import { constants } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
+import { mayWarnOfCancel } from "../cancel-signs.ts";
 import { LAYOUT_VERSION, Slots } from "./slots.ts";
 import { loadSystemCalls } from "./system-calls.ts";
 
@@ -20,7 +21,8 @@ export interface ThreadData {
 /** What the connector must still handle when a flow is returned. */
 export interface Leftover {
   /**
-   * Bytes that were read but not written, because the forwarding deadline had passed or the kernel did not accept them.
+   * Bytes that were read but not written: the forwarding deadline had passed, they may concern a cancel, or the kernel
+   * did not accept them.
    */
   bytes?: Uint8Array;
   /** The negated errno of a failed read. It is passed on because the kernel reports it only once. */
@@ -40,6 +42,7 @@ const { layout, epoll, memory, quiet } = workerData as ThreadData;
 if (layout !== LAYOUT_VERSION) throw new Error("another version of Interrex has been installed: restart the agent");
 const system = loadSystemCalls();
 const slots = new Slots(memory);
+const received = Buffer.from(system.chunk.buffer);
 let chunks = 0;
 
 /**
@@ -51,8 +54,8 @@ function carry(slot: number): Leftover | null {
   if (length === -EAGAIN) return null;
   // EOF need not be passed on, because the connector's next read sees it again.
   if (length <= 0) return length === 0 ? NO_LEFTOVER : { errno: length };
-  const isProved = slots.isProved(slot, system.bootNowMs());
-  const written = isProved ? Math.max(0, system.send(slots.getDestination(slot), length)) : 0;
+  const mayPass = !mayWarnOfCancel(received, length) && slots.isProved(slot, system.bootNowMs());
+  const written = mayPass ? Math.max(0, system.send(slots.getDestination(slot), length)) : 0;
   return written === length ? null : { bytes: system.chunk.slice(written, length) };
 }
 

@@ -69,6 +69,12 @@ export class Cancels {
   }
 }
 
+export function combineCancels(callbacks: (CancelDone | undefined)[]): CancelDone {
+  return (hasFailed) => {
+    for (const done of callbacks) done?.(hasFailed);
+  };
+}
+
 /** Completes a cancel after a fixed delay, for callers that will not see the server's response. */
 export function completeCancelLater(done: CancelDone): void {
   setTimeout(() => done(), ASSUME_DONE_AFTER_MS).unref();

@@ -3,7 +3,7 @@
  * at the login, but after a move the server knows it by another. Spec: SIGNAL-1
  */
 import { randomInt } from "node:crypto";
-import { Cancels, type CancelDone } from "./cancels.ts";
+import { Cancels, type CancelDone, combineCancels } from "./cancels.ts";
 
 /**
  * The range of aliases, the ids that clients get when their real id is taken. No server's ids reach this range. Aliases
@@ -203,12 +203,6 @@ export class SessionIds {
       if (entries?.size === 0) this.#byId.delete(id);
     }
   }
-}
-
-function combineCancels(callbacks: (CancelDone | undefined)[]): CancelDone {
-  return (hasFailed) => {
-    for (const done of callbacks) done?.(hasFailed);
-  };
 }
 
 function listIds({ shownId, formerIds, at }: SessionIdEntry): number[] {

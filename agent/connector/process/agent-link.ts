@@ -1,12 +1,15 @@
 /**
  * A connector's connection to the current agent. While no agent is connected, log lines are buffered for the next one.
  */
+import type { InspectSession, SessionAnswer } from "../../engine/session-state.ts";
 import { awakeMs } from "../../os/awake-clock.ts";
+import { withTimeout } from "../../os/deadline.ts";
 import type { ChildMessage } from "../../process/child-side.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
 import type { FromConnector, ToConnector } from "./messages.ts";
 
 const MAX_BUFFERED_LINES = 200;
+const ANSWER_TIMEOUT_MS = 3_000;
 
 export type AgentSocket = MessageSocket<ToConnector, FromConnector | ChildMessage>;
 
@@ -15,6 +18,8 @@ export class AgentLink {
   #agent: AgentSocket | null = null;
   #disconnectedMs = 0;
   readonly #bufferedLines: ChildMessage[] = [];
+  readonly #questions = new Map<number, (state: SessionAnswer) => void>();
+  #lastId = 0;
 
   /** How long no agent has been connected, or null if one is connected. */
   get absentMs(): number | null {
@@ -25,7 +30,8 @@ export class AgentLink {
   attach(agent: AgentSocket): void {
     this.#agent?.socket.destroy();
     this.#agent = agent;
-    agent.onMessage = (message) => this.onMessage(message);
+    agent.onMessage = (message) =>
+      message.kind === "session" ? this.#questions.get(message.id)?.(message.state) : this.onMessage(message);
     agent.socket.once("close", () => {
       if (this.#agent === agent) [this.#agent, this.#disconnectedMs] = [null, awakeMs()];
     });
@@ -36,6 +42,14 @@ export class AgentLink {
     if (this.#agent) this.#agent.send(message);
     else if (message.kind === "log" && this.#bufferedLines.length < MAX_BUFFERED_LINES)
       this.#bufferedLines.push(message);
+  };
+
+  readonly inspectSession: InspectSession = async (member, question) => {
+    if (!this.#agent) return undefined;
+    const id = ++this.#lastId;
+    const answer = new Promise<SessionAnswer>((resolve) => this.#questions.set(id, resolve));
+    this.send({ kind: "session", id, member, question });
+    return withTimeout(answer, ANSWER_TIMEOUT_MS, "the agent").finally(() => this.#questions.delete(id));
   };
 
   /**

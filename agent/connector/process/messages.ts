@@ -3,6 +3,7 @@ import type * as z from "zod";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { zConnector } from "../../config/keys.ts";
+import type { SessionQuestion, SessionAnswer } from "../../engine/session-state.ts";
 
 export interface ConnectorStart {
   kind: "start";
@@ -38,6 +39,8 @@ export type ToConnector =
   | { kind: "orders"; orders: ConnectorOrders; isWatched: boolean }
   /** The routes' validity counts from `sentBootMs`, however late this message is read. */
   | { kind: "routes"; seq: number; routes: readonly Route[]; sentBootMs: number }
+  /** Without `state` the question has got no answer. */
+  | { kind: "session"; id: number; state?: SessionAnswer }
   | { kind: "stop" };
 
 export interface ConnectorStatus {
@@ -59,4 +62,5 @@ export type FromConnector =
   | { kind: "status"; status: ConnectorStatus; hasNews: boolean }
   /** A server has failed a client: a failover may be under way. */
   | { kind: "trouble" }
+  | { kind: "session"; id: number; member: string; question: SessionQuestion }
   | { kind: "drained" };

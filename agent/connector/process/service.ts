@@ -58,7 +58,6 @@ export class ConnectorService {
     const { keys, dataservice } = start;
     [this.#start, this.#agent, this.#log, this.#files] = [start, agent, log, start.files];
     const keeping = configureKeeping(keys, log, () => this.#files);
-    this.#siblings = new Siblings(keeping?.protocol.ids, (timeoutMs) => this.#drain(timeoutMs));
     this.#connector = new Connector({
       dataservice,
       listenHost: keys.host,
@@ -78,8 +77,12 @@ export class ConnectorService {
       onProblem: () => agent.send({ kind: "trouble" }),
       // Deferred until all routes of the reply have taken effect.
       onHeld: () => queueMicrotask(() => this.#sendStatus(true)),
+      inspectSession: agent.inspectSession,
       log,
     });
+    this.#siblings = new Siblings(keeping?.protocol.ids, this.#connector.cancels, (timeoutMs) =>
+      this.#drain(timeoutMs),
+    );
     agent.onMessage = (message) => this.#handleMessage(message);
   }
 

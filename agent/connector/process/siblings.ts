@@ -2,17 +2,19 @@
  * Links the connector processes of this host while an old one drains. A driver cancels a statement over a new
  * connection, which reaches the newest process, so each process must know the others' sessions.
  *
- * A `KILL QUERY` that could end a commit's wait is sent only after all processes have noted it, and is refused if one
- * does not respond. On PostgreSQL, a cancel from another process is detected only by the server's warning. Spec: PROC-4
+ * A cancel that could end a commit's wait is sent only after all processes have noted it, and not at all if one does
+ * not respond. Spec: PROC-4
  */
 import { withTimeout } from "../../os/deadline.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
+import type { CancelGuard, CancelTarget } from "../cancel-guard.ts";
 import { type CancelDone, completeCancelLater } from "../keep/cancels.ts";
 import type { SessionLocation, SessionIds, SharedSessionIdEntry } from "../keep/session-ids.ts";
 
 const RESPONSE_TIMEOUT_MS = 2_000;
 
-type SiblingRequest = { kind: "drain"; timeoutMs: number } | { kind: "cancel"; places: SessionLocation[] };
+type CancelNotice = { places: SessionLocation[]; target?: CancelTarget };
+type SiblingRequest = { kind: "drain"; timeoutMs: number } | ({ kind: "cancel" } & CancelNotice);
 type SiblingMessage =
   | { kind: "sibling" }
   | { kind: "sessions"; seats: SharedSessionIdEntry[] }
@@ -33,16 +35,27 @@ interface Sibling {
 
 export class Siblings {
   readonly #ids: SessionIds | undefined;
+  readonly #guard: CancelGuard;
   readonly #onDrain: (timeoutMs: number) => void;
   readonly #all = new Set<Sibling>();
   #sharedVersion = -1;
   #lastId = 0;
 
   /** `ids` is undefined if this connector does not track its sessions. */
-  constructor(ids: SessionIds | undefined, onDrain: (timeoutMs: number) => void) {
+  constructor(ids: SessionIds | undefined, guard: CancelGuard, onDrain: (timeoutMs: number) => void) {
     this.#ids = ids;
     this.#onDrain = onDrain;
-    if (ids) ids.announceCancel = (places) => (this.#all.size > 0 ? this.#announce(places) : null);
+    this.#guard = guard;
+    if (ids) ids.announceCancel = (places) => (this.isEmpty ? null : this.#announce({ places }));
+    guard.siblings = this;
+  }
+
+  get isEmpty(): boolean {
+    return this.#all.size === 0;
+  }
+
+  hold(target: CancelTarget): Promise<CancelDone> {
+    return this.#announce({ places: [], target });
   }
 
   add(messages: SiblingSocket): void {
@@ -73,10 +86,10 @@ export class Siblings {
     this.#sendAll({ kind: "sessions", seats: this.#ids.shared() });
   }
 
-  async #announce(places: SessionLocation[]): Promise<CancelDone> {
+  async #announce(notice: CancelNotice): Promise<CancelDone> {
     const id = ++this.#lastId;
     const markDone: CancelDone = (hasFailed) => this.#sendAll({ kind: "landed", id, hasFailed });
-    await this.#requestAll({ kind: "cancel", places }, id).catch((error: unknown) => {
+    await this.#requestAll({ kind: "cancel", ...notice }, id).catch((error: unknown) => {
       markDone(true);
       throw error;
     });
@@ -103,9 +116,11 @@ export class Siblings {
         this.#onDrain(message.timeoutMs);
         this.shareSessions();
         return messages.send({ kind: "done", id: message.id });
-      case "cancel":
-        if (this.#ids) cancels.set(message.id, this.#ids.cancelAt(message.places));
+      case "cancel": {
+        const done = message.target ? this.#guard.hold(message.target) : this.#ids?.cancelAt(message.places);
+        if (done) cancels.set(message.id, done);
         return messages.send({ kind: "done", id: message.id });
+      }
       case "landed":
         cancels.get(message.id)?.(message.hasFailed);
         return void cancels.delete(message.id);

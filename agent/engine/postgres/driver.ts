@@ -110,6 +110,7 @@ import { configureControldata } from "./files/controldata.ts";
 import { readMajorVersion, assertSupportedVersion } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
+import { SessionInspector } from "./probe/session-state.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./server/targets.ts";
@@ -166,6 +167,7 @@ function isOrderedToFollow(getDesired: ObserveOptions["getDesired"]): boolean {
 class PostgresDriver implements Driver {
   readonly endpoint: Endpoint;
   readonly configurer: PostgresConfigurer;
+  readonly sessions: SessionInspector;
   readonly conditions = this.#watchConditions();
   readonly #supervisor: Supervision;
   readonly #options: PostgresOptions;
@@ -213,6 +215,7 @@ class PostgresDriver implements Driver {
     this.configurer = new PostgresConfigurer(options, this.#localTarget("interrex-config"));
     this.#control = new ServerConnection(this.#localTarget("interrex-control"));
     this.#checkpoint = new ServerConnection(this.#localTarget("interrex-checkpoint"));
+    this.sessions = new SessionInspector(new ServerConnection(this.#localTarget("interrex-cancel")));
     this.#probe = new Probe({
       dataDirectory,
       target: this.#localTarget("interrex-probe"),
@@ -676,6 +679,7 @@ class PostgresDriver implements Driver {
     this.#probe.close();
     this.#control.discard();
     this.#checkpoint.discard();
+    this.sessions.connection.discard();
     for (const connection of this.#shortConnections) connection.discard();
   }
 
@@ -801,7 +805,13 @@ class PostgresDriver implements Driver {
 
   /** The agent's own sessions, which a switch never terminates. */
   #ownConnections(): ServerConnection[] {
-    return [...this.#probe.connections, this.#control, this.#checkpoint, ...this.#shortConnections];
+    return [
+      ...this.#probe.connections,
+      this.#control,
+      this.#checkpoint,
+      this.sessions.connection,
+      ...this.#shortConnections,
+    ];
   }
 
   #watchUpstream(upstream: Endpoint | null): void {

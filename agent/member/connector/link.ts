@@ -12,18 +12,22 @@ import type {
   ConnectorStart,
   ToConnector,
 } from "../../connector/process/messages.ts";
+import type { InspectSession } from "../../engine/session-state.ts";
 import { bootNowMs } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { until } from "../../os/wait.ts";
 import { listConnectorPids, dialConnector } from "../../process/connector-sockets.ts";
 import { Child, type ChildHandle, HUNG_MS, ProcessHealth } from "../child.ts";
+import { zSessionQuestion } from "../peer/session.ts";
 import { OriginWatch } from "./origin.ts";
 import { hostReport, NO_TOTALS, sumTotals, computeCorrection, zConnectorStatus } from "./report.ts";
 import { spawnConnector } from "./spawn.ts";
 
 const TICK_MS = 1_000;
 const POLL_EVERY_MS = 5;
+/** Anybody who reaches a connector can send cancels, which must not use up the connections of the primary's agent. */
+const MAX_OPEN_QUESTIONS = 8;
 
 export interface ConnectorLinkOptions extends Pick<
   ConnectorStart,
@@ -35,6 +39,7 @@ export interface ConnectorLinkOptions extends Pick<
   pollOnTrouble: () => void;
   /** Called when a switch is waiting for the connector's report. */
   pollWithNews: () => void;
+  inspectSession: InspectSession;
   onSpawn: (pid: number) => void;
   log: Logger;
 }
@@ -63,6 +68,7 @@ export class ConnectorLink {
   #exited = NO_TOTALS;
   #orders: ToConnector | null = null;
   #seq = 0;
+  #openQuestions = 0;
   #restartDelay = new Deadline(0);
   #isStarting = false;
   #isClosed = false;
@@ -235,6 +241,7 @@ export class ConnectorLink {
     const { pollSoon, pollOnTrouble, pollWithNews, log } = this.#options;
     if (message.kind === "trouble") pollOnTrouble();
     if (message.kind === "drained") from.isDrained = true;
+    if (message.kind === "session") void this.#answer(from, message);
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
@@ -249,6 +256,17 @@ export class ConnectorLink {
     if (message.hasNews) pollWithNews();
     else if (!before || (before.report.state === "offline") !== (status.report.state === "offline")) pollSoon();
     void this.#ensureRunning();
+  }
+
+  async #answer(
+    { child }: ConnectorProcess,
+    { id, member, question }: Extract<FromConnector, { kind: "session" }>,
+  ): Promise<void> {
+    const { data } = zSessionQuestion.safeParse(question);
+    const mayAsk = ++this.#openQuestions <= MAX_OPEN_QUESTIONS && data;
+    const state = mayAsk ? await this.#options.inspectSession(member, data).catch(() => undefined) : undefined;
+    this.#openQuestions -= 1;
+    child.send({ kind: "session", id, state });
   }
 
   #remove(gone: ConnectorProcess): void {

@@ -20,7 +20,7 @@ const START_TIMEOUT_MS = 3_000;
 interface OpenConnectorOptions
   extends
     Pick<CertificateOptions, "mayWait" | "ending">,
-    Pick<ConnectorLinkOptions, "keys" | "pollSoon" | "pollOnTrouble" | "pollWithNews" | "log"> {
+    Pick<ConnectorLinkOptions, "keys" | "pollSoon" | "pollOnTrouble" | "pollWithNews" | "inspectSession" | "log"> {
   requester: () => Requester;
   lookup: LookupFunction;
 }

@@ -20,6 +20,7 @@ import { Deadline, OutOfTime } from "../../os/deadline.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
 import type { ConfigurationSource } from "../../engine/configuration.ts";
 import type { CopyRequest, CopySource } from "../../engine/engine.ts";
+import type { InspectSession } from "../../engine/session-state.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
 import type { PeerTarget, OutgoingPeerRequest } from "./signed-request.ts";
 import { tunnelThrough } from "./connect.ts";
@@ -36,6 +37,7 @@ import {
 } from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
+import { SESSION, zSessionState } from "./session.ts";
 import { MAX_TAIL_RESPONSE_BYTES, TAIL, type TailRequest } from "./tail.ts";
 import { PollRelay, type Destination } from "./tunnel.ts";
 import { pause, repeat } from "../../os/wait.ts";
@@ -48,6 +50,7 @@ const NUDGE_INTERVAL_MS = 20;
  */
 const PROMISE_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
+const SESSION_TIMEOUT_MS = 2_000;
 /**
  * While a piece of log is being fetched, the peer is checked for liveness at intervals of this fraction of the timeout.
  */
@@ -263,6 +266,16 @@ export class PeerChannel {
   askReader(member: string, peerRequest: ReaderRequest): Promise<Upstream | null> {
     return this.#queryMember(member, { ...READER, body: JSON.stringify(peerRequest) }, parseReaderResponse);
   }
+
+  /** An agent before protocol version 8 does not know the path, and so answers like one whose commits do not wait. */
+  readonly inspectSession: InspectSession = async (member, question) => {
+    const { status, body } = await this.#request(
+      member,
+      { ...SESSION, body: JSON.stringify(question) },
+      SESSION_TIMEOUT_MS,
+    );
+    return status === 404 ? null : zSessionState.parse(JSON.parse(body));
+  };
 
   /**
    * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. If the

@@ -2,6 +2,8 @@
 import { setImmediate } from "node:timers/promises";
 import type { PromiseRequest, PromiseTerms, ReaderRequest, Route, Upstream } from "#shared/domain/messages.ts";
 import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
+import type { SessionQuestion, SessionState } from "../../engine/session-state.ts";
+import { SESSION, zSessionQuestion } from "./session.ts";
 import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
 
@@ -34,6 +36,7 @@ export interface PeerHandlers {
   readable: (question: ReaderRequest) => Upstream | null;
   /** Returns a piece of this host's log, or null if the log may not be handed out. */
   giveTail: (wanted: TailRequest) => Promise<Buffer | null>;
+  inspectSession?: (question: SessionQuestion) => Promise<SessionState | null>;
 }
 
 /** Dispatches a request, which must already be authenticated. */
@@ -52,6 +55,10 @@ export async function handlePeerRequest(request: PeerRequest, handlers: PeerHand
       return handleReader(request, handlers);
     case TAIL.path:
       return handleTail(request, handlers);
+    case SESSION.path: {
+      const state = await handlers.inspectSession?.(zSessionQuestion.parse(JSON.parse(request.body)));
+      return state ? { status: 200, body: JSON.stringify(state) } : { status: 404 };
+    }
     default:
       return { status: 404 };
   }

@@ -87,7 +87,7 @@ export async function startKeeping(
   };
 }
 
-function demandTls(data: string): void {
+export function demandTls(data: string): void {
   const { uid, gid } = statSync(data);
   for (const [name, text] of Object.entries({ "server.key": GOOD.key, "server.crt": GOOD.cert })) {
     writeFileSync(join(data, name), text, { mode: 0o600 });

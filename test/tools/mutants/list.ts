@@ -1,4 +1,5 @@
 /** The planted faults: at least one for each rule that the machines enforce. */
+import { CANCEL_FAULTS } from "./cancels.ts";
 import { COMMAND_FAULTS } from "./commands.ts";
 import { COORDINATOR_FAULTS } from "./coordinators.ts";
 import { COUNTEREXAMPLE_FAULTS } from "./counterexamples.ts";
@@ -2165,6 +2166,7 @@ export const FAULTS: readonly Fault[] = [
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,
   ...SHELL_FAULTS,
+  ...CANCEL_FAULTS,
   ...SITE_FAULTS,
   ...REACH_FAULTS,
   ...READ_FAULTS,

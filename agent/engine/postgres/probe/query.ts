@@ -12,6 +12,12 @@ import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
  */
 const SILENT_STREAM_MS = 2_000;
 
+/** The columns that `parseAckSample` needs. */
+export const ACK_COLUMNS = `current_setting('synchronous_standby_names') AS standby_names,
+    CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_flush_lsn()::text END AS current_lsn,
+    ARRAY(SELECT w.flush_lsn::text FROM pg_stat_get_wal_senders() w WHERE w.sync_priority > 0
+      AND w.flush_lsn IS NOT NULL ORDER BY w.flush_lsn DESC) AS acknowledged`;
+
 /**
  * Every column works on every supported version, on a primary and on a standby, even if a promotion completes in the
  * middle of the query.
@@ -24,7 +30,6 @@ export const PROBE_SQL = `
     current_setting('server_version') AS version,
     current_setting('primary_conninfo') AS conninfo,
     current_setting('primary_slot_name') AS slot,
-    current_setting('synchronous_standby_names') AS standby_names,
     current_setting('ssl') AS ssl,
     current_setting('ssl_cert_file') AS ssl_cert_file,
     current_setting('listen_addresses') AS listen_addresses,
@@ -35,7 +40,7 @@ export const PROBE_SQL = `
     current_setting('hba_file') AS hba_file,
     pg_conf_load_time()::text AS loaded,
     (SELECT system_identifier::text FROM pg_control_system()) AS system_id,
-    CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_flush_lsn()::text END AS current_lsn,
+    ${ACK_COLUMNS},
     CASE WHEN pg_is_in_recovery() THEN NULL ELSE pg_current_wal_insert_lsn()::text END AS inserted_lsn,
     CASE WHEN pg_is_in_recovery() THEN NULL ELSE substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8) END AS current_timeline,
     pg_last_wal_receive_lsn()::text AS received,
@@ -59,8 +64,6 @@ export const PROBE_SQL = `
     ARRAY(SELECT slot_name::text FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary
       AND wal_status IS DISTINCT FROM 'lost' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' = 'true')
       ORDER BY 1 LIMIT ${MAX_HEALTH_REPORT.names}) AS logical_slots,
-    ARRAY(SELECT w.flush_lsn::text FROM pg_stat_get_wal_senders() w WHERE w.sync_priority > 0
-      AND w.flush_lsn IS NOT NULL ORDER BY w.flush_lsn DESC) AS acknowledged,
     a.clients, a.startup_waits_for, a.senders, a.awaits_standby,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,

@@ -11,6 +11,7 @@ import {
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import {
   KNOWS_AGES,
+  KNOWS_CANCEL_GUARD,
   KNOWS_DRAIN_ROUNDS,
   KNOWS_INSTALLATIONS,
   KNOWS_ORDERS,
@@ -362,8 +363,9 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
   if (route.target === null) return holdMs === null ? route : { ...route, holdMs };
   const {
     live,
-    durable: { plan },
+    durable: { plan, durability, syncSets },
   } = ctx;
+  const isAsync = durability === "async" && syncSets.every(({ k }) => k === 0);
   const isBeingLeft =
     plan?.kind === "switch" && plan.primary === route.target.member && isUndoable(plan.step) && isHolding(plan.step);
   return {
@@ -373,6 +375,7 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
     ...(isBeingLeft && protocol >= KNOWS_DRAIN_ROUNDS && buildDrainRound(ctx)),
     ...buildSessionPreparation(ctx, protocol),
     ...buildInherits(ctx, route),
+    ...(protocol >= KNOWS_CANCEL_GUARD && isAsync && { isAsync }),
   };
 }
 
