@@ -42,7 +42,8 @@ const COPIED = [
   "test/tools/settings-sweep",
   "test/tsconfig.json",
   "packaging/tsconfig.json",
-  "worker/web/tsconfig.json",
+  "worker",
+  "wrangler.toml",
 ];
 const FINDINGS = join(import.meta.dirname, "findings.json");
 const QUICK_SEEDS = 150;
