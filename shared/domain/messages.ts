@@ -342,6 +342,20 @@ export interface ServerHealth {
    * Protocol version 5.
    */
   delay?: "set" | "awaited" | undefined;
+  /** Present on a PostgreSQL primary that has such tables. Protocol version 8. */
+  unloggedTables?: UnloggedTables | undefined;
+  /** A commit before this position has ended its wait, although no replica has acknowledged it. Protocol version 8. */
+  cancelledUntil?: Lsn | undefined;
+}
+
+/** The number of unlogged tables that have rows, and the first few of them as `DATABASE.SCHEMA.TABLE`. */
+export interface UnloggedTables {
+  count: number;
+  names: string[];
+}
+
+export function formatUnloggedTables({ count, names }: UnloggedTables): string {
+  return names.join(", ") + (count > names.length ? ` and ${count - names.length} more` : "");
 }
 
 /** A shorter wait for acknowledgements is not reported, because each report costs a poll. */

@@ -168,6 +168,7 @@ export const KNOWS_UPGRADES = 7;
 // Version 8, since release 0.8.0
 //
 // - Routes say that no commit waits for a replica (`isAsync`). Agents answer each other's questions about a session.
+// - Polls name the unlogged tables that have rows (`UnloggedTables`), and report a cancelled wait (`cancelledUntil`).
 
 /** Connectors ask the primary's agent before they send a cancel, unless their route has `isAsync`. */
 export const KNOWS_CANCEL_GUARD = 8;

@@ -213,6 +213,13 @@ export const zHealth = z.strictObject({
   streamOffset: zCount.optional(),
   logicalSlots: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
   delay: z.enum(["set", "awaited"]).optional(),
+  unloggedTables: z
+    .strictObject({
+      count: zCount,
+      names: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names),
+    })
+    .optional(),
+  cancelledUntil: zLsn.optional(),
   start: z.strictObject({ forMs: zCount, bytes: zCount }).optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))

@@ -5,6 +5,7 @@
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { withoutStatements } from "#shared/domain/errant.ts";
 import type { Loss } from "#shared/domain/loss.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import type { Doubt, IncidentRecord } from "./record.ts";
 
 /**
@@ -32,7 +33,19 @@ export function recordSuccessor(
   else if (state.durable.durability !== "sync") record.risk = "asynchronous";
   else record.risk = hasEvent("durability-unobserved") ? "unobserved" : "unprotected";
   if (hasFilters(state, member)) record.filteredOn = member;
-  if (state.live.hosts[member]?.poll.server?.position?.own !== undefined) record.hadOwnWrite = true;
+  const position = state.live.hosts[member]?.poll.server?.position;
+  if (position?.own !== undefined) record.hadOwnWrite = true;
+  const { cancelledUntil } = record;
+  if (position && cancelledUntil && parseLsn(position.lsn) >= parseLsn(cancelledUntil)) delete record.cancelledUntil;
+}
+
+/** Returns what the primary has reported about writes that no replica has although nothing is broken. Spec: LOSS-4 */
+export function findUnreplicated(
+  { live }: ClusterState,
+  member: string,
+): Pick<IncidentRecord, "unloggedTables" | "cancelledUntil"> {
+  const { unloggedTables, cancelledUntil } = live.hosts[member]?.poll.server?.health ?? {};
+  return { ...(unloggedTables && { unloggedTables }), ...(cancelledUntil && { cancelledUntil }) };
 }
 
 /** Whether the member has replication filters. Log positions do not reveal what filters have left out. */

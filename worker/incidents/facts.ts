@@ -9,7 +9,7 @@ import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { hasReached } from "#shared/domain/position.ts";
 import { eventText } from "../object/events.ts";
-import { hasFilters, recordSuccessor } from "./doubts.ts";
+import { findUnreplicated, hasFilters, recordSuccessor } from "./doubts.ts";
 import { computeCoarsenessMs } from "./log-activity.ts";
 import type { IncidentRecord, Span } from "./record.ts";
 import type { WriteBlocker } from "./writability.ts";
@@ -91,6 +91,7 @@ export function beginRecord(
     bootId: parseBootId(place),
     ...(startedWallMs > toWallTime(sinceAt, now) && { isBootUnknown: true }),
     ...(hasFilters(last, member) && { filteredOn: member }),
+    ...findUnreplicated(last, member),
     sessions: { open: targets.reduce((sum, { active }) => sum + active, 0) },
     timeline: [],
   };
@@ -117,6 +118,7 @@ export function recordLeasedPosition(record: IncidentRecord, state: ClusterState
 export function recordEvents(record: IncidentRecord, { state, events }: ClusterStep): void {
   const { wallMs } = state.live;
   const add = (text: string): void => addStep(record, wallMs, text);
+  if (state.durable.epoch === record.epoch) Object.assign(record, findUnreplicated(state, record.member));
   for (const event of events) {
     if (TIMELINE_EVENT_KINDS.has(event.kind)) add(eventText(event));
     if (event.kind === "primary-opened") record.successor = event.member;

@@ -1,4 +1,5 @@
 /** Describes, for people, which writes an incident has lost or may have lost. Spec: INCIDENT-2 */
+import { formatUnloggedTables } from "#shared/domain/messages.ts";
 import { withFullStop } from "#shared/domain/problems/declare.ts";
 import { formatUtcDateTime } from "#shared/domain/utc.ts";
 import { formatRequester } from "#shared/protocol/event-filter.ts";
@@ -31,13 +32,23 @@ const RISKS: Record<NonNullable<IncidentRecord["risk"]>, string> = {
 };
 
 export function describeLoss(record: IncidentRecord): LossReport {
-  const { member, successor, fencedWallMs, lateWrites, filteredOn, hadOwnWrite } = record;
+  const [report, { unloggedTables, successor, fencedWallMs }] = [describeLostCommits(record), record];
+  if (!unloggedTables || successor === null || fencedWallMs === null) return report;
+  const others = report.text.replace("Nothing was lost", "Nothing else was lost");
+  const text = `These unlogged tables were emptied: ${formatUnloggedTables(unloggedTables)}. ${others}`;
+  return { ...report, verdict: report.verdict === "none" ? "possible" : report.verdict, text };
+}
+
+function describeLostCommits(record: IncidentRecord): LossReport {
+  const { member, successor, fencedWallMs, lateWrites, filteredOn, hadOwnWrite, cancelledUntil } = record;
   if (successor === null)
     return { verdict: "unknown", window: null, text: "Whether anything is lost is not known yet." };
   if (fencedWallMs === null) return nothingLost(`${member} stayed the primary`);
   let report = describeLostLog(record, successor, fencedWallMs);
   if (successor === member) return report;
   const differences = [
+    cancelledUntil &&
+      `A commit on ${member} was cancelled or terminated while it waited for a replica. Its client may have got a success, although ${successor} lacks it.`,
     filteredOn && `What the replication filters of ${filteredOn} have left out is missing on ${successor}.`,
     hadOwnWrite && `${successor} had a write of its own, for which it may have skipped a transaction of ${member}.`,
   ];

@@ -1,7 +1,8 @@
 /** The stored form of an incident. `report.ts` turns it into text. */
 import type { FailoverCause } from "#shared/core/cluster/events.ts";
 import type { CutCount } from "#shared/domain/kept-sessions.ts";
-import type { EngineName, LogAmount } from "#shared/domain/position.ts";
+import type { UnloggedTables } from "#shared/domain/messages.ts";
+import type { EngineName, LogAmount, Lsn } from "#shared/domain/position.ts";
 import type { ServerExit } from "#shared/domain/server-exit.ts";
 
 export type IncidentCause =
@@ -76,6 +77,10 @@ export interface IncidentRecord {
   doubts: Doubt[];
   /** The old or the new primary, if it has replication filters. */
   filteredOn?: string;
+  /** The old primary's, at its last report. */
+  unloggedTables?: UnloggedTables;
+  /** The old primary's `cancelledUntil`, unless its successor has the log up to there. */
+  cancelledUntil?: Lsn;
   /** The successor was promoted by force, although it had a write that was made on it while it was a replica. */
   hadOwnWrite?: boolean;
   /**

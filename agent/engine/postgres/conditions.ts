@@ -14,6 +14,7 @@ import { configuredSetting, writeSetting, ensureStandbySignal, hasStandbySignal 
 import { isSameDirectory } from "./files/packaging.ts";
 import { type CommitDefault, type ProbeFacts, findRecoveryTarget, waitsForReplicas } from "./probe/facts.ts";
 import { WRITING_SESSIONS } from "./probe/session-defaults.ts";
+import { buildAlterStatement, type Subscription } from "./probe/subscriptions.ts";
 import { countRequiredAcks } from "./probe/foreign-standbys.ts";
 import { isMemberSlot, memberSlotName } from "./replication/slots.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./replication/sync.ts";
@@ -27,6 +28,7 @@ export interface PostgresRestoreActions {
   settle(): Promise<void>;
   reload(): Promise<void>;
   terminateReaders(): Promise<void>;
+  makeWait(subscriptions: readonly Subscription[]): Promise<void>;
 }
 
 type PostgresCondition = Condition<ProbeFacts, PostgresRestoreActions>;
@@ -147,20 +149,28 @@ const SESSIONS_WAIT: PostgresCondition = {
   },
 };
 
+function listUnsafeSubscriptions({ subscriptions }: ProbeFacts): Subscription[] {
+  return subscriptions.filter(({ value }) => !waitsForReplicas(value));
+}
+
+/** Spec: WATCH-5 */
 const SUBSCRIPTIONS_WAIT: PostgresCondition = {
   code: "subscriptions-do-not-wait",
   guarantees: ["G2"],
-  must: "`synchronous_commit` is `on` or `remote_apply` for each enabled subscription",
-  evaluate({ subscriptions }) {
-    const [first, ...others] = subscriptions.filter(({ value }) => !waitsForReplicas(value));
-    if (!first) return null;
-    const { name, database, value } = first;
+  must: "`synchronous_commit` is `on` or `remote_apply` for each subscription",
+  evaluate(facts, { sync }) {
+    const [first, ...others] = listUnsafeSubscriptions(facts);
+    if (!first || !sync?.k) return null;
+    const { name, database, value, isEnabled } = first;
     const more = others.length > 0 ? `, and is not on for ${others.length} more` : "";
     return {
       found: `synchronous_commit is ${value} for subscription ${name} in database ${database}${more}: its publisher is told of rows that no replica may have, and does not send them again after a failover`,
-      remedy: `ALTER SUBSCRIPTION ${name} SET (synchronous_commit = on); -- in database ${database}`,
+      remedy: `${buildAlterStatement(first)} -- in database ${database}`,
+      breaks: isEnabled ? ["G2"] : [],
     };
   },
+  restore: (actions, facts) => actions.makeWait(listUnsafeSubscriptions(facts)),
+  isRestoredInMaintenance: true,
 };
 
 const FSYNC: SettingsCondition = {

@@ -111,6 +111,8 @@ import { readMajorVersion, assertSupportedVersion } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
 import { SessionInspector } from "./probe/session-state.ts";
+import { makeSubscriptionsWait } from "./probe/subscriptions.ts";
+import { UnloggedWatch } from "./probe/unlogged-tables.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./server/targets.ts";
@@ -130,6 +132,7 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 const RAISE_LIMITS_EVERY_MS = 60_000;
 const RESTART_DEADLINE_MS = 60_000;
 const PASSWORD_TEST_TIMEOUT_MS = 2_000;
+const UNLOGGED_TIMEOUT_MS = 2_000;
 const SLOTS_TIMEOUT_MS = 5_000;
 /**
  * Slot maintenance pauses this long when the primary is lost. Most failovers finish within that time, and each check of
@@ -174,6 +177,7 @@ class PostgresDriver implements Driver {
   readonly #probe: Probe;
   readonly #control: ServerConnection;
   readonly #checkpoint: ServerConnection;
+  readonly #unlogged: UnloggedWatch;
   readonly #spaceWatch: SpaceWatch;
   readonly #startProgress = new StartProgress(({ report }) =>
     report.state === "starting" ? recoveryBytes(this.#options.dataDirectory) : null,
@@ -216,6 +220,7 @@ class PostgresDriver implements Driver {
     this.#control = new ServerConnection(this.#localTarget("interrex-control"));
     this.#checkpoint = new ServerConnection(this.#localTarget("interrex-checkpoint"));
     this.sessions = new SessionInspector(new ServerConnection(this.#localTarget("interrex-cancel")));
+    this.#unlogged = new UnloggedWatch(dataDirectory, new ServerConnection(this.#localTarget("interrex-check")));
     this.#probe = new Probe({
       dataDirectory,
       target: this.#localTarget("interrex-probe"),
@@ -271,6 +276,8 @@ class PostgresDriver implements Driver {
       yield { start: () => this.#closeIdleSessions(), risk: "the server's shutdown waits for its agent" };
     if (this.#isAtRest && isMember(getDesired))
       yield { start: () => this.#separateSettings(), risk: "base backups still hold the member's settings" };
+    if (this.#isAtRest && this.#unlogged.isDue && getDesired?.()?.role === "primary")
+      yield { start: () => this.#unlogged.search(), risk: "unlogged tables may be emptied without a report" };
     if (mayRestart && health.troubles.some(({ code }) => code === "replay-paused"))
       yield { start: () => this.#raiseLimitsOnce(), risk: "the standby with too low settings was not restarted" };
     if (mayRestart && this.#isAtRest && observation.receiver.configured)
@@ -326,6 +333,7 @@ class PostgresDriver implements Driver {
           RESTORE_TIMEOUT_MS.other,
         )),
       terminateReaders: () => assertOk(this.#runExclusively(RESTORE_TIMEOUT_MS.other, terminateReaders)),
+      makeWait: (all) => makeSubscriptionsWait(all, new ServerConnection(this.#localTarget("interrex-restore"))),
     };
     const survey = async () => {
       const facts = getFacts();
@@ -364,7 +372,12 @@ class PostgresDriver implements Driver {
     const archive = this.#archive.update(observation, isMember(rights?.getDesired) && this.#supervisor.isIdle);
     const troubles = [...health.troubles, ...(problem ? [problem] : []), ...this.#slots.troubles, ...archive.troubles];
     const archived = archive.archivedTimeline > 0 && { archivedTimeline: archive.archivedTimeline };
-    return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
+    if (report.state === "running" && report.inRecovery) this.#unlogged.forget();
+    const unlogged = this.#unlogged.tables && { unloggedTables: this.#unlogged.tables };
+    return {
+      ...observation,
+      health: { ...health, ...archived, ...unlogged, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) },
+    };
   }
 
   expectDegrade(): void {}
@@ -533,6 +546,8 @@ class PostgresDriver implements Driver {
 
   async prepareStop({ deadline }: TaskContext): Promise<void> {
     const checkpoint = (ms: number) => this.#queryOnNewConnection("interrex-prepare", "CHECKPOINT", ms);
+    // The switch names the tables that it will empty, but does not fail or wait long for that.
+    await withTimeout(this.#unlogged.search(), UNLOGGED_TIMEOUT_MS, "the search").catch(() => {});
     await withCleanupWatchdog(this.#options, checkpointUntilShort(checkpoint, deadline));
     await this.#sessionBlock.prepare(deadline.remainingMs);
   }

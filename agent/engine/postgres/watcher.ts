@@ -19,6 +19,7 @@ const REFUSED_ACTIONS = {
   settle: rejectAsWatchOnly,
   reload: rejectAsWatchOnly,
   terminateReaders: rejectAsWatchOnly,
+  makeWait: rejectAsWatchOnly,
 };
 
 export function postgresWatcher(options: PostgresOptions): Engine {

@@ -42,8 +42,11 @@ export class CancellingPair {
     const pair = new CancellingPair(await stage.cluster({ count: 2, hasMemberConnectors: true, create, ...options }));
     await pair.cluster.untilOnline();
     await pair.cluster.untilSettled();
-    demandTls(pair.cluster.member("db1").dataDirectory);
-    await pair.query("select pg_reload_conf(); create table t (n int primary key)");
+    for (const member of ["db1", "db2"]) {
+      demandTls(pair.cluster.member(member).dataDirectory);
+      await pair.query("select pg_reload_conf()", member);
+    }
+    await pair.query("create table t (n int primary key)");
     return pair;
   }
 

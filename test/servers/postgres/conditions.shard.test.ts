@@ -166,8 +166,8 @@ test("sessions that still have a former synchronous_commit default are reported,
   expect(await newer()).toBe("on");
 });
 
-// Spec: WATCH-1
-test("a logical subscription with synchronous_commit off is reported, and after the remedy its commits wait for the replica", async () => {
+// Spec: WATCH-5
+test("the agent makes the subscriptions of every database wait for the replica, and names one that it cannot change", async () => {
   const { socketDirectory, port } = primary.member;
   await query(primary.member, "CREATE DATABASE source");
   const source = await connect(primary.member, { database: "source", options: "-c synchronous_commit=local" });
@@ -181,9 +181,30 @@ test("a logical subscription with synchronous_commit off is reported, and after 
     `CREATE TABLE fed (n int); CREATE SUBSCRIPTION "Feed" CONNECTION '${conninfo}' PUBLICATION feed WITH (create_slot = false, slot_name = feed, copy_data = false);`,
   );
   const code = "subscriptions-do-not-wait";
-  const trouble = await problemReport(primary, PRIMARY, code);
-  expect(trouble).toMatchObject({ detail: expect.stringContaining('off for subscription "Feed"'), breaks: ["G2"] });
-  expect((await primary.engine.check()).find((line) => line.code === code)).toMatchObject({ remedy: trouble?.remedy });
+  const listValues = async () =>
+    (await query(primary.member, "SELECT subsynccommit FROM pg_subscription")).map(Object.values).join();
+  await query(primary.member, 'CREATE DATABASE "Other\'s"');
+  const other = await connect(primary.member, { database: "Other's" });
+  onTestFinished(() => other.end());
+  await other.query(`CREATE SUBSCRIPTION later CONNECTION '${conninfo}' PUBLICATION feed WITH (connect = false)`);
+  for (const untilMs = Date.now() + 1_500; Date.now() < untilMs;) await untilWell(primary, { ...PRIMARY, sync: null });
+  expect(await listValues()).toBe("off,off");
+
+  // An open transaction holds the lock that the agent needs.
+  const blocking = await connect(primary.member);
+  await blocking.query('BEGIN; ALTER SUBSCRIPTION "Feed" ENABLE');
+  const { troubles } = await untilHealth(primary, PRIMARY, (seen) =>
+    seen.troubles.some(({ detail }) => detail.includes("lock timeout")),
+  );
+  expect(troubles).toMatchObject([
+    { code, detail: expect.stringContaining('off for subscription "Feed"'), breaks: ["G2"] },
+  ]);
+  expect(await listValues()).toBe("off,on");
+  await blocking.end();
+  await query(primary.member, troubles[0]?.remedy ?? "");
+  await repaired(primary, { ...PRIMARY, isMaintenance: true }, code, () =>
+    query(primary.member, 'ALTER SUBSCRIPTION "Feed" SET (synchronous_commit = local)'),
+  );
 
   // As DROP SUBSCRIPTION does while its publisher is out of reach. A new probe asks at once.
   const locking = await connect(primary.member);
@@ -193,11 +214,13 @@ test("a logical subscription with synchronous_commit off is reported, and after 
   await untilSeen(primary.engine, "an answer", ({ report }) => report.state === "running");
   await locking.end();
 
-  await query(primary.member, (await problemReport(primary, PRIMARY, code))?.remedy ?? "");
-  await untilWell(primary, PRIMARY);
   const [receiver] = await query(replica.member, "SELECT pid FROM pg_stat_wal_receiver");
   process.kill(Number(receiver?.["pid"]), "SIGSTOP");
   try {
+    // The agent's change waits for no replica.
+    await repaired(primary, PRIMARY, code, () =>
+      query(primary.member, 'SET synchronous_commit = local; ALTER SUBSCRIPTION "Feed" SET (synchronous_commit = off)'),
+    );
     await source.query("INSERT INTO fed VALUES (1)");
     await until("the worker waits for the replica", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
       const sql = "SELECT FROM pg_stat_activity WHERE backend_type ~ '^logical replication' AND wait_event = 'SyncRep'";
@@ -207,6 +230,7 @@ test("a logical subscription with synchronous_commit off is reported, and after 
     process.kill(Number(receiver?.["pid"]), "SIGCONT");
   }
   await query(primary.member, 'DROP SUBSCRIPTION "Feed"');
+  await other.query("ALTER SUBSCRIPTION later SET (slot_name = NONE); DROP SUBSCRIPTION later");
 });
 
 test("the agent restores a replica's application_name and slot after they were changed to another member's", async () => {

@@ -50,6 +50,7 @@ import {
 } from "./facts.ts";
 import { AckTimer } from "../../ack-timer.ts";
 import { ClientWatch } from "../../client-watch.ts";
+import { CancelledWaits } from "./cancelled-waits.ts";
 import { CLIENTS_SQL } from "./clients.ts";
 import { StaleDefaults, SESSIONS_SQL } from "./session-defaults.ts";
 import { Subscriptions, SUBSCRIPTIONS_SQL } from "./subscriptions.ts";
@@ -102,6 +103,7 @@ export class Probe {
   readonly #rest: ReplayIdleTimer;
   readonly #commits: CommitWatch;
   readonly #acks = new AckTimer();
+  readonly #cancelledWaits = new CancelledWaits();
   readonly #accepts: AcceptWatch;
   #pending: Promise<ProbeResult> | null = null;
   #last: Observation | null = null;
@@ -339,7 +341,7 @@ export class Probe {
       loaded: this.#loaded,
       commitDefaults,
       staleDefaults: this.#staleDefaults.stale,
-      subscriptions: this.#subscriptions.enabled,
+      subscriptions: this.#subscriptions.all,
       contested: this.foreignStandbys.contested,
       replayWait: row["streams"] === true ? null : textOrNull(row["startup_waits_for"]),
     };
@@ -437,6 +439,7 @@ export class Probe {
         logicalSlots: row["logical_slots"] as string[],
         commitWaitMs: this.#commits.update(parseWritePositions(row) ?? "none"),
         ...this.#acks.update(parseAckSample(row)),
+        ...this.#cancelledWaits.update(row),
       },
     };
   }

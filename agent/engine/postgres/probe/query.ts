@@ -64,12 +64,12 @@ export const PROBE_SQL = `
     ARRAY(SELECT slot_name::text FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary
       AND wal_status IS DISTINCT FROM 'lost' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' = 'true')
       ORDER BY 1 LIMIT ${MAX_HEALTH_REPORT.names}) AS logical_slots,
-    a.clients, a.startup_waits_for, a.senders, a.awaits_standby,
+    a.clients, a.startup_waits_for, a.senders, a.waiting,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,
     r.received_tli AS stream_timeline, r.flushed_lsn::text AS stream_lsn
   FROM (SELECT count(*) FILTER (WHERE backend_type = 'client backend')::int AS clients,
-      bool_or(wait_event = 'SyncRep') AS awaits_standby,
+      array_agg(concat(pid, ' ', backend_xid)) FILTER (WHERE wait_event = 'SyncRep') AS waiting,
       max(wait_event) FILTER (WHERE backend_type = 'startup') AS startup_waits_for,
       string_agg(lower(application_name), E'\\n') FILTER (WHERE backend_type = 'walsender') AS senders,
       max(backend_start) FILTER (WHERE backend_type = 'walreceiver') AS receiver_start
@@ -118,7 +118,7 @@ export function parseAckSample(row: Row): AckSample | null {
   if (flushed === null || k === 0) return null;
   const acknowledged = lsnOrNull((row["acknowledged"] as string[])[k - 1]);
   return {
-    isBlocked: acknowledged === null || row["awaits_standby"] === true,
+    isBlocked: acknowledged === null || Array.isArray(row["waiting"]),
     mark: parseLsn(flushed),
     hasPassed: (mark) => acknowledged !== null && parseLsn(acknowledged) >= mark,
   };

@@ -69,7 +69,7 @@ function formatNames(names: readonly string[]): string {
  * Lists the init forks, which only unlogged relations have. Searching the files avoids a connection to each database
  * that has none.
  */
-async function listInitForks(dataDirectory: string): Promise<string[]> {
+export async function listInitForks(dataDirectory: string, max = MAX_FILES): Promise<string[]> {
   const listEntries = async (paths: string[], name: RegExp) => {
     const lists = paths.map(async (path) => {
       const names = await readdir(join(dataDirectory, path));
@@ -81,7 +81,7 @@ async function listInitForks(dataDirectory: string): Promise<string[]> {
   const found: string[] = [];
   for (const database of await listEntries(["base", ...tablespaces], /^\d+$/)) {
     for await (const { name } of await opendir(join(dataDirectory, database), { bufferSize: 1_024 }))
-      if (name.endsWith("_init") && found.push(join(database, name)) >= MAX_FILES) return found;
+      if (name.endsWith("_init") && found.push(join(database, name)) >= max) return found;
   }
   return found;
 }
