@@ -40,7 +40,7 @@ services:
     image: localhost/interrex/coordinator
     pull_policy: never
     entrypoint: [create-dataservice]
-    command: [alpha, --primary, db1, --sync, "1"]
+    command: [alpha, --primary, db1]
     # New volumes belong to root.
     user: "0:0"
     environment:

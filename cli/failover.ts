@@ -39,10 +39,9 @@ async function sendWithConsent(session: Session, service: string, command: Failo
     const { ask, write } = session.screen;
     // --yes does not count as consent here, because the operator typed it before seeing how much would be lost.
     if (!isRefusal(error, "loss-not-accepted") || !ask || session.json || session.isAssumingYes) throw error;
-    // An older coordinator describes the loss only in its message, so there is no amount to send back. It is sent
-    // `acceptLoss: true` instead, and the question is not repeated.
-    const acceptLoss = error.parts.loss ?? (command.acceptLoss === undefined || null);
-    if (acceptLoss === null) throw error;
+    // Within the active site there is no amount to accept, and the operator must type `--accept-loss`.
+    const acceptLoss = error.parts.loss;
+    if (!acceptLoss) throw error;
     write(`\nWARNING: ${sanitize(error.parts.detail)}, or answer here.\n\n`);
     if (!isYes(await ask("Do you accept this loss? (y/n)> ")))
       throw failure("not-confirmed", "'failover' was not carried out", "");

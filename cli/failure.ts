@@ -144,6 +144,8 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "candidates-diverged":
     "the members have diverged: for the member whose writes you give up, run `rex datasource MEMBER shun`, then `rex failover`",
   "loss-exceeds-limit": "bring back a more advanced member, or accept the loss: `rex failover`",
+  "commits-missing":
+    "bring back the old primary, which alone may have the last commits, or give them up: `rex failover --accept-loss`",
   "failover-budget-spent":
     "find out why the primary keeps failing; `rex failover` works despite the limit on automatic failovers",
   "target-not-eligible": "see `rex events` for why, or leave out the target",
@@ -151,13 +153,13 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "upstream-writable":
     "the old primary's server still accepts writes: stop it or switch its host off, then `rex failover --force`",
   "read-quorum-missing":
-    "bring back the members it names: one of them may hold the last acknowledged writes; to continue without them, `set force true` and `failover`",
+    "bring back the members it names: one of them may hold the last acknowledged writes; to continue without them, `rex failover --accept-loss`",
   "not-automatic": "the policy allows no automatic failover: `rex failover`, or `rex set policy automatic`",
   "coordinator-restored": "its storage was restored: see `rex ls`, then `rex set policy automatic`",
   "operators-word": "an operator took the primary out: `rex datasource MEMBER online`, or `rex failover`",
   "operator-went-first": "the recovery restarts automatically; `rex datasource MEMBER recover` does it now",
   "members-awaited":
-    "the failover waits for members that are down and may have newer writes; to continue without them, `rex failover`",
+    "the failover waits for members that are down and may have newer writes; `rex ls` says how to continue without them",
   "catch-up-timed-out":
     "end any query that holds up the target's replay, name another target, or switch again when the write load is lower",
   "target-lost": "see `rex ls` for the target, or name another",

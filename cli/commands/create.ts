@@ -23,6 +23,7 @@ export const CREATE: CommandSpec = {
   details: [
     "The primary is the member that is writable now, or that becomes the first primary.",
     "Nothing is touched until the agent of every member has reported.",
+    "Commits wait for a replica once one has caught up: `help set durability` explains the default.",
     "With --watch nothing is touched until `adopt`: Interrex runs beside your present manager, shows what it sees, and",
     "records what it would have done (`events --kind watch`).",
   ],
@@ -32,18 +33,22 @@ export const CREATE: CommandSpec = {
     { flags: "--primary <name>", summary: "the first primary; needed unless --watch is given" },
     { flags: "--watch", summary: "only watch the servers, and change nothing in them until `adopt`" },
     { flags: "--routers <names>", summary: "hosts that carry only a connector, comma-separated" },
-    { flags: "--sync <k>", summary: "how many replicas must acknowledge every commit (default: none)" },
+    {
+      flags: "--sync <k>",
+      summary: "how many replicas must acknowledge every commit, instead of the default durability",
+    },
     {
       flags: "--loss <word>",
-      summary: "when fewer are left: block (writes wait) or degrade (they continue, unprotected)",
+      summary: "when fewer are left: block (writes wait) or degrade (they continue on the primary alone)",
     },
+    { flags: "--async", summary: "let no commit wait for a replica, so that a failover can lose the newest ones" },
     {
       flags: "--timing <name>",
       summary: `as \`set timing\`: ${TIMING_NAMES.join(", ")}; Cloudflare's free plan needs economy`,
     },
     {
       flags: "--production",
-      summary: "set auto_rebuild and verify_backup_every 7d; without --sync also sync 1, for two members with degrade",
+      summary: "set auto_rebuild and verify_backup_every 7d",
     },
     { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members without an operator: `help settings`" },
     {
@@ -98,15 +103,19 @@ function parseCreate(call: CommandCall): CreateRequest {
   };
 }
 
-/** Selects synchronous durability for `--sync` and `--production`. Invalid values are rejected before any request is sent. */
+/** Invalid values are rejected before any request is sent. */
 function parseDurability(call: CommandCall, replicas: number): Pick<CreateRequest, "durability" | "sync"> {
-  const isImplied = call.options["production"] === true && call.options["sync"] === undefined;
-  if (isImplied && replicas === 0) throw failure("usage", "--production needs a replica", "give two or more --members");
-  const text = isImplied ? "1" : optionText(call, "sync");
-  // With a single replica, `block` would turn its loss into an outage.
-  const given = optionText(call, "loss") ?? (isImplied && replicas === 1 ? "degrade" : undefined);
+  const [isProduction, given] = [call.options["production"] === true, optionText(call, "loss")];
+  if (isProduction && replicas === 0)
+    throw failure("usage", "--production needs a replica", "give two or more --members");
+  const text = optionText(call, "sync") ?? (isProduction && given !== undefined ? "1" : undefined);
+  if (call.options["async"] === true) {
+    if (text === undefined && given === undefined) return { durability: "async" };
+    throw failure("usage", "--async contradicts --sync and --loss", "give one or the other");
+  }
   if (text === undefined) {
-    if (given === undefined) return {};
+    // It is named, so that a coordinator that is too old refuses, instead of creating an asynchronous dataservice.
+    if (given === undefined) return { durability: "default" };
     throw failure("usage", "--loss needs --sync", "give --sync K as well, or leave it out");
   }
   const k = Number(text);

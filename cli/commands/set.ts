@@ -3,8 +3,6 @@ import type { SettingsChange } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, toSettingName } from "#shared/domain/settings.ts";
 import {
   computeTimingChange,
-  describeStaleReads,
-  keepsReadsCurrent,
   lostHostWaitMs,
   TIMING_NAMES,
   type TimingName,
@@ -24,7 +22,7 @@ import { formatSettingValue, toConsoleNames } from "../render/settings.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const BOOLEANS = ["true", "false"] as const;
-const DURABILITIES = ["async", "sync"] as const;
+const DURABILITIES = ["default", "async", "sync"] as const;
 const LOSS_MODES = ["block", "degrade"] as const;
 const TYPED_NAMES = SETTING_KEYS.map(toSettingName);
 const UNITS = "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.";
@@ -42,14 +40,15 @@ const SUBCOMMANDS = {
     example: "set policy maintenance",
   },
   durability: {
-    operands: `durability {async | sync [K] [${LOSS_MODES.join("|")}]}`,
+    operands: `durability {default | async | sync [K] [${LOSS_MODES.join("|")}]}`,
     summary: "set whether commits wait for replicas",
     details: [
+      "default      one replica acknowledges every commit; without any, a pair's commits continue, and from three members on they wait",
       "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
       "async        no commit waits for a replica: a failover can lose the newest ones",
       "Durability is changed step by step while clients continue; it is guaranteed when the transcript says so, not before.",
     ],
-    example: "set durability sync 1",
+    example: "set durability default",
   },
   timing: {
     operands: `timing {${TIMING_NAMES.join("|")}}`,
@@ -152,7 +151,9 @@ function parseSetting({ operands }: CommandCall): SetRequest {
 
 function describeTiming(name: TimingName): string {
   const [tolerated, waited] = [toleranceMs, lostHostWaitMs].map((computeMs) => {
-    const [async, sync] = DURABILITIES.map((durability) => formatSeconds(computeMs(TIMINGS[name], durability)));
+    const [async, sync] = (["async", "sync"] as const).map((durability) =>
+      formatSeconds(computeMs(TIMINGS[name], durability)),
+    );
     return async === sync ? async : `${async} (sync: ${sync})`;
   });
   return `tolerates ${tolerated}, waits up to ${waited}`;
@@ -166,12 +167,6 @@ async function setDurability(
   // The settings are changed before the durability, so that an invalid value changes nothing.
   if (change) await changeSettings(session, change, { isQuiet: session.json });
   await submitAndFollow(session, { label: "set durability", command });
-  if (command.durability !== "sync" || session.json) return;
-  // The change has succeeded, so a failure of this request must not fail the command.
-  const settings = await getClient(session)
-    .settings(requireService(session))
-    .catch(() => null);
-  if (settings) warnOfStaleReads(session, settings);
 }
 
 async function setTiming(session: Session, name: TimingName): Promise<void> {
@@ -247,12 +242,6 @@ async function changeSettings(session: Session, change: SettingsChange, { isQuie
   session.screen.write(
     keys.map((key) => `${toSettingName(key)} is now ${formatSettingValue(key, settings[key])}\n`).join(""),
   );
-  if (keys.includes("ttlMs") || keys.includes("suspicionMs")) warnOfStaleReads(session, settings);
-}
-
-function warnOfStaleReads(session: Session, settings: Settings): void {
-  if (!keepsReadsCurrent(settings))
-    session.screen.note(`suspicion_ms is less than ttl_ms. ${describeStaleReads(settings)}\n`);
 }
 
 /** Rewrites the setting names in an error from the API's spelling (`ttlMs`) to the console's (`ttl_ms`). */
@@ -265,10 +254,10 @@ async function withConsoleNames<T>(request: Promise<T>): Promise<T> {
   }
 }
 
-/** Parses `async` or `sync [K] [block|degrade]`. Returns null for anything else. */
+/** Parses `default`, `async` or `sync [K] [block|degrade]`. Returns null for anything else. */
 function parseDurability([durability, ...rest]: readonly string[]): DurabilityRequest | null {
   const command = "set-durability";
-  if (durability === "async" && rest.length === 0) return { command, durability };
+  if ((durability === "async" || durability === "default") && rest.length === 0) return { command, durability };
   if (durability !== "sync") return null;
   const [k, loss, ...extra] = /^[0-9]+$/.test(rest[0] ?? "") ? rest : ["1", ...rest];
   const onLoss = LOSS_MODES.find((each) => each === (loss ?? "block"));

@@ -153,21 +153,22 @@ function isPlainAsync({ mode, goal, settled }: Status["durability"]): boolean {
   return mode === "async" && goal === "async" && settled;
 }
 
-function describeGuarantee({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
-  if (doubt?.kind === "broken")
-    return `sync is not in effect, and a failover may lose commits: ${sanitize(doubt.detail)}`;
+function describeGuarantee(durability: Status["durability"]): string {
+  const { mode, goal, k, settled, doubt, counted } = durability;
+  if (counted && counted.length < 2) return "default: commits are local until a replica has caught up";
+  if (doubt?.kind === "broken") return `sync, but not for every commit: ${sanitize(doubt.detail)}`;
   if (doubt && k > 0) return `sync is configured, but cannot be confirmed now: ${sanitize(doubt.detail)}`;
-  const now = mode === "async" ? "async" : describeSync(k, members, settled);
+  const now = mode === "async" ? "async" : describeSync(durability);
   if (goal !== mode) return `${now}; it is being changed to ${goal}`;
   // After a change from sync to async, a failover still consults enough replicas to find every commit that was
   // acknowledged under sync. That lasts until every replica has those commits.
   return mode === "async" && !settled ? "async; commits acknowledged under sync are still protected" : now;
 }
 
-function describeSync(k: number, members: readonly string[], isSettled: boolean): string {
-  if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
+function describeSync({ k, members, settled, onLoss, counted }: Status["durability"]): string {
+  if (k === 0) return "sync, but no replica acknowledges: the newest commits are on the primary alone";
   const who = `sync, ${k === members.length ? "" : `${k} of `}${members.join(", ")} must acknowledge every commit`;
-  return isSettled
-    ? who
-    : `${who}; until the replicas have all earlier commits, a failover may still need other members`;
+  if (!settled) return `${who}; until the replicas have all earlier commits, a failover may still need other members`;
+  if (!counted) return who;
+  return `${who}. Without a replica, commits ${onLoss === "block" ? "wait" : "continue"}: the default for ${counted.length} members`;
 }

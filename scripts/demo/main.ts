@@ -119,7 +119,7 @@ async function takeDown(stage: Stage): Promise<boolean> {
 
 async function play(stage: Stage, script: string | null, json: boolean): Promise<number> {
   note("Starting a coordinator, three database servers with their agents, and a connector ...");
-  const cluster = await stage.cluster({ isMonitored: true });
+  const cluster = await stage.cluster({ isMonitored: true, create: { durability: "default" } });
   await cluster.untilOnline();
   const { connectorPort, readOnlyPort, database } = cluster;
   const clients = new WritingClients({ connectorPort, holdTimeoutMs: HOLD_TIMEOUT_MS, database });
@@ -191,10 +191,10 @@ async function runScenarios(stage: Stage, options: OptionsOf<"scenario">): Promi
 }
 
 async function runOnce(stage: Stage, options: OptionsOf<"scenario">): Promise<ScenarioFigures> {
-  const { scenario, json, timeline, sync, writers, awayMs, door } = options;
+  const { scenario, json, timeline, durability, writers, awayMs, door } = options;
   const show = (text: string): void => void (json ? process.stderr : process.stdout).write(text);
   const cluster = await stage.cluster({
-    create: sync ? { durability: "sync" } : {},
+    create: { durability },
     ...(door ? {} : { leaseFirewall: "off" }),
   });
   try {

@@ -15,7 +15,7 @@ export type DemoOptions = { engine: EngineName } & (
       runs: number;
       json: boolean;
       timeline: boolean;
-      sync: boolean;
+      durability: "default" | "sync" | "async";
       writers: number | null;
       awayMs: number | null;
       door: boolean;
@@ -43,7 +43,8 @@ applications that write through it. Everything is in one temporary directory and
 Only with --scenario:
   --away-s N            for how many seconds the coordinator of coordinator-away is away (default 600)
   --runs N              so many times, each on a fresh cluster (default 1)
-  --sync                replicate synchronously: one replica acknowledges every commit
+  --async               let no commit wait for a replica
+  --sync                let every commit wait for one replica, whatever the number of members
   --writers N           so many sessions write without a pause, instead of one with pauses
   --no-door             the same without lease firewalls
   --timeline            show where the milliseconds of each run go
@@ -67,6 +68,7 @@ const SPEC = {
   json: { type: "boolean" },
   timeline: { type: "boolean" },
   sync: { type: "boolean" },
+  async: { type: "boolean" },
   "no-door": { type: "boolean" },
   help: { type: "boolean" },
 } as const satisfies ParseArgsConfig["options"];
@@ -74,26 +76,19 @@ const SPEC = {
 /** Reads the arguments; throws an OptionsError. */
 export function parseOptions(args: readonly string[]): DemoOptions {
   const values = valuesOf(args);
-  const { scenario, script, json = false, timeline = false, sync = false, help, runs, writers } = values;
+  const { scenario, script, json = false, timeline = false, sync, async, help, runs, writers } = values;
   const door = values["no-door"] !== true;
   const away = values["away-s"];
   const engine = engineOf(values.engine ?? "postgres");
   if (help) return { kind: "help", engine };
   if (scenario !== undefined && script !== undefined)
     throw new OptionsError("--scenario and --script: give one of them");
-  if (scenario === undefined && (runs !== undefined || writers !== undefined || timeline || sync || !door)) {
-    const misplaced =
-      runs !== undefined
-        ? "--runs"
-        : writers !== undefined
-          ? "--writers"
-          : timeline
-            ? "--timeline"
-            : sync
-              ? "--sync"
-              : "--no-door";
-    throw new OptionsError(`${misplaced} belongs to --scenario: add one of ${SCENARIOS.join(", ")}`);
-  }
+  const misplaced = (["runs", "writers", "timeline", "sync", "async", "no-door"] as const).find(
+    (name) => name in values,
+  );
+  if (scenario === undefined && misplaced)
+    throw new OptionsError(`--${misplaced} belongs to --scenario: add one of ${SCENARIOS.join(", ")}`);
+  if (sync && async) throw new OptionsError("--sync and --async: give one of them");
   if (away !== undefined && scenario !== "coordinator-away") {
     throw new OptionsError("--away-s belongs to --scenario coordinator-away: add it");
   }
@@ -111,7 +106,7 @@ export function parseOptions(args: readonly string[]): DemoOptions {
     awayMs: away === undefined ? null : countOf("away-s", away, MAX_AWAY_S) * 1_000,
     json,
     timeline,
-    sync,
+    durability: sync ? "sync" : async ? "async" : "default",
     door,
   };
 }

@@ -37,8 +37,7 @@ const ROWS = {
     type: "duration",
     default: 12_000,
     min: 1_000,
-    meaning:
-      "how long a lease runs: the right of a primary to write. More than suspicion_ms allows stale reads with sync",
+    meaning: "how long a lease runs: the right of a primary to write",
   },
   fenceMs: {
     type: "duration",
@@ -102,7 +101,7 @@ const ROWS = {
     default: 12_000,
     min: 500,
     meaning:
-      "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long. Less than ttl_ms allows stale reads in a failover",
+      "with synchronous durability: replicas stop acknowledging to a primary whose agent is silent for this long",
   },
   collectMs: {
     type: "duration",

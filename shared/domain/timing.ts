@@ -5,7 +5,6 @@
  * preset by their values. So the name cannot contradict the values. Spec: SETTING-5
  */
 import type { Durability } from "./datasource.ts";
-import { formatSeconds } from "./durations.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
 import { isTolerantLease, minLeaseRemainingMs } from "./short-lease.ts";
 
@@ -52,30 +51,12 @@ export function toleranceMs(timing: Timing, durability: Durability): number {
 }
 
 /**
- * Whether a synchronous primary is replaced only after all routes to it have expired, so that no read through a
- * writers' port is stale. With asynchronous replication that is so under every timing. Spec: READ-4
- */
-export function keepsReadsCurrent({ suspicionMs, ttlMs }: Timing): boolean {
-  return suspicionMs >= ttlMs;
-}
-
-/** For how long after a successor has opened a read through a writers' port can miss its commits. */
-export function staleReadsMs(timing: Timing, durability: Durability): number {
-  return durability === "sync" && !keepsReadsCurrent(timing) ? timing.ttlMs - timing.suspicionMs : 0;
-}
-
-export function describeStaleReads(timing: Timing): string {
-  const window = formatSeconds(staleReadsMs(timing, "sync"));
-  return `With sync, reads through the writers' port can then be stale for up to ${window} after a failover.`;
-}
-
-/**
  * How long after its last poll the coordinator waits for a silent primary without a lease firewall, before the election
  * starts.
  */
 export function lostHostWaitMs(timing: Timing, durability: Durability): number {
   const settings = { ...DEFAULT_SETTINGS, ...timing };
-  const revokedMs = Math.max(timing.suspicionMs, keepsReadsCurrent(timing) ? timing.ttlMs + timing.marginMs : 0);
+  const revokedMs = Math.max(timing.suspicionMs, timing.ttlMs + timing.marginMs);
   return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? revokedMs : Infinity);
 }
 

@@ -6,9 +6,7 @@ import type { Durability } from "./datasource.ts";
 import { formatDuration, formatSeconds } from "./durations.ts";
 import type { HostName } from "./names.ts";
 import {
-  describeStaleReads,
   lostHostWaitMs,
-  staleReadsMs,
   type Timing,
   TIMING_NAMES,
   type TimingName,
@@ -135,6 +133,5 @@ function describeTimingOption(name: TimingName, settings: Timing, durability: Du
   const [tolerated, lost] = [toleranceMs(timing, durability), lostHostWaitMs(timing, durability)].map(formatSeconds);
   const check =
     timing.pollTimeoutMs < settings.pollTimeoutMs ? `; run \`rex coordinator check --timing ${name}\` first` : "";
-  const stale = staleReadsMs(timing, durability) > 0 ? ` ${describeStaleReads(timing)}` : "";
-  return `\`set timing ${name}\` tolerates ${tolerated}, and waits up to ${lost} for a lost host${check}.${stale}`;
+  return `\`set timing ${name}\` tolerates ${tolerated}, and waits up to ${lost} for a lost host${check}.`;
 }

@@ -38,7 +38,7 @@ export interface Voucher {
    * How many replicas must acknowledge a commit, and what happens when fewer are left. It is null if synchronous
    * durability is not promised, and `unknown` in a voucher of an earlier version.
    */
-  sync: { k: number; onLoss: "block" | "degrade" } | null | "unknown";
+  sync: { k: number; onLoss: "block" | "degrade"; isDefault?: true } | null | "unknown";
   /** The members that an operator has failed or shunned. */
   aside: Exclusion[];
   /** The members, other than those in `aside`, whose replication an operator has stopped; absent if there are none. */
@@ -62,7 +62,7 @@ type VoucherTuple = [
   failed: MemberName[],
   shunned: MemberName[],
   /** Missing in vouchers of an earlier version. */
-  sync?: [k: number, onLoss: "block" | "degrade"] | null | "unknown",
+  sync?: [k: number, onLoss: "block" | "degrade", isDefault?: true] | null | "unknown",
   installation?: number,
   stopped?: MemberName[],
   operatedWallMs?: number | null,
@@ -78,7 +78,8 @@ export function serializeVoucher(voucher: Voucher): string {
   const versions = [policyVersion, electorateVersion, syncVersion] as const;
   const excluded = [listExcluded("manually-failed"), listExcluded("manually-shunned")] as const;
   const fields: VoucherTuple = [version, epoch, mintedWallMs, op, timeline, policy, ...versions, ...excluded];
-  const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies VoucherTuple[11]);
+  const promised: VoucherTuple[11] =
+    sync === "unknown" ? sync : sync && (sync.isDefault ? [sync.k, sync.onLoss, true] : [sync.k, sync.onLoss]);
   const { installation, stopped, operatedWallMs, systemId } = voucher;
   if (systemId !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs ?? null, systemId);
   else if (operatedWallMs !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs);
@@ -103,7 +104,10 @@ export function parseVoucher(text: string): Voucher {
     operatedWallMs = null,
     systemId,
   ] = rest;
-  const sync = promised === "unknown" ? promised : promised && { k: promised[0], onLoss: promised[1] };
+  const sync =
+    promised === "unknown"
+      ? promised
+      : promised && { k: promised[0], onLoss: promised[1], ...(promised[2] && { isDefault: promised[2] }) };
   const aside: Exclusion[] = [
     ...failed.map((member) => ({ member, as: "manually-failed" as const })),
     ...shunned.map((member) => ({ member, as: "manually-shunned" as const })),

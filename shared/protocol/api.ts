@@ -58,6 +58,11 @@ export const zMemberSpec = z.strictObject({
 });
 
 const zDurability = z.enum(["async", "sync"]);
+const zChosenDurability = z
+  .enum(["default", ...zDurability.options])
+  .describe(
+    "`default` is `sync` with one replica. Without any, the commits of a pair continue, and those of more members wait",
+  );
 /** With synchronous durability: how many replicas must acknowledge a commit, and what happens when fewer are left. */
 const zSync = z.strictObject({
   k: z.int().min(1).max(14).default(1),
@@ -81,7 +86,7 @@ export const zCreate = z.strictObject({
   watch: z.boolean().default(false),
   /** Hosts that run only a connector. */
   routers: z.array(zName).max(100).default([]),
-  durability: zDurability.default("async"),
+  durability: zChosenDurability.default("default"),
   sync: zSync.optional(),
   /**
    * Set to recreate a dataservice whose members were bootstrapped before, after the coordinator's storage was lost. All
@@ -281,6 +286,11 @@ export const zStatus = z.strictObject({
     k: z.int(),
     members: z.array(zName),
     settled: z.boolean(),
+    onLoss: zSync.shape.onLoss
+      .unwrap()
+      .optional()
+      .describe("with `sync`: whether commits wait while too few replicas are left"),
+    counted: z.array(zName).optional().describe("with the default durability: the members whose number it follows"),
     /** Why it is not confirmed that commits wait for replicas: something is `broken`, or the primary is `unseen`. */
     doubt: z.strictObject({ kind: z.enum(["broken", "unseen"]), detail: z.string() }).optional(),
   }),
@@ -436,9 +446,9 @@ export const zStatus = z.strictObject({
 const zPolicy = z.enum(["automatic", "manual", "maintenance"]);
 /**
  * `PUT /v1/dataservices/{s}/durability`: the same as the command `set-durability`. The operation ends when all
- * processes of the primary's server were seen to use the new setting. Omit `sync` with `async`.
+ * processes of the primary's server were seen to use the new setting. Give `sync` only with `sync`.
  */
-export const zDurabilityChange = z.strictObject({ durability: zDurability, sync: zSync.optional() });
+export const zDurabilityChange = z.strictObject({ durability: zChosenDurability, sync: zSync.optional() });
 
 /** What a failover to a site would lose: its best candidate is known to lack this much log. */
 export const zShownLoss = z.strictObject({

@@ -178,7 +178,9 @@ const LINES: Renderers = {
       ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST, INCLUDING WRITES THAT WERE NEVER REPORTED"
       : "ONLY A MEMBER THAT HAS EVERY ACKNOWLEDGED WRITE WILL BE PROMOTED",
     ...(lacksReplicas
-      ? ["WARNING: TOO FEW SLAVES ARE LEFT, SO COMMITS WILL WAIT. TO CONTINUE WITHOUT THEM: set durability async"]
+      ? [
+          "WARNING: TOO FEW SLAVES ARE LEFT, SO COMMITS WILL WAIT. TO CONTINUE WITHOUT THEM: set durability sync 1 degrade",
+        ]
       : []),
   ],
   // If an operator ordered the fence, the transcript shows that already.
@@ -223,7 +225,9 @@ const LINES: Renderers = {
   ],
   "durability-changing": ({ from, to, k, formerK, formerSync, dropsDegrade }) => [
     `SET DURABILITY: ${from.toUpperCase()} => ${to.toUpperCase()}${to === "sync" ? `, ${k} TO ACKNOWLEDGE` : ""}${formerK ? ` INSTEAD OF ${formerK}` : ""}`,
-    ...(formerSync ? [`TO RETURN TO THE FORMER SETTING: set durability sync ${formerSync}`] : []),
+    ...(formerSync
+      ? [`TO RETURN TO THE FORMER SETTING: set durability ${formerSync === "default" ? "" : "sync "}${formerSync}`]
+      : []),
     ...(dropsDegrade
       ? [
           `WARNING: degrade IS DROPPED, SO COMMITS WAIT WHILE TOO FEW SLAVES ARE LEFT. TO KEEP IT: set durability sync ${k} degrade`,
@@ -234,7 +238,9 @@ const LINES: Renderers = {
     to === "sync"
       ? `'${s}' IS SYNCHRONOUS: NO FAILOVER LOSES A COMMIT THAT IS ACKNOWLEDGED FROM NOW ON`
       : `'${s}' IS ASYNCHRONOUS: NO COMMIT WAITS FOR A SLAVE`,
-    ...(mayDegrade ? ["UNLESS TOO FEW SLAVES ARE LEFT: THEN COMMITS WAIT FOR FEWER, OR FOR NONE (DEGRADE)"] : []),
+    ...(mayDegrade
+      ? ["WHILE TOO FEW SLAVES ARE LEFT, COMMITS CONTINUE (DEGRADE). ONLY AN OPERATOR CAN GIVE THOSE UP"]
+      : []),
   ],
   "durability-unchanged": ({ code }, { dataservice: s }) => [`'${s}' IS STILL ASYNCHRONOUS: ${formatCode(code)}`],
   "durability-awaited": ({ to, code }, { dataservice: s }) => [

@@ -56,7 +56,7 @@ bool capsInheritedProof = true; /* DOOR-1: After its restart, also no longer tha
 bool proofCountsFromAsking = true; /* DOOR-1: A connector counts a proof from sending its request. */
 bool checksEachChunk = true; /* DOOR-2: The proof is checked for each chunk of data, not only for new sessions. */
 bool agentProofEndsWithLease = true; /* DOOR-6: The primary's agent proves a route only for the rest of its lease. */
-bool revokesAfterLease = true; /* READ-4: `revoked` waits for the lease and the margin. The quick timings do not. */
+bool revokesAfterLease = true; /* READ-4: `revoked` waits for the lease and the margin. */
 bool shutsFormerPrimary = true; /* READ-5: A former primary takes no connections while a proof may lead to it. */
 
 /*

@@ -11,6 +11,7 @@ import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
 import { refuse, type Refused } from "../rpc-result.ts";
+import { toSyncPolicy } from "./operations.ts";
 
 /**
  * Returns why this dataservice cannot be created, or null if it can. Each detail names the field, its value and the
@@ -38,7 +39,7 @@ export function refuseCreation(create: Create): Refused | null {
       `sync: it means nothing with durability '${create.durability}': leave it out, or use durability 'sync'`,
     );
   }
-  const { k } = getSyncPolicy(create);
+  const { k } = create.sync ?? DEFAULT_SYNC_POLICY;
   if (create.durability === "sync" && k > members.length - 1) {
     return refuse(
       "invalid-request",
@@ -62,10 +63,6 @@ export function listCreationWarnings(create: Create): Pick<Created, "warnings"> 
     remedy,
   }));
   return warnings.length === 0 ? {} : { warnings };
-}
-
-function getSyncPolicy({ sync }: Create): typeof DEFAULT_SYNC_POLICY {
-  return sync ?? DEFAULT_SYNC_POLICY;
 }
 
 export function buildInitialSettings(create: Create): Settings {
@@ -114,8 +111,8 @@ export function buildInitialState(create: Create, wallMs: number): DurableState 
     primary: create.primary ?? create.members[0]?.name ?? "",
     routers: create.routers,
     settings: buildInitialSettings(create),
-    durability: create.durability,
-    syncPolicy: getSyncPolicy(create),
+    durability: create.durability === "async" ? "async" : "sync",
+    syncPolicy: toSyncPolicy(create) ?? DEFAULT_SYNC_POLICY,
     wallMs,
     isRestored: create.restored,
     isWatched: create.watch,

@@ -401,6 +401,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
     (e) => `Durability is being changed from ${e.from} to ${e.to}${e.dropsDegrade ? ", and degrade is dropped" : ""}.`,
   ],
   "durability-changed": ["durability", (e) => `Durability is now ${e.to}.`],
+  "durability-adapted": [
+    "durability",
+    (e) =>
+      `With ${e.count} members, commits ${e.onLoss === "block" ? "wait" : "continue"} while no replica acknowledges them.`,
+  ],
   "durability-unchanged": ["durability", (e) => `Durability was not changed: ${humanize(e.code)}.`],
   "durability-awaited": [
     "durability",

@@ -14,6 +14,7 @@ import { type FailedRecovery, isRecovered } from "#shared/core/cluster/problems/
 import { refuse, type Refused } from "../rpc-result.ts";
 import type { Store } from "./store.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
+import { computeDefaultPolicy } from "#shared/core/cluster/durability/default.ts";
 import { unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
 
 export function toOperatorRequest(command: OperatorCommand): OperatorRequest {
@@ -31,7 +32,8 @@ export function toOperatorRequest(command: OperatorCommand): OperatorRequest {
 }
 
 /** Returns how many replicas must acknowledge a commit, or null for asynchronous durability. */
-function toSyncPolicy({ durability, sync }: DurabilityChange): SyncPolicy | null {
+export function toSyncPolicy({ durability, sync }: DurabilityChange): SyncPolicy | null {
+  if (durability === "default") return computeDefaultPolicy(1);
   return durability === "async" ? null : (sync ?? DEFAULT_SYNC_POLICY);
 }
 
@@ -40,7 +42,10 @@ export function refuseCommand(command: OperatorCommand): Refused | null {
   if ("site" in command && command.site !== undefined && command.to !== undefined)
     return refuse("invalid-request", "to, site: both are given: name a member or a site");
   if (command.command !== "set-durability" || command.durability === "sync" || command.sync === undefined) return null;
-  return refuse("invalid-request", "sync: it means nothing with durability 'async': leave it out, or ask for 'sync'");
+  return refuse(
+    "invalid-request",
+    `sync: it means nothing with durability '${command.durability}': leave it out, or ask for 'sync'`,
+  );
 }
 
 /** Whether the operator has asked to override the command's safety checks. */

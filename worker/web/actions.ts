@@ -166,8 +166,8 @@ function failoverTo(status: Status, to?: string): PageAction {
     label: to === undefined ? "Fail over" : `Make ${to} the primary`,
     effects: [
       `${to ?? "The replica with the most data"} becomes the primary in place of ${old}, which stays out until it is recovered.`,
-      status.durability.mode === "sync" && status.durability.k > 0 && status.durability.doubt?.kind !== "broken"
-        ? "Replication is synchronous: no commit that has waited for a replica is lost."
+      status.durability.mode === "sync"
+        ? "Replication is synchronous: this is refused if that member may lack an acknowledged commit."
         : "Writes that no replica has received are lost. To lose none, bring the last primary back instead.",
     ],
   };

@@ -69,6 +69,8 @@ export type AbortCode =
   | "promotion-failed"
   | "candidates-diverged"
   | "loss-exceeds-limit"
+  /** With synchronous durability: the best candidate may lack commits that waited for no replica. */
+  | "commits-missing"
   | "failover-budget-spent"
   | "target-not-eligible"
   | "target-behind"
@@ -308,6 +310,8 @@ export type LogEvent =
       dropsDegrade?: true;
     }
   | { kind: "durability-changed"; op: number; to: Durability; mayDegrade?: true }
+  /** The default durability has followed the number of members. */
+  | { kind: "durability-adapted"; count: number; onLoss: "block" | "degrade" }
   /** The change of durability failed before the new durability was guaranteed. */
   | { kind: "durability-unchanged"; op: number; code: DurabilityFailure }
   /**

@@ -9,7 +9,7 @@ import type { Loss } from "../../domain/loss.ts";
 import { isProtocol1Name, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, nextOp, setIdentity, setMember, type StepContext } from "./context.ts";
 import { hasReported, isReporting, isReignChanging, isSilent, activePrimary } from "./datasources.ts";
-import { refuseIfAcknowledgerNeeded } from "./durability/too-few.ts";
+import { refuseIfAcknowledgerLeaves, refuseIfAcknowledgerNeeded } from "./durability/too-few.ts";
 import { barHost } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
 import { identityForReplacement } from "./identity/replaced-hosts.ts";
@@ -160,7 +160,7 @@ function removeMember(
       phase.kind === "founding" ? "`failover to MEMBER` names another first primary" : "`switch` or `failover` first";
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary, or was the last one: ${remedy}`);
   }
-  const refusal = refuseIfAcknowledgerNeeded(ctx, name);
+  const refusal = refuseIfAcknowledgerLeaves(ctx, name);
   if (refusal) return refusal;
   if (!force && mayStillWrite(ctx, name)) return refuseAsMaybeWriting(ctx, name);
   removeFromElectorate(ctx, name);
@@ -224,9 +224,14 @@ function replaceHost(ctx: StepContext, name: HostName, by: string): ClusterRespo
   const { identities, members, phase } = ctx.durable;
   const successor = identityForReplacement(identities[name] ?? NEW_IDENTITY, findLastEpoch(ctx, name));
   if (Object.hasOwn(members, name)) {
-    const { priority, neverPrimary, lostWrites } = member(ctx, name);
+    const { priority, neverPrimary, lostWrites, hasCaughtUp } = member(ctx, name);
     const losses = lostWrites && { lostWrites: lostWrites.map(asUnsaved) };
-    const record = { ...newMember(ctx, { name, priority, neverPrimary }), ...losses };
+    // The loss of a host must not weaken the default durability. Spec: SYNC-16
+    const record = {
+      ...newMember(ctx, { name, priority, neverPrimary }),
+      ...losses,
+      ...(hasCaughtUp && { hasCaughtUp }),
+    };
     if (phase.kind !== "founding") removeFromElectorate(ctx, name);
     // A new operation number marks this as an operator's request. Only such a request may end a shun (invariants.ts).
     nextOp(ctx);
@@ -297,7 +302,7 @@ function changeMember(
     if (before.role === "primary") {
       return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
     }
-    const refusal = refuseIfAcknowledgerNeeded(ctx, name);
+    const refusal = refuseIfAcknowledgerLeaves(ctx, name);
     if (refusal) return refusal;
   }
   setMember(ctx, name, after);

@@ -137,6 +137,8 @@ const clusterInvariants: Record<string, Invariant> = {
     durabilityChange === null || operation?.op === durabilityChange.op,
   "synchronous durability is promised only when a set of this reign is in force": ({ durable: a }, { durable: b }) => {
     if (a.durability === "sync" || b.durability === "async" || isRebuiltFromMembers(a, b)) return true;
+    // The default begins with an empty set, which no failover ignores. Spec: SYNC-16
+    if (b.syncPolicy.isDefault && b.syncSets.at(-1)?.k === 0) return true;
     // A dataservice that is only watched, or not bootstrapped, guarantees no durability yet.
     if (b.watch || (a.phase.kind === "founding" && a.epoch === 0)) return true;
     const { phase, syncSets } = b;

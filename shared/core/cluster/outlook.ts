@@ -6,9 +6,9 @@ import type { Ineligible } from "./events.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Position } from "../../domain/position.ts";
 import { getLossLimit } from "../../domain/settings.ts";
-import { newContext } from "./context.ts";
 import { isReporting } from "./datasources.ts";
 import type { Defect } from "./defects.ts";
+import { toMissingFacts } from "./durability/missing-commits.ts";
 import { isProtected, listMissingMembers, missingQuorums } from "./durability/sync-sets.ts";
 import { budgetDelayMs } from "./failover/budget.ts";
 import {
@@ -21,7 +21,7 @@ import {
   describeIneligible,
   filterReachable,
 } from "./failover/candidates.ts";
-import { isLossBeyondLimit } from "./failover/no-primary.ts";
+import { findLossObstacle } from "./failover/no-primary.ts";
 import { whyPolicyForbidsElection } from "./failover/policy.ts";
 import { findPromotionObstacle } from "./failover/promotion-obstacle.ts";
 import { screenCandidates } from "./failover/unpromotable.ts";
@@ -59,6 +59,8 @@ export interface Outlook {
 }
 
 const UNREACHABLE = "no other member can connect to its server";
+
+type PlainForecast = Exclude<keyof typeof FAILOVER_FORECASTS, "commits-missing">;
 
 /** The reign for which a successor is sought, and its primary. */
 type EndingReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
@@ -151,7 +153,7 @@ function withPosition(candidate: Candidate, position: Position): Candidate {
 export function buildForecast(
   state: ClusterState,
   primary: MemberName,
-  code: keyof typeof FAILOVER_FORECASTS,
+  code: PlainForecast,
   members: readonly MemberName[] = [],
 ): Problem {
   const { policy, settings } = state.durable;
@@ -171,7 +173,7 @@ function findFailoverBlocker(
   reign: EndingReign,
   candidates: readonly Candidate[],
 ): Problem | null {
-  const forecast = (code: keyof typeof FAILOVER_FORECASTS, members: readonly MemberName[] = []) =>
+  const forecast = (code: PlainForecast, members: readonly MemberName[] = []) =>
     buildForecast(state, reign.deposed, code, members);
   const choice = chooseMostAdvanced(candidates);
   if (choice.kind === "none") return forecast("no-candidate");
@@ -183,9 +185,14 @@ function findFailoverBlocker(
   const unread = listMissingMembers(missingQuorums(state, names));
   if (unread.length > 0) return forecast("read-quorum-missing", unread);
   if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
-  const { member } = choice.winner;
+  const { member, missing } = choice.winner;
+  if (missing)
+    return buildProblem(FAILOVER_FORECASTS, "commits-missing", {
+      ...toMissingFacts(member, missing),
+      members: [member],
+    });
   const hasAll = hasReceivedAll(state, member) && countUnlogged(state, member) === 0;
-  const isBehind = !hasAll && !isProtected(state) && isLossBeyondLimit(newContext(state), reign);
+  const isBehind = !hasAll && findLossObstacle(state, reign) === "loss-exceeds-limit";
   if (isBehind) return forecast("loss-exceeds-limit", [member]);
   return failoverDelayMs(state) === 0 ? null : forecast("failover-held-back", [member]);
 }
@@ -236,6 +243,8 @@ function describeAdvantage(winner: Candidate, other: Candidate): string {
   switch (advantage) {
     case "log":
       return "it is more advanced";
+    case "missing":
+      return `${other.member} may lack acknowledged commits`;
     case "unreached":
       return `nobody reaches ${other.member}`;
     case "unpromotable":

@@ -59,17 +59,16 @@ function membersWithout({ durable, live }: ClusterState, isWanted: (poll: Poll) 
 
 function checkDurability({ durable }: ClusterState): TopicResult {
   const { syncPolicy, members } = durable;
-  if (durable.durability === "sync" && syncPolicy) {
-    const limit = syncPolicy.onLoss === "degrade" ? ", while there are enough" : "";
-    return met(
-      `${durable.watch ? "After `adopt` every" : "Every"} commit waits for ${syncPolicy.k} of the replicas${limit}.`,
-    );
+  const count = Object.values(members).filter(({ neverPrimary }) => !neverPrimary).length;
+  if (count < 2) return unmet("no-replica", "There is no replica that may take over.", rex("member add NAME --join"));
+  if (durable.durability === "async") {
+    const detail = "Commits wait for no replica, so a failover can lose the newest ones.";
+    return unmet("asynchronous", detail, rex("set durability default"));
   }
-  const count = Object.keys(members).length;
-  if (count < 2) return unmet("no-replica", "There is no replica.", rex("member add NAME --join"));
-  // With a single replica, `block` would turn its loss into an outage.
-  const command = rex(`set durability sync 1${count === 2 ? " degrade" : ""}`);
-  return unmet("asynchronous", "Commits wait for no replica, so a failover can lose the newest ones.", command);
+  const limit = syncPolicy.onLoss === "degrade" ? ", while there are enough" : "";
+  return met(
+    `${durable.watch ? "After `adopt` every" : "Every"} commit waits for ${syncPolicy.k} of the replicas${limit}.`,
+  );
 }
 
 function checkRebuilds(state: ClusterState): TopicResult {

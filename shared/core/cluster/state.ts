@@ -125,6 +125,8 @@ export type Phase =
        * lost.
        */
       mayLose: boolean;
+      /** An operator gives up the commits that waited for no replica. */
+      isLossAccepted?: true;
       toSite?: SiteOrder;
       /** The wait for members that may have more log has timed out, and is not begun again. */
       hasWaited?: true;
@@ -421,8 +423,11 @@ export interface SyncPolicy {
   k: number;
   /** `block`: commits wait for a replica to come back. `degrade`: they continue, unprotected. */
   onLoss: "block" | "degrade";
+  /** No operator has chosen this policy, so `onLoss` follows the number of members (durability/default.ts). */
+  isDefault?: true;
 }
 
+/** What a plain `sync` means. */
 export const DEFAULT_SYNC_POLICY: SyncPolicy = { k: 1, onLoss: "block" };
 
 /**
@@ -447,6 +452,8 @@ export interface OpenSyncSet {
   members: { name: MemberName; incarnation: string }[];
   /** The primary's position when all its sessions were seen to use the set; null until then. */
   from: Position | null;
+  /** When a set with a `k` of 0 has replaced another. It is only shown. */
+  sinceWallMs?: number;
 }
 
 /** A period in which the primary `member` acknowledged commits without waiting for replicas (Spec: WATCH-4). */
@@ -487,6 +494,8 @@ export interface MemberRecord {
   priority: number;
   /** The member replicates and serves readers, but no failover or switch makes it the primary. */
   neverPrimary: boolean;
+  /** It has been the primary, or close behind it. Spec: SYNC-16 */
+  hasCaughtUp?: true;
   /**
    * Set while the sessions of a SHUNNED replica may continue. If `untilWallMs` is null, they may do so indefinitely.
    */
@@ -572,6 +581,8 @@ export interface DurableState {
   syncSets: OpenSyncSet[];
   /** Set until enough replicas have the commits that the primary acknowledged without waiting for them. */
   syncGap?: SyncGap | undefined;
+  /** The same for commits whose clients have opted out of that wait, or that only the primary's own disk may lose. */
+  optOutGap?: SyncGap | undefined;
   /** Set while the log of this epoch's primary may lack commits that it has acknowledged. */
   incompleteLog?: { epoch: Epoch; cause: string } | undefined;
   reigns: Reign[];

@@ -30,6 +30,7 @@ import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs, hasReplayFailed } from "./replication.ts";
 import { lastPollAt } from "./silence.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
+import { hasDefaultDurability, listCountedMembers } from "./durability/default.ts";
 import { type DurabilityDoubt, findDurabilityDoubt } from "./durability/observed.ts";
 import { requestedSyncPolicy, syncState } from "./durability/sync-sets.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
@@ -245,6 +246,8 @@ function durabilityView(state: ClusterState): DurabilityView {
     mode,
     goal,
     ...(sync ?? { k: 0, members: [], settled: mode === "async" && isOver }),
+    ...(mode === "sync" && { onLoss: state.durable.syncPolicy.onLoss }),
+    ...(hasDefaultDurability(state) && { counted: listCountedMembers(state) }),
     ...(doubt && { doubt }),
   };
 }

@@ -3,6 +3,7 @@
  */
 import { toSettingName } from "../settings.ts";
 import { joinWithAnd, rex, defineRows, advise, type Severity } from "./declare.ts";
+import { describeMissingCommits, MISSING_EXAMPLE } from "./missing-commits.ts";
 
 export type BootstrapFacts = {
   dataservice: string;
@@ -41,7 +42,7 @@ function describeExistingSyncSetting(members: string, { setting = STANDBY_NAMES,
     setting === STANDBY_NAMES
       ? `\`ALTER SYSTEM SET ${setting} = ''\` and \`SELECT pg_reload_conf()\``
       : `\`SET GLOBAL ${setting} = 0\``;
-  return `${setting} of ${members} makes commits wait for replicas, and the dataservice is asynchronous, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run ${off} there`;
+  return `${setting} of ${members} makes commits wait for more replicas than the dataservice's durability does, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run ${off} there`;
 }
 
 /**
@@ -276,6 +277,16 @@ export const FAILOVER_FORECASTS = {
         : `Find out why ${joinWithAnd(members)} lags, or raise max_loss_${lossUnit}.`,
     severity: "warning",
     note: "With asynchronous durability.",
+  }),
+  "commits-missing": defineRows({ ...MISSING_EXAMPLE, members: ["db2"] as readonly string[] })({
+    detail: (facts) =>
+      `If the host of ${facts.holder} is lost now, no member takes over automatically: ${describeMissingCommits(facts)}.`,
+    remedy: ({ missingCause, successor }) =>
+      missingCause === "unlogged" || missingCause === "filtered"
+        ? advise`Remove the cause, and run ${rex(`datasource ${successor} provision`)}.`
+        : `This ends when ${successor} has caught up, and commits wait for it.`,
+    severity: "warning",
+    note: "With synchronous durability. Writes would wait for that host, or for `failover --accept-loss`.",
   }),
   "failover-held-back": forecastRow({
     detail: ({ primary, members, heldBackMs }) =>

@@ -18,6 +18,8 @@ export type Trait =
   | "no-position"
   /** In AUTOMATIC this outage ends when a member returns that has enough log. */
   | "ends-by-return"
+  /** Commits are unprotected by their client's own choice, or only on the server's own disk. It blocks no failover. */
+  | "opt-out"
   /** It is not shown while another tool manages the servers, because it is that tool's doing or is reported otherwise. */
   | "unwatched"
   /** It is only a consequence if the coordinator refuses the member's agent. */
@@ -72,6 +74,7 @@ export const MEANINGS = defineMeanings({
   "promotion-failed": { writes: "stop", validate: "fails", defect: null, traits: ["ends-by-return"] },
   "candidates-diverged": { writes: "stop", validate: "fails", defect: null },
   "loss-exceeds-limit": { writes: "stop", validate: "fails", defect: null, traits: ["ends-by-return"] },
+  "commits-missing": { writes: "stop", validate: "fails", defect: null },
   "failover-budget-spent": { writes: "stop", validate: "fails", defect: null },
   "target-not-eligible": { writes: "stop", validate: "fails", defect: null },
   "target-behind": { writes: "stop", validate: "fails", defect: null },
@@ -177,17 +180,17 @@ export const MEANINGS = defineMeanings({
   "upgrade-unfinished": { writes: "continue", validate: "fails", defect: null },
   "acknowledgements-changed": { writes: "continue", validate: "fails", defect: null },
   "acknowledgements-miscounted": { writes: "continue", validate: "fails", defect: null },
-  "binlog-error-action": { writes: "continue", validate: "fails", defect: null },
+  "binlog-error-action": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
   "binlog-format": { writes: "continue", validate: "fails", defect: null },
-  "commits-do-not-wait": { writes: "continue", validate: "fails", defect: null },
+  "commits-do-not-wait": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
   "foreign-acknowledger": { writes: "continue", validate: "fails", defect: null },
   "frozen-replica-follows": { writes: "continue", validate: "fails", defect: null },
-  "fsync-off": { writes: "continue", validate: "fails", defect: UNSAFE },
+  "fsync-off": { writes: "continue", validate: "fails", defect: UNSAFE, traits: ["opt-out"] },
   "gtid-domain-id": { writes: "continue", validate: "fails", defect: ["fails-as-primary", "would write in a second GTID domain"] },
   "gtid-mode": { writes: "continue", validate: "fails", defect: null },
   "gtid-strict-mode": { writes: "continue", validate: "fails", defect: null },
-  "innodb-flush-log-at-trx-commit": { writes: "continue", validate: "fails", defect: UNSAFE },
-  "log-in-memory": { writes: "continue", validate: "fails", defect: null },
+  "innodb-flush-log-at-trx-commit": { writes: "continue", validate: "fails", defect: UNSAFE, traits: ["opt-out"] },
+  "log-in-memory": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
   "other-data-directory": { writes: "continue", validate: "fails", defect: null },
   "persisted-globals-load": { writes: "continue", validate: "fails", defect: null },
   "persisted-variables": { writes: "continue", validate: "fails", defect: null },
@@ -196,14 +199,14 @@ export const MEANINGS = defineMeanings({
   "recovery-target-set": { writes: "continue", validate: "fails", defect: null },
   "relay-log-unsynced": { writes: "continue", validate: "fails", defect: null },
   "replica-exec-mode": { writes: "continue", validate: "fails", defect: null },
-  "replica-preserve-commit-order": { writes: "continue", validate: "fails", defect: null },
+  "replica-preserve-commit-order": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
   "replica-skip-errors": { writes: "continue", validate: "fails", defect: null },
   "replica-waits": { writes: "continue", validate: "fails", defect: null },
   "replication-filters": { writes: "continue", validate: "fails", defect: ["may-lack-rows", "has replication filters"] },
   "restarts-after-crash": { writes: "continue", validate: "fails", defect: null },
   "semi-sync-changed": { writes: "continue", validate: "fails", defect: null },
-  "sessions-do-not-wait": { writes: "continue", validate: "fails", defect: null },
-  "settings-file-changed": { writes: "continue", validate: "fails", defect: null },
+  "sessions-do-not-wait": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
+  "settings-file-changed": { writes: "continue", validate: "fails", defect: null, traits: ["opt-out"] },
   "slave-exec-mode": { writes: "continue", validate: "fails", defect: null },
   "slave-skip-errors": { writes: "continue", validate: "fails", defect: null },
   "standby-names-changed": { writes: "continue", validate: "fails", defect: null },
@@ -212,7 +215,7 @@ export const MEANINGS = defineMeanings({
   "stream-misnamed": { writes: "continue", validate: "fails", defect: null },
   "subscriptions-do-not-wait": { writes: "continue", validate: "fails", defect: null },
   "super-read-only": { writes: "continue", validate: "fails", defect: null },
-  "sync-binlog": { writes: "continue", validate: "fails", defect: UNSAFE },
+  "sync-binlog": { writes: "continue", validate: "fails", defect: UNSAFE, traits: ["opt-out"] },
   "unacknowledged-commits": { writes: "continue", validate: "fails", defect: null },
 
   // What would hurt a failover.

@@ -1,9 +1,17 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
 import { formatDuration, formatDurationInTwoUnits } from "../durations.ts";
 import { type ProblemFacts, joinWithAnd, rex, defineRows, advise, type ProblemRow } from "./declare.ts";
+import {
+  describeLoss,
+  describeMissingCommits,
+  LOSS_EXAMPLE,
+  type LossFacts,
+  MISSING_EXAMPLE,
+} from "./missing-commits.ts";
 
 const FAILOVER = rex("failover");
 const FORCED_FAILOVER = rex("failover --force");
+const ACCEPT_LOSS = rex("failover --accept-loss");
 const RUN_FAILOVER = () => advise`Run ${FAILOVER}.`;
 
 export function recoverCommand(member: string) {
@@ -39,7 +47,7 @@ export function describePrimaryLoss({ deposed, cause }: { deposed: string; cause
   return PRIMARY_LOSS_TEXTS[cause]?.(deposed) ?? `${deposed} is no longer the primary`;
 }
 
-function describeMissingAcknowledgers(names: readonly string[]): string {
+export function describeMissingAcknowledgers(names: readonly string[]): string {
   return `${joinWithAnd(names)} may have acknowledged writes that no other member has, and cannot be reached`;
 }
 
@@ -89,7 +97,30 @@ type OutageFacts = typeof OUTAGE_EXAMPLE & {
   sound?: string;
   /** Another member could take over, with less log than `blocked`. */
   hasOther?: boolean;
-};
+  /** An operator has failed or shunned the last primary. */
+  isKeptOut?: boolean;
+  /** Members that may have the last acknowledged commits are away, so a plain `failover` is refused. */
+  lacksQuorum?: boolean;
+} & Partial<LossFacts>;
+
+/** Whether the best member may lack commits that waited for no replica. */
+function isLossy(facts: OutageFacts): facts is OutageFacts & LossFacts {
+  return facts.missingCause !== undefined;
+}
+
+/** The command with which an operator has the best member promoted. */
+function failoverCommand(facts: OutageFacts) {
+  return isLossy(facts) || facts.lacksQuorum ? ACCEPT_LOSS : FAILOVER;
+}
+
+function describeObstacles({ obstacles }: OutageFacts): string {
+  return `No member can take over: ${obstacles.join(", ") || "none is left"}.`;
+}
+
+function adviseFailover(facts: OutageFacts) {
+  const command = failoverCommand(facts);
+  return command === FAILOVER ? advise`Run ${command}` : advise`To give up the last commits, run ${command}`;
+}
 
 /**
  * Declares a problem of a dataservice without a primary. The row's own texts are replaced if members have several GTID
@@ -107,7 +138,8 @@ function outageRow({
       const { dataservice, uncompared, welcomed } = facts;
       const nobody = `Nobody can write: ${dataservice} has no primary.`;
       if (uncompared.length > 0) return `${nobody} ${describeSeveralDomains(uncompared)}.`;
-      return `${nobody} ${welcomed === null ? detail(facts) : chosen(welcomed)}`;
+      const loss = isLossy(facts) ? ` ${describeMissingCommits(facts)}. ${describeLoss(facts)}` : "";
+      return `${nobody} ${welcomed === null ? detail(facts) : chosen(welcomed)}${loss}`;
     },
     remedy: (facts) => {
       if (facts.uncompared.length > 0) return severalDomainsRemedy(facts);
@@ -168,7 +200,7 @@ function leaveSiteRemedy({ site, otherSites = [], needsForce }: LostSiteFacts) {
 /** The problems of a dataservice without a primary, by the code with which the failover was aborted. */
 export const OUTAGE_PROBLEMS = {
   "no-candidate": outageRow({
-    detail: ({ obstacles }) => `No member can take over: ${obstacles.join(", ") || "none is left"}.`,
+    detail: describeObstacles,
     remedy: ({ deposed, hasLostLog }) => {
       const reopen = hasLostLog
         ? advise`If no other member can return, ${rex(`datasource ${deposed} welcome --force`)} makes ${deposed} the primary again with the data it has.`
@@ -190,23 +222,23 @@ export const OUTAGE_PROBLEMS = {
   }),
   "members-awaited": siteOutageRow({
     detail: ({ awaited }) => `${joinWithAnd(awaited)} may hold writes that no other member has.`,
-    remedy: ({ awaited }) =>
-      advise`Start ${joinWithAnd(awaited)} if the host is down, or its database service if that was stopped. To stop waiting, and lose those writes, run ${FAILOVER}.`,
+    remedy: (facts) =>
+      advise`Start ${joinWithAnd(facts.awaited)} if the host is down, or its database service if that was stopped. To stop waiting, and lose those writes, run ${failoverCommand(facts)}.`,
     note: "After a power failure or several crashes, the first server that is back may lack the last commits. The wait is `boot_wait_ms`, and longer while a crash recovery advances.",
   }),
   "not-automatic": siteOutageRow({
     detail: (facts) =>
       `${describePrimaryLoss(facts)}, and in ${facts.policy.toUpperCase()} there is no automatic failover.`,
-    remedy: ({ deposed, isOnline }) =>
-      isOnline
-        ? advise`Run ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to bring ${deposed} back, start its server.`
-        : advise`Run ${FAILOVER}; to bring ${deposed} back, run ${recoverCommand(deposed)}.`,
+    remedy: (facts) =>
+      facts.isOnline
+        ? advise`Run ${rex(`datasource ${facts.deposed} fail`)}, then ${failoverCommand(facts)}; to bring ${facts.deposed} back, start its server.`
+        : advise`${adviseFailover(facts)}; to bring ${facts.deposed} back, run ${recoverCommand(facts.deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
   "operators-word": siteOutageRow({
     detail: ({ deposed }) => `An operator has taken ${deposed} out of service.`,
-    remedy: ({ deposed }) =>
-      advise`Run ${FAILOVER}; to make ${deposed} the primary again, run ${recoverCommand(deposed)}.`,
+    remedy: (facts) =>
+      advise`${adviseFailover(facts)}; to make ${facts.deposed} the primary again, run ${recoverCommand(facts.deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
   "promotion-failed": outageRow({
@@ -238,8 +270,25 @@ export const OUTAGE_PROBLEMS = {
         : `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
     remedy: ({ deposed }) =>
       advise`To lose nothing, bring ${deposed} back: ${recoverCommand(deposed)}. To accept the loss, run ${FAILOVER}.`,
-    note: "`failover` gives up acknowledged writes.",
+    note: "With asynchronous durability. `failover` gives up acknowledged writes.",
   }),
+  "commits-missing": {
+    ...siteOutageRow({
+      detail: (facts) => (facts.hasOther === false ? describeObstacles(facts) : `${describePrimaryLoss(facts)}.`),
+      remedy: (facts) => {
+        const { deposed, holder = deposed, policy, isKeptOut } = facts;
+        const back =
+          policy === "automatic" && !isKeptOut
+            ? `To lose nothing, bring ${holder} back: it then resumes by itself.`
+            : advise`To lose nothing, bring ${holder} back, and run ${recoverCommand(holder)}.`;
+        if (isLossy(facts))
+          return advise`${back} To promote ${facts.successor}, and give those commits up, run ${ACCEPT_LOSS}.`;
+        return facts.hasOther === false || policy === "automatic" ? back : RUN_FAILOVER();
+      },
+      note: "With synchronous durability. If the old primary's host returns and its server does not start, its log is fetched.",
+    }),
+    example: { ...OUTAGE_EXAMPLE, ...MISSING_EXAMPLE, ...LOSS_EXAMPLE, cause: "agent-silent", policy: "automatic" },
+  },
   "failover-budget-spent": outageRow({
     detail: () => "Its primaries have failed too often.",
     remedy: () => advise`Find out why they fail. ${FAILOVER} works at once.`,
@@ -260,7 +309,7 @@ export const OUTAGE_PROBLEMS = {
         : `${describeMissingAcknowledgers(awaited)}.`,
     remedy: ({ awaited, policy }) => {
       if (awaited.length === 0) return policy === "automatic" ? "" : RUN_FAILOVER();
-      return advise`Start ${joinWithAnd(awaited)}. To stop waiting, and lose the writes that no other member has, run ${FORCED_FAILOVER}.`;
+      return advise`Start ${joinWithAnd(awaited)}. To stop waiting, and lose the writes that no other member has, run ${ACCEPT_LOSS}.`;
     },
     note: "With synchronous durability, a commit may exist on that member alone.",
   }),
@@ -440,20 +489,20 @@ export const PRIMARY_PROBLEMS = {
     severity: "critical",
     note: "**Writers hang.** Nothing is lost.",
   }),
-  "sync-degraded": defineRows(SYNC_EXAMPLE)(
+  "sync-degraded": defineRows<typeof SYNC_EXAMPLE & { isDefault?: boolean }>(SYNC_EXAMPLE)(
     {
       detail: ({ k, wanted }) =>
         k === 0
-          ? "No replica acknowledges commits: a failover may lose the newest."
+          ? "No replica acknowledges commits, so the newest are on the primary alone. If its host is lost, no member takes over automatically."
           : `Only ${k} instead of ${wanted} replicas acknowledge each commit.`,
-      remedy: ({ missing, paused, behind, wanted }) => {
+      remedy: ({ missing, paused, behind, wanted, isDefault }) => {
         if (missing.length > 0) return `Bring ${joinWithAnd(missing)} back.`;
         if (paused.length > 0)
-          return advise`${joinWithAnd(paused)} acknowledged nothing, and is tried again later. ${describeAckCheck(paused)} To try at once, run ${rex(`set durability sync ${wanted} degrade`)}.`;
+          return advise`${joinWithAnd(paused)} acknowledged nothing, and is tried again later. ${describeAckCheck(paused)} To try at once, run ${rex(`set durability ${isDefault ? "default" : `sync ${wanted} degrade`}`)}.`;
         return behind.length > 0 ? `Wait until ${joinWithAnd(behind)} has caught up.` : "";
       },
       severity: "warning",
-      note: "Writers continue with less protection than you asked for.",
+      note: "Writers continue. Commits that only the primary has are lost if its disk is.",
     },
     { k: 0 },
   ),

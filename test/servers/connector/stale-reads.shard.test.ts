@@ -80,12 +80,14 @@ function findPeerPort({ plan }: RealHost): number {
 
 // Spec: G9, READ-4
 test.skipIf(!hasNft).each([
-  ["drops the replicas' packets", "drop"],
-  ["refuses the replicas", "reject with tcp reset"],
+  ["drops the replicas' packets", "drop", "default"],
+  ["refuses the replicas", "reject with tcp reset", "default"],
+  ["is suspected before its lease ends", "drop", "medium"],
 ])(
   "a session on an isolated primary that %s gets no stale read once the new primary has committed",
-  async (_, verdict) => {
+  async (_, verdict, timing) => {
     const cluster = await startCluster(POSTGRES);
+    await cluster.rex(["set", "timing", timing]);
     const lines = await Promise.all([FIRST_PRIMARY, ROUTER].map((name) => pollThroughLine(cluster, name)));
     const { epoch } = await cluster.untilOnline();
     const client = await connect(cluster);
@@ -182,11 +184,4 @@ test("while a switch waits for an unresponsive connector, `ls` names that connec
     return operation.state !== "running" && operation;
   });
   expect(ended).toMatchObject({ state: "succeeded" });
-});
-
-// Spec: READ-4
-test("if the timing is `medium`, `set durability sync` warns that reads can be stale for up to 3 s", async () => {
-  const cluster = await startCluster(POSTGRES, { create: { durability: "async" } });
-  await cluster.rex(["set", "timing", "medium"]);
-  expect((await cluster.rex(["set", "durability", "sync", "1"])).stderr).toContain("can then be stale for up to 3 s");
 });

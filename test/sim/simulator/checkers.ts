@@ -11,6 +11,7 @@ import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { hasReached, isAtPageBoundary, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { Host } from "./host.ts";
 import { wrongAboutJobs } from "./jobs.ts";
+import { LoneCommits } from "./lone-commits.ts";
 import { ReportedGaps } from "./reported-gaps.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Server, Write } from "./server.ts";
@@ -32,6 +33,7 @@ export interface Violation {
     | "archive"
     | "defects"
     | "degrade"
+    | "refusal"
     | "site"
     | "policy"
     | "switch"
@@ -91,6 +93,7 @@ export class Checkers {
   #servers = new Map<string, Server>();
   readonly #undone = new UndoneSwitches((what) => this.fail("switch", what));
   readonly gaps = new ReportedGaps(this.#servers, (what) => this.fail("G2", what));
+  readonly loneCommits = new LoneCommits(this.#servers, (what) => this.fail("G2", what));
   readonly commands: CommandChecker;
   readonly archive: Archive;
   readonly #sites = new SiteChecker(this.#servers, (what) => this.fail("site", what));
@@ -116,13 +119,17 @@ export class Checkers {
   #lastOpened: { epoch: number; name: string } | null = null;
 
   readonly #keepsEveryCommit: boolean;
+  readonly #alwaysWaits: boolean;
   readonly #reignStays: Scenario["reignStays"];
   /** The last acknowledged write before all hosts lost their power; null once a server accepts writes again. */
   #beforeTheDark: Write | null = null;
 
   constructor(
     world: World,
-    scenario: Pick<Scenario, "durability" | "faults" | "isUntimely" | "reignStays" | "keepsEveryCommit"> & {
+    scenario: Pick<
+      Scenario,
+      "durability" | "faults" | "isUntimely" | "reignStays" | "keepsEveryCommit" | "alwaysWaits"
+    > & {
       seed?: number;
     },
   ) {
@@ -132,6 +139,7 @@ export class Checkers {
     this.#promised = scenario.durability;
     const isChanged = scenario.faults.includes("operator-durability");
     this.#mayOnlyOneBeAlone = isChanged ? !scenario.isUntimely : scenario.durability === "async";
+    this.#alwaysWaits = scenario.alwaysWaits === true;
     this.#reignStays = scenario.reignStays;
     this.#keepsEveryCommit = scenario.keepsEveryCommit === true;
   }
@@ -144,7 +152,10 @@ export class Checkers {
   acknowledged(host: Host, write: Write): void {
     this.#recordForInherits(host, write);
     if (host.disk.synced.unawaited && !write.isGuarded) this.#released = write;
-    const isGuaranteed = write.isGuarded && this.#promised !== "async" && host.isManaged && !host.server.isByHand;
+    const isPromised = this.#promised !== "async" && host.isManaged && !host.server.isByHand;
+    if (isPromised && !write.isGuarded) this.loneCommits.acknowledged(host, write);
+    if (this.#alwaysWaits && this.#world.chaos && !write.isGuarded) this.fail("G2", `${host.name} commits alone`);
+    const isGuaranteed = write.isGuarded && isPromised;
     if (isGuaranteed || this.#keepsEveryCommit) this.#kept.push(write);
     if (!isGuaranteed) return;
     this.#sites.acknowledged(host.server, write);
@@ -316,6 +327,7 @@ export class Checkers {
     const isFirstFence = host.disk.synced.attempted === 0 && host.agent?.state?.phase.kind === "fencing";
     if (host.isManaged && !isFirstFence) this.#judgeWriter(host);
     this.#judgeAfterTheDark(host);
+    this.loneCommits.opened(host);
     // A primary that hung meanwhile continues in its old epoch, where it cannot complete any write.
     if (host.disk.synced.attempted >= this.#lastAcknowledged.epoch) this.#judgeHoldings(host);
   }
@@ -452,6 +464,7 @@ export class Checkers {
     }
     // Until a restored coordinator has heard which durability was promised last, its own record does not count.
     if (after.restoration?.kind !== "reporting") this.#promised = after.durability;
+    if (this.#promised === "async") this.loneCommits.forget();
     if (result.events.some(({ kind }) => kind === "read-quorum-overridden")) this.#kept = [];
     // The loss that an operator accepts with a member was reported in bytes.
     if (isChosenByForce(before, result) && result.events.some(({ kind }) => kind === "possible-loss")) {
@@ -503,6 +516,7 @@ export class Checkers {
     const { plan } = before;
     this.#undone.stored(reason, (member) => this.#imagesOf(member));
     this.gaps.stored(reason);
+    this.loneCommits.stored(reason);
     if (reason.kind === "tail-salvaged") this.#judgeSalvage(reason);
     // A copied machine holds what the original had when it was copied.
     if (reason.kind === "log-lost" && !this.#putBack.has(reason.member) && this.#imagesOf(reason.member).length === 1)

@@ -324,6 +324,7 @@ export class Coordinator {
       const ignored = ignoredDefect(result);
       if (ignored !== null) checkers.fail("defects", ignored);
       if (request.kind === "poll") checkers.gaps.answered(request.poll, before, result.state);
+      if (request.kind === "poll") checkers.loneCommits.answered(request.poll, result.answer.reply);
       return result;
     } catch (error) {
       if (error instanceof Unanswered) return null;

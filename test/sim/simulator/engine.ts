@@ -339,7 +339,7 @@ export class Engine {
   #shut(running: RunningTask, fails: boolean, task: Extract<Task, { kind: "shut" }>): Begun {
     const { random, server, world } = this.#ports;
     const { life } = server;
-    server.isSessionBlocked = true;
+    server.isSessionBlocked = life !== null;
     const takesMs = random.between(1, world.chaos && !this.#ports.hasQuickSwitches ? 1.2 * task.drainMs : 50);
     if (fails) this.#later(running, takesMs, () => (server.isSessionBlocked = false));
     // The session block belongs to the server's process, and ends by itself at the deadline.

@@ -3,7 +3,7 @@ import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
 import type { SyncPolicy } from "#shared/core/cluster/state.ts";
-import { weatherOf, type FaultKind, type Scenario } from "./scenario.ts";
+import { DEFAULT_POLICY, weatherOf, type FaultKind, type Scenario } from "./scenario.ts";
 import { hasReached } from "#shared/domain/position.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
@@ -38,6 +38,7 @@ import { drawDefects } from "./defects.ts";
 import { typeConfig } from "./changing-config.ts";
 import { isolate, strandConnector } from "./reads.ts";
 import { catchUpSlowly, crashInTurn, withholdAcks } from "./pair.ts";
+import { overlapFailures } from "./overlaps.ts";
 import { typeAnyCommand } from "./operator.ts";
 import { typeUpgrade } from "./upgrading.ts";
 
@@ -107,6 +108,8 @@ function strike(ports: FaultPorts, kind: FaultKind, host: Host): void {
       return crashInTurn(ports);
     case "crash-and-silence":
       return crashAndSilence(ports);
+    case "overlap":
+      return overlapFailures(ports);
     case "acks-withheld":
       return withholdAcks(ports, host, forMs);
     case "slow-catch-up":
@@ -311,6 +314,7 @@ const DATASOURCE_REQUESTS = [
 /** Asynchronous, or a possible number of acknowledgements with either `onLoss`. */
 function anyDurability({ random, hosts }: FaultPorts): SyncPolicy | null {
   if (random.chance(0.4)) return null;
+  if (random.chance(0.3)) return DEFAULT_POLICY;
   const k = random.chance(0.7) ? 1 : Math.max(1, Math.min(2, hosts.length - 1));
   return { k, onLoss: random.chance(0.7) ? "block" : "degrade" };
 }

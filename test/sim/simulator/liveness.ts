@@ -65,7 +65,8 @@ function withoutPrimary(durable: DurableState, hosts: Host[], { code, cause, dep
   if (NEEDS_A_PERSON.has(code)) return { kind: "needs-a-person", code };
   // The member that holds more than all others was excluded by an operator.
   const isOldPrimaryExcluded = deposed !== null && isSetByOperator((durable.members[deposed] as MemberRecord).reason);
-  if (code === "loss-exceeds-limit" && isOldPrimaryExcluded) return { kind: "needs-a-person", code };
+  if ((code === "loss-exceeds-limit" || code === "commits-missing") && isOldPrimaryExcluded)
+    return { kind: "needs-a-person", code };
   if (!hasEligible(durable, hosts)) return { kind: "needs-a-person", code: "nobody-left" };
   // An operator named a target that cannot take over. The operator was told, and must decide.
   const wasNamed = code === "target-behind" || (code === "target-not-eligible" && cause !== "lease-lost");

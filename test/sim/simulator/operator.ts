@@ -6,7 +6,7 @@ import { typeAnyChange } from "./changes.ts";
 import { anyEdit } from "./changing-config.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
-import type { FaultKind, Scenario } from "./scenario.ts";
+import { DEFAULT_POLICY, type FaultKind, type Scenario } from "./scenario.ts";
 import { SITES } from "./sites.ts";
 
 const TYPING = Array.from({ length: 24 }, (): FaultKind => "operator-any");
@@ -71,7 +71,9 @@ const ARGUMENTS: Record<Field, (ports: FaultPorts, host: Host) => object> = {
   policy: ({ random }) => ({ policy: random.pick(["automatic", "automatic", "manual", "maintenance"]) }),
   durability: () => ({}),
   sync: ({ random }) => ({
-    sync: random.chance(0.5) ? null : { k: random.whole(1, 2), onLoss: random.pick(["block", "degrade"]) },
+    sync: random.chance(0.5)
+      ? null
+      : random.pick([DEFAULT_POLICY, { k: random.whole(1, 2), onLoss: random.pick(["block", "degrade"]) }]),
   }),
   drainMs: ({ random }) => random.pick([{}, {}, { drainMs: null }, { drainMs: 2_000 }]),
   onlyPending: ({ random }) => ({ onlyPending: random.chance(0.1) }),

@@ -1,5 +1,5 @@
 /**
- * The installation of docs/install/pair.md: two members, `sync 1 degrade`, the timing `economy`, an archive, connectors on
+ * The installation of docs/install/pair.md: two members, the default durability, the timing `economy`, an archive, connectors on
  * the members, and a distant coordinator without a standby. Its checkers look only at servers and the network.
  */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -8,7 +8,7 @@ import { RATE_ERROR } from "./clock.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import { FAIR_WEATHER } from "./network.ts";
-import type { Scenario } from "./scenario.ts";
+import { DEFAULT_POLICY, type Scenario } from "./scenario.ts";
 
 const CHECK_EVERY_MS = 250;
 /** Beyond `degradeMs` a wait may last for one probe, one poll, and the slowest change of the server's setting. */
@@ -18,7 +18,7 @@ export const PAIR: Partial<Scenario> = {
   members: ["db1", "db2"].map((name) => ({ name, priority: 0 })),
   settings: { ...DEFAULT_SETTINGS, ...TIMINGS.economy },
   durability: "sync",
-  syncPolicy: { k: 1, onLoss: "degrade" },
+  syncPolicy: DEFAULT_POLICY,
   weather: { ...FAIR_WEATHER, minMs: 40, maxMs: 60 },
   hasArchive: true,
   hasConnectors: true,
@@ -42,6 +42,7 @@ export const PAIR: Partial<Scenario> = {
 const ANY_FAULT: Partial<Scenario> = {
   ...PAIR,
   checksDegrade: true,
+  checksRefusals: true,
   faults: [
     "acks-withheld",
     "slow-catch-up",
@@ -70,17 +71,32 @@ const CRASHING_SERVERS: Partial<Scenario> = {
   chaosUntilMs: 90_000,
 };
 
+const THREE = ["db1", "db2", "db3"].map((name) => ({ name, priority: 0 }));
+
+const OVERLAPS: Partial<Scenario> = {
+  ...PAIR,
+  checksRefusals: true,
+  faults: ["overlap"],
+  faultEveryMs: 25_000,
+  chaosUntilMs: 180_000,
+};
+
 export const PAIR_WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   pair: ANY_FAULT,
-  "pair-async": { ...ANY_FAULT, durability: "async" },
+  "pair-async": { ...ANY_FAULT, durability: "async", checksRefusals: false },
   "pair-mariadb": { ...ANY_FAULT, engine: "mariadb" },
   "pair-mysql": { ...ANY_FAULT, engine: "mysql" },
+  overlaps: OVERLAPS,
+  "overlaps-mariadb": { ...OVERLAPS, engine: "mariadb" },
+  "overlaps-mysql": { ...OVERLAPS, engine: "mysql" },
+  "overlaps-three": { ...OVERLAPS, members: THREE, autoRejoin: false, chaosFromMs: 30_000, alwaysWaits: true },
+  "overlaps-three-degrade": { ...OVERLAPS, members: THREE, syncPolicy: { k: 1, onLoss: "degrade" } },
   "pair-crashes": CRASHING_SERVERS,
   "pair-crashes-async": { ...CRASHING_SERVERS, durability: "async" },
   "three-crash-async": {
     ...CRASHING_SERVERS,
     durability: "async",
-    members: ["db1", "db2", "db3"].map((name) => ({ name, priority: 0 })),
+    members: THREE,
     streamsTakeMs: 300,
   },
 };

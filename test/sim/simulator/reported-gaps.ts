@@ -34,6 +34,7 @@ export class ReportedGaps {
     if (server && ("deposed" in phase ? phase.deposed : phase.primary) === host) {
       for (const { detail } of [...server.health.troubles, ...(server.health.repairs ?? [])]) {
         const reset = this.#servers.get(host)?.syncResets.named(detail);
+        if (reset) reset.isHeard = true;
         if (reset && !this.#answered.has(reset)) this.#reported.add(reset);
       }
     }

@@ -12,6 +12,7 @@ import { isSetByOperator } from "#shared/domain/datasource.ts";
 import { holdsAll, restOf, type Rest } from "./liveness.ts";
 import { REAL_MACHINES, type Machines } from "./machines.ts";
 import { Network } from "./network.ts";
+import { watchRefusals } from "./lone-commits.ts";
 import { watchDegrade } from "./pair.ts";
 import { seededRandom } from "./random.ts";
 import { scenarioOf, type Scenario, withVersions } from "./scenario.ts";
@@ -100,6 +101,7 @@ function runChaos(stage: Stage, isBroken: () => boolean): void {
   new Freshness(stage).watch();
   if (scenario.hasArchive) watchArchive(stage);
   if (scenario.checksDegrade) watchDegrade(stage);
+  if (scenario.checksRefusals) watchRefusals(stage);
   if (scenario.hasReaders) startReaders(stage);
   const strike = (): void => unleash({ ...stage, random: seededRandom(seed).fork("faults") });
   if (scenario.isWatched) runOtherManager({ ...stage, random: seededRandom(seed).fork("other manager") }, strike);

@@ -122,7 +122,13 @@ export const DEFECT_FAULTS = ["defects"] as const;
 export const READ_FAULTS = ["connector-stranded", "primary-isolated"] as const;
 
 /** Faults that matter most with two members. They have worlds of their own (`pair.ts`). */
-export const PAIR_FAULTS = ["crashes-in-turn", "crash-and-silence", "acks-withheld", "slow-catch-up"] as const;
+export const PAIR_FAULTS = [
+  "crashes-in-turn",
+  "crash-and-silence",
+  "acks-withheld",
+  "slow-catch-up",
+  "overlap",
+] as const;
 
 export type FaultKind =
   | (typeof PAIR_FAULTS)[number]
@@ -230,6 +236,10 @@ export interface Scenario {
   isWatched?: true;
   /** Whether the time for which commits wait with `degrade` is checked. That needs a network that loses nothing. */
   checksDegrade?: true;
+  /** Whether a failover must not be refused without need. The checker knows of no copies, restores and defects. */
+  checksRefusals?: boolean;
+  /** No commit may be acknowledged without a replica once the faults have begun. */
+  alwaysWaits?: true;
   /** Whether every acknowledged commit must survive, also one that no replica has confirmed. */
   keepsEveryCommit?: boolean;
   /** Whether agents can read the end of a dead server's log. */
@@ -302,14 +312,16 @@ function clocksOf(seed: number): Scenario["clocks"] {
   return seededRandom(seed).fork("clocks").pick(["any", "agree", "opposed"]);
 }
 
-/** One world in three is synchronous. Drawn from a stream of its own, so that nothing else about a seed changes. */
+export const DEFAULT_POLICY = { k: 1, onLoss: "degrade", isDefault: true } as const;
+
+/** About half of the worlds are synchronous. Drawn from a stream of its own, so that nothing else about a seed changes. */
 function durabilityOf(seed: number): Pick<Scenario, "durability" | "syncPolicy"> {
   const random = seededRandom(seed).fork("durability");
   const durability = random.chance(1 / 3) ? "sync" : "async";
-  return {
-    durability,
-    syncPolicy: { k: random.chance(0.8) ? 1 : 2, onLoss: random.chance(0.7) ? "block" : "degrade" },
-  };
+  const syncPolicy = { k: random.chance(0.8) ? 1 : 2, onLoss: random.chance(0.7) ? "block" : "degrade" } as const;
+  // The default is what most users have.
+  if (random.chance(0.35)) return { durability: "sync", syncPolicy: DEFAULT_POLICY };
+  return { durability, syncPolicy };
 }
 
 /** All hosts lose power at once, and boot one after another. */

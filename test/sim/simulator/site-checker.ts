@@ -9,6 +9,7 @@ export class SiteChecker {
   /** The sites in which a primary may be elected: that of the last open one, and those that operators have named since. */
   #allowed = new Set<string | undefined>();
   #hasLeftSite = false;
+  #isAdapting = false;
   /** Whether `syncSite` was changed, and the hosts have yet to confirm that, or never did. */
   #change: "confirmed" | "awaited" | "unconfirmed" = "confirmed";
   /** The primary of which the operator was told that nothing would be lost. */
@@ -28,6 +29,7 @@ export class SiteChecker {
       if (event.kind === "site-changed") this.#allowed.add(event.site ?? undefined);
       if (event.kind === "setting-changed" && event.setting === "syncSite") this.#change = "awaited";
       if (event.kind === "hosts-unconfirmed" && this.#change === "awaited") this.#change = "unconfirmed";
+      if (event.kind === "durability-adapted") this.#isAdapting = true;
       if (event.kind === "failover-aborted") this.#lossless = undefined;
       if (event.kind === "primary-opened") this.#allowed = new Set([this.#siteOf(event.member)]);
       if (event.kind === "site-failover") {
@@ -59,7 +61,9 @@ export class SiteChecker {
     if (settings?.syncSite !== "remote" || syncPolicy?.onLoss !== "block" || this.#hasLeftSite) return;
     if (this.#change !== "confirmed") return;
     const remote = [...this.#servers.values()].filter(({ name }) => this.#siteOf(name) !== this.#siteOf(primary.name));
-    if (remote.length >= syncPolicy.k && !remote.some((server) => server.holds(write)))
+    // The default waits for no site whose replicas have yet to catch up.
+    this.#isAdapting &&= !primary.syncNames.members.every((name) => remote.some((server) => server.name === name));
+    if (!this.#isAdapting && remote.length >= syncPolicy.k && !remote.some((server) => server.holds(write)))
       this.#fail(`${primary.name} acknowledges the write at ${write.lsn}, which no other site has`);
   }
 

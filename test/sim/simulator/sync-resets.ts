@@ -9,6 +9,8 @@ export interface SyncReset {
   /** The last write that was acknowledged without a replica because of it. */
   lastUnguarded: Write | null;
   isSeen: boolean;
+  /** The coordinator has heard of it before it chose another primary. */
+  isHeard: boolean;
 }
 
 const CODE = "standby-names-changed";
@@ -20,7 +22,13 @@ export class SyncResets {
   readonly #all = new Map<string, SyncReset>();
 
   begin(before: SyncNames): void {
-    this.current = { detail: `reset ${this.#all.size + 1}`, before, lastUnguarded: null, isSeen: false };
+    this.current = {
+      detail: `reset ${this.#all.size + 1}`,
+      before,
+      lastUnguarded: null,
+      isSeen: false,
+      isHeard: false,
+    };
     this.#all.set(this.current.detail, this.current);
   }
 

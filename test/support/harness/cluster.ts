@@ -50,7 +50,7 @@ export type StartServers = (members: readonly RealMember[], pristine: Pristine) 
 
 /** Overrides of the defaults with which the dataservice is created. */
 export interface CreateOptions {
-  durability?: "async" | "sync";
+  durability?: "default" | "async" | "sync";
   sync?: { k: number; onLoss: "block" | "degrade" };
   settings?: Partial<Settings>;
   /** Whatever hosts are listed here, only the agent of `ROUTER` is started. */
@@ -379,6 +379,7 @@ async function createDataservice(
     name: DATASERVICE,
     members: members.map(({ name }) => ({ name })),
     primary: FIRST_PRIMARY,
+    durability: "async",
     ...create,
   });
   return new Map(tokens.map(({ host, token }) => [host, token]));

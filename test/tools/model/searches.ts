@@ -203,8 +203,11 @@ export const SEARCHES: Record<ModelName, Search[]> = {
       size: "small",
       about: "the coordinator or an operator lets commits go on",
       bounds: {},
-      goals: ["seekLosslessFailover", "seekReportedLoss", "seekProtectionAfterRelease"],
+      goals: ["seekLosslessFailover", "seekAcceptedLoss", "seekFetchedLog", "seekProtectionAfterRelease"],
       needs: [
+        "refusesInDoubt",
+        "needsWholeLog",
+        "lowersForPoll",
         "storesLoweredSet",
         "countsUntilCaughtUp",
         "needsOrder",

@@ -93,7 +93,7 @@ export function parseReport(report: string, replay: string | null, seconds: numb
     const [printed = ""] = replay.split(/^pan:1:/m);
     const steps = printed.split("\n").flatMap((line) => line.trim() || []);
     const finding = steps.pop() ?? "";
-    if (/^G\d: /.test(finding)) return { kind: "violated", finding, steps, states, seconds };
+    if (/^[GL]\d: /.test(finding)) return { kind: "violated", finding, steps, states, seconds };
     if (finding.startsWith("found: ")) return { kind: "found", finding, steps, states, seconds };
   }
   const isFull = /^Full statespace search/m.test(report) && /, errors: 0$/m.test(report) && states > 0;

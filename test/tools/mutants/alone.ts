@@ -144,7 +144,7 @@ export const ALONE_FAULTS: readonly Fault[] = [
     rule: "ALONE-13",
     what: "a failover is called lossless although the primary may have released its commits",
     file: "shared/core/cluster/durability/degrade.ts",
-    search: "return live.wallMs - answeredWallMs >= SUSPECTED_RELEASE_MS;",
+    search: "return live.wallMs - (live.at - at) - answeredWallMs >= SUSPECTED_RELEASE_MS;",
     replace: "return false;",
     tests,
   },

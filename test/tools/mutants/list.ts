@@ -8,6 +8,7 @@ import { AGENT_FAULTS } from "./agents.ts";
 import type { Fault } from "./fault.ts";
 import { INHERITS_FAULTS } from "./inherits.ts";
 import { LIVING_FAULTS } from "./living.ts";
+import { MISSING_COMMIT_FAULTS } from "./missing-commits.ts";
 import { OPERATION_FAULTS } from "./operations.ts";
 import { ALONE_FAULTS } from "./alone.ts";
 import { PAIR_FAULTS } from "./pair.ts";
@@ -35,6 +36,7 @@ const DATASOURCES = "shared/core/cluster/datasources.ts";
 const ENDING = "shared/core/cluster/failover/end-of-reign.ts";
 const FOUNDING = "shared/core/cluster/failover/bootstrap.ts";
 const FOUNDING_COMMANDS = "shared/core/cluster/requests/bootstrap-commands.ts";
+const PRIMARY_LOG = "shared/core/cluster/durability/primary-log.ts";
 const FINAL_LOG = "shared/core/cluster/failover/final-log.ts";
 const WHOLE_LOG_TEST = "test/unit/core/failover/whole-log.test.ts";
 const GOALS = "shared/core/cluster/reply/commands.ts";
@@ -939,8 +941,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-6",
     what: "any loss is accepted",
     file: "shared/core/cluster/failover/winner.ts",
-    search: "if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {",
-    replace: "if (lost < 0) {",
+    search: "if (obstacle !== null && !isAccepted) return",
+    replace: 'if (obstacle === "commits-missing" && !isAccepted) return',
   },
   {
     id: "budget-ignored",
@@ -1308,9 +1310,9 @@ export const FAULTS: readonly Fault[] = [
     id: "last-log-of-any-epoch",
     rule: "SYNC-1",
     what: "the last primary answers for all sets though its log is of an earlier reign",
-    file: SYNC,
-    search: "if (isOwnLog && ready.includes(last.primary) && ownEpoch === last.epoch) return [];",
-    replace: "if (isOwnLog && ready.includes(last.primary) && ownEpoch >= 0) return [];",
+    file: PRIMARY_LOG,
+    search: "live.hosts[primary]?.poll.ownEpoch !== epoch ||",
+    replace: "epoch < 0 ||",
   },
   {
     id: "opened-set-dropped",
@@ -1640,8 +1642,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "SYNC-7",
     what: "a failover without force continues without the read quorum",
     file: "shared/core/cluster/requests/commands.ts",
-    search: 'const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";',
-    replace: 'const mayLose = phase.code === "read-quorum-missing";',
+    search: "const isLossAccepted = force || acceptLoss === true;",
+    replace: 'const isLossAccepted = force || acceptLoss === true || phase.code === "read-quorum-missing";',
   },
   {
     id: "branch-not-told",
@@ -1936,7 +1938,7 @@ export const FAULTS: readonly Fault[] = [
     id: "older-own-log",
     rule: "ID-14",
     what: "an older copy of the last primary's log answers for all that was acknowledged",
-    file: SYNC,
+    file: PRIMARY_LOG,
     search: "return Math.max(forkedEpoch, lostEpoch) < epoch;",
     replace: "return forkedEpoch < epoch && lostEpoch >= 0;",
   },
@@ -2162,6 +2164,7 @@ export const FAULTS: readonly Fault[] = [
   ...SNAPSHOT_FAULTS,
   ...LIVING_FAULTS,
   ...PAIR_FAULTS,
+  ...MISSING_COMMIT_FAULTS,
   ...ALONE_FAULTS,
   ...OPERATION_FAULTS,
   ...RENEWAL_FAULTS,

@@ -85,7 +85,7 @@ export const PAIR_FAULTS: readonly Fault[] = [
     rule: "SYNC-14",
     what: "commits wait for a replica that is still catching up",
     file: DEGRADE,
-    search: "return !isDegrading(state) || isCloseBehind(state, name);",
+    search: "return !mayCommitAlone || isCloseBehind(state, name);",
     replace: "return true;",
     tests: DEGRADE_TEST,
   },

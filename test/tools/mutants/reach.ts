@@ -150,8 +150,8 @@ export const REACH_FAULTS: Fault[] = [
     rule: "REACH-2",
     what: "a candidate is passed over although the others lack more than may be lost",
     file: STAND_IN,
-    search: "!isBeyondLimit(state, standIn.position, lost)",
-    replace: "lost >= 0",
+    search: "whyLossNeedsOperator(state, standIn, { candidates, deposed: phase.deposed }) === null",
+    replace: "true",
     tests: OF_REACH,
   },
   {

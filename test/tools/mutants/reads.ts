@@ -10,9 +10,9 @@ export const READ_FAULTS: readonly Fault[] = [
     rule: "READ-4",
     what: "a synchronous primary is replaced while connectors still have proofs",
     file: "shared/core/cluster/durability/sync-sets.ts",
-    search: "keepsReadsCurrent(ctx.durable.settings) && !haveProofsEnded(ctx, phase.epoch)",
+    search: "!haveProofsEnded(ctx, phase.epoch)",
     replace: "false",
-    tests: ["test/unit/core/lease/tolerance.test.ts"],
+    world: "reads-isolated",
   },
   {
     id: "old-primary-started-under-route",

@@ -24,13 +24,15 @@ it("`ls` prints what the bootstrap is waiting for", () => {
 it("`ls` prints which replicas must acknowledge commits, or that none does", () => {
   expect(durable({})).toBe("Durability: sync, 1 of db2, db3 must acknowledge every commit.\n");
   expect(durable({ settled: false })).toContain("may still need other members");
-  expect(durable({ k: 0, members: [] })).toContain("no replica acknowledges: a failover may lose commits");
+  expect(durable({ k: 0, members: [] })).toContain(
+    "no replica acknowledges: the newest commits are on the primary alone",
+  );
 });
 
 // Spec: WATCH-3
 it("`ls` does not claim synchronous durability while it is broken or unconfirmed", () => {
   expect(durable({ doubt: { kind: "broken", detail: "on db1, fsync is off" } })).toBe(
-    "Durability: sync is not in effect, and a failover may lose commits: on db1, fsync is off.\n",
+    "Durability: sync, but not for every commit: on db1, fsync is off.\n",
   );
   expect(durable({ doubt: { kind: "unseen", detail: "there is no primary" } })).toBe(
     "Durability: sync is configured, but cannot be confirmed now: there is no primary.\n",

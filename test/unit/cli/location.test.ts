@@ -50,22 +50,27 @@ test("create --timing sends that timing's settings, and refuses an unknown name 
 });
 
 test.each([
-  ["a,b", [], { k: 1, onLoss: "degrade" }],
-  ["a,b,c", [], { k: 1, onLoss: "block" }],
-  ["a,b", ["--sync", "1"], { k: 1, onLoss: "block" }],
-  ["a,b", ["--loss", "block"], { k: 1, onLoss: "block" }],
-])(
-  "`create --production` with members %s and flags %j asks for synchronous replication with %j, and still applies --timing",
-  async (members, flags, sync) => {
-    const options = ["--members", members, "--primary", "a", "--production", "--timing", "economy", ...flags];
-    const { asked } = await typed("create", "alpha", ...options);
-    expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({
-      durability: "sync",
-      sync,
-      settings: { autoRebuild: true, verifyBackupEveryMs: 604_800_000, pollMs: expect.any(Number) },
-    });
-  },
-);
+  [[], { durability: "default" }],
+  [["--async"], { durability: "async" }],
+  [["--sync", "1"], { durability: "sync", sync: { k: 1, onLoss: "block" } }],
+  [["--production"], { durability: "default", settings: { autoRebuild: true, verifyBackupEveryMs: 604_800_000 } }],
+  [["--production", "--async"], { durability: "async" }],
+  [["--production", "--loss", "block"], { durability: "sync", sync: { k: 1, onLoss: "block" } }],
+])("`create` with %j asks for %j, and still applies --timing", async (flags, request) => {
+  const { asked } = await typed(
+    "create",
+    "alpha",
+    "--members",
+    "a,b",
+    "--primary",
+    "a",
+    "--timing",
+    "economy",
+    ...flags,
+  );
+  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject(request);
+  expect(JSON.parse(asked[0]?.body ?? "")).toMatchObject({ settings: { pollMs: 6_000 } });
+});
 
 test.each([[["--move"]], [["--force"]], [[]]])(
   "`coordinator restore` with %j sends --location in its first request for the dataservice",

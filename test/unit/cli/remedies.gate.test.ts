@@ -126,6 +126,12 @@ const policy = (cluster: Cluster, to: "manual" | "maintenance") => {
 const trouble = (cluster: Cluster, host: string, code: ProblemCode | null, detail = "") =>
   say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail }] } } });
 
+/** The primary's host is lost before any replica has acknowledged a commit. */
+function loneCommitsLost(scene: Scene): void {
+  ask(scene.cluster, { kind: "set-durability", sync: { k: 1, onLoss: "degrade", isDefault: true } });
+  scene.fault = { silent: ["db1"], usesSyncSets: true };
+}
+
 /** The host's server has written `bytes` that nobody has received, and dies. The failover does not try to save them. */
 function dieAhead({ cluster }: Scene, bytes: number): void {
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, salvageMs: 0 } });
@@ -512,8 +518,17 @@ const CASES: Case[] = [
   },
   {
     code: "read-quorum-missing",
-    typed: ["failover --force"],
+    typed: ["failover --accept-loss"],
     provoke: quorumLost,
+  },
+  { code: "commits-missing", typed: ["failover --accept-loss"], provoke: loneCommitsLost },
+  {
+    code: "not-automatic",
+    typed: ["failover --accept-loss"],
+    provoke: (scene) => {
+      policy(scene.cluster, "manual");
+      loneCommitsLost(scene);
+    },
   },
   {
     code: "failover-under-way",

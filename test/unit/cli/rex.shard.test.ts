@@ -601,14 +601,7 @@ describe("settings", () => {
     const { out, err } = await run(["set", "timing", "FAST"]);
     expect(out).toContain("ttl_ms is now 1800\n");
     expect(err).toMatch(/tolerates 0\.65 s[^]*can lose 1\.8 s of commits/);
-    expect(err).toContain("can then be stale for up to 0.6 s");
     expect((await run(["settings"])).out).toContain("The timing is fast");
-  });
-
-  // Spec: READ-4
-  it("warns when a lease that is set by hand allows stale reads", async () => {
-    expect((await run(["set", "ttl_ms", "20000"])).err).toMatch(/^suspicion_ms is less than ttl_ms.* up to 8 s /);
-    expect((await run(["set", "suspicion_ms", "20000"])).err).toBe("");
   });
 
   it("changes a numeric setting, and rejects invalid input without a request", async () => {

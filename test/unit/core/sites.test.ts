@@ -296,7 +296,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
 
   test("set to remote lets a replica in the new primary's own site acknowledge commits after a site failover, until the lost site is back", () => {
     const cluster = inSites(REMOTE, {});
-    run(cluster, 4_000, NO_EAST);
+    run(cluster, 6_500, NO_EAST);
     expect(saidBy(ask(cluster, TO_WEST))).toBe("accepted");
     run(cluster, 3_000, NO_EAST);
     expect(cluster.state.durable.reigns.at(-1)).toMatchObject({ member: "db3", isLossless: true, proof: "revoked" });
@@ -310,7 +310,7 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
 
   test("set to remote lets replicas in the new primary's own site acknowledge commits at once after a failover from a lost site", () => {
     const cluster = inSites(REMOTE, {});
-    run(cluster, 4_000, NO_EAST);
+    run(cluster, 6_500, NO_EAST);
     const unopened: Fault = { ...NO_EAST, obey: (_, command) => (command.kind === "promote" ? {} : undefined) };
     ask(cluster, TO_WEST);
     run(cluster, 500, unopened);

@@ -57,6 +57,15 @@ export function round(cluster: Cluster, silent: readonly string[] = []): void {
   }
 }
 
+/** db1 is silent until its lease and the margin have passed. Frozen replicas then prove `revoked`. */
+export function outlastLease(cluster: Cluster): void {
+  const { ttlMs, marginMs } = cluster.state.durable.settings;
+  while (cluster.state.live.at - cluster.state.live.leaseAt < ttlMs + 2 * marginMs) {
+    for (const host of REPLICAS) talk(cluster, host);
+    pass(cluster, marginMs / 2);
+  }
+}
+
 /** The sets that a failover asks about, oldest first. */
 export function setsOf({ state }: Cluster): { k: number; members: string[]; isTaken: boolean }[] {
   return state.durable.syncSets.map(({ k, members, from }) => ({

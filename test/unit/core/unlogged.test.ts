@@ -26,15 +26,15 @@ test("the remedy for unlogged transactions sets async durability temporarily if 
 });
 
 describe.each([
-  ["asynchronous", runningCluster],
-  ["synchronous", () => synchronous()],
-])("unlogged transactions on the primary, under %s durability,", (_, make) => {
+  ["asynchronous", runningCluster, "loss-exceeds-limit"],
+  ["synchronous", () => synchronous(), "commits-missing"],
+])("unlogged transactions on the primary, under %s durability,", (_, make, outage) => {
   test("are listed as one problem", () => {
     const { state } = load(make());
     expect(listProblems(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
       { member: "db1", facts: { count: UNLOGGED, lacking: REPLICAS } },
     ]);
-    expect(computeOutlook(state, []).detail).toContain("lacks transactions that db1 has not logged");
+    expect(computeOutlook(state, []).detail).toMatch(/transactions that (db1|it) has not logged/);
   });
 
   test("cause a switch to be refused", () => {
@@ -49,9 +49,9 @@ describe.each([
     killServer(cluster, "db1");
     const staysDown = { obey: (host: string) => (host === "db1" ? {} : undefined) };
     live(cluster, 5_000, staysDown);
-    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
-    expect(listProblems(cluster.state)[0]?.detail).toContain("lacks transactions that db1 has not logged");
-    ask(cluster, { kind: "failover", to: null });
+    expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: outage });
+    expect(listProblems(cluster.state)[0]?.detail).toMatch(/transactions that (db1|it) has not logged/);
+    ask(cluster, { kind: "failover", to: null, acceptLoss: outage === "commits-missing" });
     live(cluster, 5_000, staysDown);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });
     expect(reasonsOf(told, "possible-loss").at(-1)).toMatchObject({ bytes: UNLOGGED });

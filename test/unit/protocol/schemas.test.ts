@@ -255,7 +255,7 @@ describe("the schemas of operator requests", () => {
       members: [{ name: "db1", priority: 100 }],
       primary: "db1",
       routers: [],
-      durability: "async",
+      durability: "default",
       restored: false,
       watch: false,
       autoRejoin: false,

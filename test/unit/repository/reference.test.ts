@@ -18,14 +18,7 @@ import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/dom
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
 import { SETTINGS, toSettingName } from "#shared/domain/settings.ts";
-import {
-  lostHostWaitMs,
-  staleReadsMs,
-  type Timing,
-  TIMING_NAMES,
-  TIMINGS,
-  toleranceMs,
-} from "#shared/domain/timing.ts";
+import { lostHostWaitMs, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
@@ -150,14 +143,12 @@ const PARTS: Record<string, () => string> = {
         "tolerates, async / sync",
         "waits for a lost host, async / sync",
         "window of asynchronous loss",
-        "stale reads with sync",
       ],
       Object.entries(TIMINGS).map(([name, timing]) => [
         code(name),
         byDurability(toleranceMs, timing),
         byDurability(lostHostWaitMs, timing),
         formatSeconds(timing.ttlMs),
-        staleReadsMs(timing, "sync") > 0 ? `up to ${formatSeconds(staleReadsMs(timing, "sync"))}` : "none",
       ]),
     ),
   "timing-values": () =>

@@ -118,6 +118,14 @@ describe("the API's routes", () => {
   });
 
   // Spec: SYNC-8
+  it("create a dataservice with the default durability, unless another is given", async () => {
+    const { durability: _, ...plain } = CREATE;
+    await ask("/v1/dataservices", { body: { ...plain, name: "beta" } });
+    const { durability } = await (await ask("/v1/dataservices/beta")).json<Status>();
+    expect(durability).toMatchObject({ mode: "sync", onLoss: "degrade", counted: [] });
+    await ask("/v1/dataservices/beta?confirm=beta&force=true", { method: "DELETE" });
+  });
+
   it("change the durability by command or by PUT, and report the progress", async ({ service }) => {
     const durability = async () => (await (await ask(ALPHA)).json<Status>()).durability;
     const set = async (body: unknown): Promise<number> => {
@@ -131,7 +139,7 @@ describe("the API's routes", () => {
     const op = await set({ durability: "sync" });
     expect(await durability()).toMatchObject({ mode: "async", goal: "sync" });
     await roundsUntil(service, async () => (await durability()).mode === "sync");
-    const promised = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true };
+    const promised = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true, onLoss: "block" };
     const observed = async () => /^interrex_sync_observed.* (\d)$/m.exec(await (await ask("/metrics")).text())?.[1];
     // Agents of earlier versions do not read their servers' settings back.
     expect([await durability(), await observed()]).toMatchObject([{ ...promised, doubt: { kind: "unseen" } }, "0"]);

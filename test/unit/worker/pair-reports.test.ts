@@ -201,7 +201,7 @@ for (const [when, isEvicted] of [
   });
 
 async function loseWrites(): Promise<Service> {
-  const pair = await foundPair({});
+  const pair = await foundPair({ durability: "async" });
   pair.members.db1.server.position = position("0/3000370");
   await rest(pair, 1, ["db2"]);
   endStream(pair.members.db2);
@@ -219,7 +219,7 @@ it("the problem `writes-lost` says when the lost writes were made, and advises r
 });
 
 it("after a coordinator restart, a failover reports only the last seconds of writes as possibly lost, not the whole epoch", async () => {
-  const pair = await foundPair({});
+  const pair = await foundPair({ durability: "async" });
   await rest(pair, 10);
   const lostMs = Date.now();
   await evictDurableObject(stub());

@@ -12,7 +12,7 @@ const lacks = async (topic: string) => (await items()).find((item) => item.topic
 it("the commands suggested to make a new dataservice ready for production set all settings at once, and set up backups on replicas first", async () => {
   await foundedService();
   const lines = mergeProductionCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
-  expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
+  expect(lines[0]).toBe("null: rex set durability default auto_rebuild true verify_backup_every 7d");
   expect(lines.filter((line) => line.includes("--backups")).map((line) => line.slice(0, 3))).toEqual([
     "db2",
     "db3",

@@ -41,6 +41,7 @@ export const CREATE = {
   members: MEMBERS.map((name) => ({ name })),
   primary: "db1",
   routers: ["app1"],
+  durability: "async",
 };
 
 export interface Service {

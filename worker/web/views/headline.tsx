@@ -84,7 +84,8 @@ function backupAge(ageMs: number | null): string {
 function listFacts({ policy, durability, epoch, coordinator, sites = [], backups, watch }: Status): [string, string][] {
   if (watch) return [["Coordinator", coordinator.standing ?? coordinator.state]];
   const { mode, k, members, doubt } = durability;
-  const synchronous = doubt ? DOUBT_TEXTS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
+  const awaited = k === 0 ? "no replica acknowledges" : `synchronous: ${k} of ${members.join(", ")}`;
+  const synchronous = doubt ? DOUBT_TEXTS[doubt.kind] : awaited;
   return [
     ["Policy", POLICY_TEXTS[policy]],
     ["Replication", mode === "async" ? "asynchronous" : synchronous],

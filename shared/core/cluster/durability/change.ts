@@ -7,6 +7,9 @@
  *   to synchronous: preparing -> arming -> covering -> (guaranteed)
  *   to asynchronous: (withdrawn) -> relaxing
  *
+ * The default (default.ts) needs none of these steps. It begins at once, like a dataservice that has degraded, and is
+ * in force as soon as a replica has caught up.
+ *
  * Until the guarantee begins, the primary's new sync set is stored only in this change, and failover ignores it. Any
  * interruption leaves an asynchronous dataservice, whose servers are told to wait for no replica. After a withdrawal,
  * the sync sets are kept until every member has the commits that were acknowledged under them (`retireHeld` in
@@ -14,12 +17,14 @@
  */
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import { getEngineFacts, getMaxAcknowledgements } from "../engines.ts";
 import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
-import { activePrimary } from "../datasources.ts";
+import { activePrimary, isReporting } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
 import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state.ts";
 import {
+  beginUnprotected,
   listCaughtUpMembers,
   toOpenSyncSet,
   isSetUpToDate,
@@ -27,8 +32,9 @@ import {
   eligibleAcknowledgers,
   assignSyncSet,
 } from "./sync-sets.ts";
-import { advanceGap, findDurabilityBreach } from "./observed.ts";
+import { advanceGaps, findDurabilityBreach } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
+import { computeDefaultPolicy, hasDefaultDurability, listCountedMembers } from "./default.ts";
 import { getAckWaitMs, isDegrading } from "./degrade.ts";
 import { possibleAcknowledgers } from "./placement.ts";
 
@@ -42,14 +48,15 @@ const CHANGE_TIMEOUT_MS = 120_000;
  * Starts a change of durability, and replaces any change under way. `sync` says how many replicas must acknowledge;
  * null asks for asynchronous durability. `logRequest` is called only if the request is accepted. Spec: SYNC-8
  */
-export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequest: () => void): ClusterResponse {
+export function setDurability(ctx: StepContext, wanted: SyncPolicy | null, logRequest: () => void): ClusterResponse {
   const primary = activePrimary(ctx);
   if (primary === null) return refuseNoPrimary(ctx);
-  const refusal =
-    sync === null ? null : (refuseIfUnsupported(ctx, primary, sync) ?? refuseIfTooFewReplicas(ctx, primary, sync));
-  if (refusal !== null) return refusal;
-  const breach = sync === null ? null : refuseIfBreached(ctx, primary, sync);
-  if (breach !== null) return breach;
+  const sync = wanted?.isDefault ? computeDefaultPolicy(listCountedMembers(ctx).length) : wanted;
+  const refusal = sync && refuseIfUnsupported(ctx, primary, sync);
+  if (refusal) return refusal;
+  const lack =
+    sync && !sync.isDefault && (refuseIfTooFewReplicas(ctx, primary, sync) ?? refuseIfBreached(ctx, primary, sync));
+  if (lack) return lack;
   logRequest();
   interruptDurability(ctx, "durability-superseded");
   const { durability: from, syncPolicy } = ctx.durable;
@@ -57,11 +64,12 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequ
   beginOperation(ctx, op, "set-durability", true);
   const to = sync === null ? "async" : "sync";
   const isPolicyChange = from === "sync" && sync !== null;
-  const isDefaultPolicy = syncPolicy.k === 1 && syncPolicy.onLoss === "block";
+  const formerSync = syncPolicy.isDefault ? "default" : `${syncPolicy.k} ${syncPolicy.onLoss}`;
   const dropped = {
-    ...(from === "sync" && sync === null && !isDefaultPolicy && { formerSync: `${syncPolicy.k} ${syncPolicy.onLoss}` }),
+    ...(from === "sync" && sync === null && formerSync !== "1 block" && { formerSync }),
     ...(isPolicyChange && syncPolicy.k !== sync.k && { formerK: syncPolicy.k }),
     ...(isPolicyChange &&
+      !sync.isDefault &&
       syncPolicy.onLoss === "degrade" &&
       sync.onLoss === "block" && { dropsDegrade: true as const }),
   };
@@ -70,7 +78,11 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequ
   // The guarantee is withdrawn first. If a server stopped waiting for replicas before the withdrawal is stored, a
   // failover would wrongly assume that the replicas have every commit.
   if (sync === null) ctx.durable = { ...ctx.durable, durability: "async" };
-  const step = sync === null ? "relaxing" : from === "sync" ? "adjusting" : "preparing";
+  if (sync?.isDefault && from === "async") {
+    ctx.durable = { ...ctx.durable, durability: "sync" };
+    beginUnprotected(ctx, primary);
+  }
+  const step = sync === null ? "relaxing" : ctx.durable.durability === "sync" ? "adjusting" : "preparing";
   setStep(ctx, { op, step: { kind: step } });
   // This is also how an operator has a paused replica tried again at once. Spec: SYNC-14
   ctx.live = { ...ctx.live, planAt: ctx.live.at, syncPauses: {} };
@@ -142,7 +154,7 @@ function refuseIfBreached(ctx: StepContext, primary: MemberName, { k }: SyncPoli
  * commits did not wait for replicas) once that is safe.
  */
 export function advanceDurability(ctx: StepContext): void {
-  advanceGap(ctx);
+  advanceGaps(ctx);
   const { durabilityChange: change } = ctx.durable;
   const primary = activePrimary(ctx);
   if (change === null || primary === null) return;
@@ -153,7 +165,8 @@ export function advanceDurability(ctx: StepContext): void {
   // MySQL counts a commit as unacknowledged if it was under way when semi-synchronous replication was turned on. The
   // next acknowledgement covers that commit, so this problem ends by itself.
   if (breach?.code === "unacknowledged-commits") return failIfTimedOut(ctx, change);
-  if (breach !== null) return failChange(ctx, change, "condition-broken");
+  if (breach && !(hasDefaultDurability(ctx) && hasTrait(breach, "opt-out")))
+    return failChange(ctx, change, "condition-broken");
   switch (change.step.kind) {
     case "preparing":
       return prepare(ctx, change, primary);
@@ -264,7 +277,8 @@ function isDegraded(ctx: StepContext, primary: MemberName): boolean {
 function isRelaxed(ctx: StepContext, primary: MemberName): boolean {
   const { syncTold, syncSets } = ctx.durable;
   const assigned = syncTold[primary];
-  if (assigned === undefined) return syncSets.length === 0;
+  // A restored coordinator learns from the primary's poll that its server has a set.
+  if (assigned === undefined) return syncSets.length === 0 && isReporting(ctx, primary);
   return assigned.k === 0 && usesAssignedSet(ctx, primary) && syncSets.at(-1)?.from !== null;
 }
 

@@ -13,6 +13,7 @@ import { emit, type StepContext } from "../context.ts";
 import { activePrimary, isRejoinPlanned, isReporting, streamsFrom } from "../datasources.ts";
 import { findIssuedNonce } from "../lease/lease.ts";
 import { hasReceivedAll, isCloseBehind } from "../replication.ts";
+import { hasDefaultDurability } from "./default.ts";
 import type { ClusterState, OpenSyncSet, SyncPause } from "../state.ts";
 
 /** A lowered sync set gets this long to release the waiting commits, before it is lowered again. */
@@ -80,15 +81,15 @@ export function pauseDroppedAcknowledgers(ctx: StepContext, { primary, version, 
 
 /**
  * Whether the old primary may have released its commits on an operator's order, and was lost before it could report
- * that. Spec: ALONE-13
+ * that. With `at`, only an order before that time counts. Spec: ALONE-13
  */
-export function mayHaveReleasedCommits(state: ClusterState, primary = findDeposed(state)): boolean {
+export function mayHaveReleasedCommits(state: ClusterState, primary = findDeposed(state), at = state.live.at): boolean {
   const { durable, lease, live } = state;
   if (primary === null || !isDegrading(state) || isReporting(state, primary)) return false;
   if ((durable.identities[primary]?.protocol ?? 0) < KNOWS_RESUMING || lease?.member !== primary) return false;
   const host = live.hosts[primary];
   const answeredWallMs = Math.max(lease.grantedWallMs, (host && findIssuedNonce(host, host.poll)?.wallMs) ?? 0);
-  return live.wallMs - answeredWallMs >= SUSPECTED_RELEASE_MS;
+  return live.wallMs - (live.at - at) - answeredWallMs >= SUSPECTED_RELEASE_MS;
 }
 
 function findDeposed({ durable: { phase } }: ClusterState): MemberName | null {
@@ -114,8 +115,9 @@ export function isPaused(state: ClusterState, name: MemberName): boolean {
  * Whether a replica may join the sync set. One that is still catching up would make every commit wait until it is done.
  * Spec: SYNC-14
  */
-export function mayJoinSet(state: ClusterState, name: MemberName): boolean {
-  return !isDegrading(state) || isCloseBehind(state, name);
+export function mayJoinSet(state: ClusterState, primary: MemberName, name: MemberName): boolean {
+  const mayCommitAlone = isDegrading(state) || (hasDefaultDurability(state) && !state.durable.syncTold[primary]?.k);
+  return !mayCommitAlone || isCloseBehind(state, name);
 }
 
 /**

@@ -1,16 +1,18 @@
 /**
  * Checks whether commits really wait for replicas, using what the agents observe in their servers
  * (Spec: WATCH-3, WATCH-4). Sync sets only say what the coordinator has ordered, and a person can change a server's settings without
- * telling its agent. A time in which commits did not wait is a gap (`syncGap`).
+ * telling its agent. A time in which commits did not wait is a gap. No failover gives up the commits of a `syncGap`. Those of an
+ * `optOutGap` were never to be protected, so their loss is only reported.
  */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { KNOWS_DURABILITY_CONDITIONS } from "../../../domain/protocol-history.ts";
+import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { Reign } from "../../../domain/reign.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
 import { isReporting, activePrimary } from "../datasources.ts";
-import type { ClusterState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
+import type { ClusterState, DurableState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
 import { findOwnEpoch } from "../voucher.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { listCaughtUpMembers } from "./sync-sets.ts";
@@ -33,6 +35,20 @@ export interface DurabilityDoubt {
 /** G2 is the guarantee that no failover loses an acknowledged commit. */
 function breaksDurability({ breaks }: Pick<ProblemReport, "breaks">): boolean {
   return breaks?.includes("G2") === true;
+}
+
+const GAP_KINDS = ["syncGap", "optOutGap"] as const;
+type GapKind = (typeof GAP_KINDS)[number];
+
+/** Returns the first of these problems or repairs that makes a gap of this kind. */
+function findCause(reports: ProblemReport[], kind: GapKind): ProblemReport | undefined {
+  // A default for the whole server is no client's own choice.
+  const isOptOut = (report: ProblemReport): boolean => hasTrait(report, "opt-out") && !report.names?.includes("server");
+  return reports.find((report) => breaksDurability(report) && isOptOut(report) === (kind === "optOutGap"));
+}
+
+function findGap({ syncGap, optOutGap }: DurableState): SyncGap | undefined {
+  return syncGap ?? optOutGap;
 }
 
 /** Whether a problem matters only with synchronous durability. */
@@ -60,7 +76,7 @@ export function findDurabilityBreach(
  * is asynchronous. Spec: WATCH-3
  */
 export function findDurabilityDoubt(state: ClusterState): DurabilityDoubt | null {
-  const { durability, syncSets, syncGap } = state.durable;
+  const { durability, syncSets } = state.durable;
   if (durability !== "sync") return null;
   const primary = activePrimary(state);
   const newest = syncSets.at(-1);
@@ -71,8 +87,8 @@ export function findDurabilityDoubt(state: ClusterState): DurabilityDoubt | null
   if (breach) return { kind: "broken", detail: `on ${breach.member}, ${breach.detail}` };
   const [incomplete] = membersLackingUnlogged(state);
   if (incomplete) return { kind: "broken", detail: `${incomplete} lacks transactions that the primary has not logged` };
-  if (syncGap)
-    return { kind: "broken", detail: `${syncGap.member} has acknowledged commits that may be on no replica` };
+  const gap = findGap(state.durable);
+  if (gap) return { kind: "broken", detail: `${gap.member} has acknowledged commits that may be on no replica` };
   const detail = primary === null ? "there is no primary" : whyUnobserved(state, primary);
   return detail === null ? null : { kind: "unseen", detail };
 }
@@ -103,15 +119,18 @@ export function recordRepairs(ctx: StepContext, { host: member, startCount, serv
     emit(ctx, { kind: "condition-restored", member, code, detail, breaks, gapMs });
     setIdentity(ctx, member, { repaired: { startCount, seq } });
   }
-  const { durability, phase, syncGap } = ctx.durable;
-  const problem = server.health.troubles.find(breaksDurability);
-  const cause = problem ?? repairs.find(breaksDurability);
-  if (!cause || phase.kind === "founding") return;
+  const { durability, phase } = ctx.durable;
+  const reports = [...server.health.troubles, ...(repairs as ProblemReport[])];
+  if (!reports.some(breaksDurability) || phase.kind === "founding") return;
   // A primary that was cut off reports its gap only after its reign has ended, or even after the election.
   if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return recordLateGap(ctx, member);
-  if (durability !== "sync" || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
-  if (!syncGap) emit(ctx, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
-  setGap(ctx, { member, epoch: phase.epoch, until: null });
+  if (durability !== "sync") return;
+  for (const kind of GAP_KINDS) {
+    const [cause, gap] = [findCause(reports, kind), ctx.durable[kind]];
+    if (!cause || (gap?.until === null && gap.epoch === phase.epoch)) continue;
+    if (!findGap(ctx.durable)) emit(ctx, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
+    setGap(ctx, kind, { member, epoch: phase.epoch, until: null });
+  }
 }
 
 /**
@@ -148,26 +167,28 @@ function recordLateGap(ctx: StepContext, deposed: MemberName): void {
  * began to wait again, and ends the gap once `k` replicas have that position. Until then the gap's commits may exist
  * only on the primary. Spec: WATCH-4
  */
-export function advanceGap(ctx: StepContext): void {
-  const { durability, phase, syncGap, syncSets } = ctx.durable;
-  if (!syncGap) return;
-  if (durability !== "sync") return setGap(ctx, undefined);
+export function advanceGaps(ctx: StepContext): void {
+  for (const kind of GAP_KINDS) advanceGap(ctx, kind);
+}
+
+function advanceGap(ctx: StepContext, kind: GapKind): void {
+  const { durability, phase, syncSets, [kind]: gap } = ctx.durable;
+  if (!gap) return;
+  if (durability !== "sync") return setGap(ctx, kind, undefined);
   if (phase.kind !== "reigning" || !phase.opened) return;
-  const until =
-    syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : positionAfterRepair(ctx, phase);
+  const until = gap.epoch === phase.epoch && gap.until !== null ? gap.until : positionAfterRepair(ctx, phase, kind);
   if (until === null) return;
   const newest = syncSets.at(-1);
   if (newest && newest.k > 0 && listCaughtUpMembers(ctx, { ...newest, from: until }).length >= newest.k) {
-    emit(ctx, { kind: "durability-regained", member: phase.primary });
-    return setGap(ctx, undefined);
-  }
-  if (until !== syncGap.until) setGap(ctx, { ...syncGap, epoch: phase.epoch, until });
+    setGap(ctx, kind, undefined);
+    if (!findGap(ctx.durable)) emit(ctx, { kind: "durability-regained", member: phase.primary });
+  } else if (until !== gap.until) setGap(ctx, kind, { ...gap, epoch: phase.epoch, until });
 }
 
-function positionAfterRepair({ live }: StepContext, { primary }: PhaseOf<"reigning">): Position | null {
+function positionAfterRepair({ live }: StepContext, { primary }: PhaseOf<"reigning">, kind: GapKind): Position | null {
   const server = live.hosts[primary]?.poll.server;
   const isWaiting = server?.report.state === "running" && server.sync !== null && server.phase === "open";
-  return isWaiting && !server.health.troubles.some(breaksDurability) ? server.position : null;
+  return isWaiting && !findCause(server.health.troubles, kind) ? server.position : null;
 }
 
 /**
@@ -179,10 +200,10 @@ export function emitUnprotected(
   op: number,
   winner: { member: MemberName; position: Position },
 ): void {
-  const { syncGap } = ctx.durable;
-  if (!syncGap || syncGap.member === winner.member) return;
-  if (syncGap.until !== null && coversPosition(winner.position, syncGap.until)) return;
-  emit(ctx, { kind: "commits-unprotected", op, member: winner.member, deposed: syncGap.member }, op);
+  const isMissing = ({ member, until }: SyncGap): boolean =>
+    member !== winner.member && (until === null || !coversPosition(winner.position, until));
+  const gap = GAP_KINDS.flatMap((kind) => ctx.durable[kind] ?? []).find(isMissing);
+  if (gap) emit(ctx, { kind: "commits-unprotected", op, member: winner.member, deposed: gap.member }, op);
 }
 
 /**
@@ -219,6 +240,6 @@ export function emitUnobserved(
   emit(ctx, { kind: "durability-unobserved", op, member: winner.member, deposed, forMs }, op);
 }
 
-function setGap(ctx: StepContext, syncGap: SyncGap | undefined): void {
-  ctx.durable = { ...ctx.durable, syncGap };
+function setGap(ctx: StepContext, kind: GapKind, gap: SyncGap | undefined): void {
+  ctx.durable = { ...ctx.durable, [kind]: gap };
 }

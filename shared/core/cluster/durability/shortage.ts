@@ -3,6 +3,7 @@
  * for.
  */
 import { emitOnce, type StepContext } from "../context.ts";
+import { areCommitsLocal } from "./default.ts";
 import type { PhaseOf } from "../state.ts";
 
 const EVENT_KEY_PREFIX = '{"kind":"sync-degraded"';
@@ -19,7 +20,7 @@ export function reportShortage(
 ): void {
   const { syncPolicy, settings } = ctx.durable;
   const { k, onLoss } = syncPolicy;
-  if (available >= k) return forgetShortage(ctx);
+  if (available >= k || areCommitsLocal(ctx)) return forgetShortage(ctx);
   if (!isLowered && proof === "founded" && ctx.live.at - ctx.live.phaseAt < settings.silentMs) return;
   emitOnce(ctx, { kind: "sync-degraded", member: primary, k, available, onLoss });
 }

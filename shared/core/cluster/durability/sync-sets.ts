@@ -18,11 +18,10 @@
  * Why older sets count: b alone acknowledges commit W. b is promoted with the set {c}, and dies before c has W. If only
  * {c} counted, c would be elected, and W would be lost.
  */
-import type { SyncSet } from "../../../domain/messages.ts";
+import { MIN_ACK_WAIT_MS, type SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
-import { keepsReadsCurrent } from "../../../domain/timing.ts";
 import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../datasources.ts";
 import { isElectable, hasElectoratePolledSince } from "../lease/electorate.ts";
 import { acknowledgerId, parseNonceCounter } from "../identity/duplicate-agents.ts";
@@ -44,6 +43,8 @@ import {
   pauseSilentAcknowledgers,
   reportsAckWaits,
 } from "./degrade.ts";
+import { type EpochOwner, holdsLogOf, isLogTrusted } from "./primary-log.ts";
+import { followMembers } from "./default.ts";
 import { reportShortage } from "./shortage.ts";
 import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "./placement.ts";
 import { mayWin } from "../sites.ts";
@@ -61,6 +62,7 @@ const EMPTY_SET: DesiredSet = { k: 0, members: [] };
 export function advanceSync(ctx: StepContext): void {
   const { phase } = ctx.durable;
   if (phase.kind === "founding") return;
+  followMembers(ctx);
   const requested = requestedSyncPolicy(ctx.durable);
   assignToReplicas(ctx, phase.kind === "reigning" ? phase.primary : null, requested);
   if (phase.kind !== "reigning" || !phase.opened) return;
@@ -174,11 +176,6 @@ export function assumeWorstCaseSet(ctx: StepContext, { epoch, primary }: { epoch
   );
 }
 
-interface EpochOwner {
-  epoch: number;
-  primary: MemberName;
-}
-
 /**
  * Drops the sync sets of an epoch in which no server can have become writable: no lease was granted, or the elected
  * member released the epoch without beginning its promotion. No commit was acknowledged in that epoch, so a failover
@@ -220,17 +217,14 @@ export interface MissingQuorum {
 
 /**
  * Returns the sync sets of which too few members are `ready` (have a final position) to form a read quorum. Electing a
- * successor despite such a set could lose an acknowledged commit. If the last primary is ready itself, its log
- * satisfies all sets: it had every commit when it opened, and has written every commit since. Spec: SYNC-1
+ * successor despite such a set could lose an acknowledged commit. The last primary's whole log satisfies all sets.
+ * Spec: SYNC-1
  */
 export function missingQuorums(state: ClusterState, ready: readonly MemberName[]): MissingQuorum[] {
   const { durable } = state;
   const last = durable.syncSets.at(-1);
-  const ownEpoch = last === undefined ? 0 : (state.live.hosts[last.primary]?.poll.ownEpoch ?? 0);
-  // The last primary's log counts only if it is intact. If two agents have reported as that member, the other machine
-  // may have the acknowledged commits. If its data directory was replaced by an older copy, it lacks some of them.
-  const isOwnLog = last !== undefined && isIntactSince(durable, last);
-  if (isOwnLog && ready.includes(last.primary) && ownEpoch === last.epoch) return [];
+  const holders = last ? ready.filter((name) => holdsLogOf(state, last, name)) : [];
+  if (last && holders.some((name) => name === last.primary || isLogTrusted(state, last))) return [];
   return durable.syncSets.flatMap((set, index): MissingQuorum[] => {
     if (isCoveredByLaterSet(state, index, ready)) return [];
     const missing = set.members.filter((entry) => !ready.includes(entry.name) || !isSameIncarnation(state, entry));
@@ -242,12 +236,6 @@ export function missingQuorums(state: ClusterState, ready: readonly MemberName[]
 /** The members that are missing from these read quorums, without duplicates. */
 export function listMissingMembers(unread: MissingQuorum[]): MemberName[] {
   return [...new Set(unread.flatMap(({ missing }) => missing))];
-}
-
-/** Whether a primary has had no duplicate agent, and has lost no log, since it opened in its epoch. */
-export function isIntactSince({ identities }: DurableState, { primary, epoch }: EpochOwner): boolean {
-  const { forkedEpoch, lostEpoch } = identities[primary] ?? { forkedEpoch: 0, lostEpoch: 0 };
-  return Math.max(forkedEpoch, lostEpoch) < epoch;
 }
 
 /**
@@ -263,11 +251,11 @@ function isCoveredByLaterSet({ durable, live }: ClusterState, index: number, rea
 
 /**
  * Whether a failover is certain to find every acknowledged commit. For that, every sync set must be known and must
- * require an acknowledgement, and no commit may have skipped the wait for replicas (`syncGap`).
+ * require an acknowledgement, and no commit may have skipped the wait for replicas (a gap).
  */
 export function isProtected(state: ClusterState): boolean {
   const { durable } = state;
-  if (durable.syncGap || mayHaveReleasedCommits(state)) return false;
+  if (durable.syncGap || durable.optOutGap || mayHaveReleasedCommits(state)) return false;
   if (membersLackingUnlogged(state).length > 0) return false;
   return durable.durability === "sync" && durable.syncSets.every(({ k, version }) => k > 0 && version > 0);
 }
@@ -334,9 +322,8 @@ function silentFrom(state: ClusterState, { primary }: Reigning): number {
  */
 export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
-  // A primary that cannot commit still answers reads, for as long as a connector has a proof. Only a timing that
-  // suspects it before its lease ends accepts that, for a quicker failover. Spec: READ-4
-  if (keepsReadsCurrent(ctx.durable.settings) && !haveProofsEnded(ctx, phase.epoch)) return false;
+  // A primary that cannot commit still answers reads, for as long as a connector has a proof. Spec: READ-4
+  if (!haveProofsEnded(ctx, phase.epoch)) return false;
   return areReadQuorumsFrozen(ctx, phase, (name) => {
     const receiver = ctx.live.hosts[name]?.poll.server?.receiver;
     return receiver?.state === "frozen" && receiver.op === phase.op;
@@ -361,9 +348,9 @@ function areReadQuorumsFrozen(
   { epoch }: Reigning,
   isFrozen: (name: MemberName) => boolean,
 ): boolean {
-  // While the primary is not waiting for its replicas (`syncGap`), freezing them does not stop its commits.
+  // While the primary is not waiting for its replicas (a gap), freezing them does not stop its commits.
   // Spec: WATCH-4
-  if (state.durable.syncGap?.until === null) return false;
+  if (state.durable.syncGap?.until === null || state.durable.optOutGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
     sets.length > 0 &&
@@ -503,6 +490,7 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const eligible = eligibleAcknowledgers(ctx, primary, newest?.members.map(getName) ?? []);
   const desired = computeDesiredSet(ctx.durable.syncPolicy, eligible);
   if (desired && newest && !isOverdue && mayKeepProtection(ctx, newest, desired)) return;
+  if (desired?.k === 0 && newest?.k !== 0 && !mayCommitAlone(ctx, primary)) return;
   const isLowered = desired !== null && newest !== undefined && newest.version > 0 && desired.k < newest.k;
   reportShortage(ctx, phase, { available: eligible.length, isLowered });
   if (desired === null || isSetUpToDate(ctx, newest, desired)) return;
@@ -526,11 +514,27 @@ function mayKeepProtection(ctx: StepContext, present: OpenSyncSet, desired: Desi
   return members.filter((name) => eligible.includes(name) || isOnlyTimedOut(ctx, name)).length >= present.k;
 }
 
+/**
+ * Whether an empty set would let the primary's commits go on now. Such a set prevents a failover even if it never
+ * arrives. So it is stored only for the reply to the primary's own poll, and not while its disk hangs. Spec: SYNC-15
+ */
+function mayCommitAlone({ live }: StepContext, primary: MemberName): boolean {
+  const host = live.hosts[primary];
+  return host?.handledAt === live.at && (host.poll.server?.health.commitWaitMs ?? 0) < MIN_ACK_WAIT_MS;
+}
+
+/** Records that the primary's commits so far have waited for no replica, as those of a new dataservice. Spec: SYNC-16 */
+export function beginUnprotected(ctx: StepContext, primary: MemberName): void {
+  const assigned = assignSyncSet(ctx, primary, EMPTY_SET);
+  storeSet(ctx, toOpenSyncSet(ctx, assigned, { epoch: ctx.durable.epoch, primary }));
+}
+
 function changeSet(ctx: StepContext, { epoch, primary }: EpochOwner, desired: DesiredSet, op?: number): void {
   // The set is stored in the same step that assigns it. If a server used a set that is not stored, a failover could
   // miss the commits acknowledged under it.
   const assigned = assignSyncSet(ctx, primary, desired);
-  storeSet(ctx, toOpenSyncSet(ctx, assigned, { epoch, primary }));
+  const since = desired.k === 0 && { sinceWallMs: ctx.live.wallMs };
+  storeSet(ctx, { ...toOpenSyncSet(ctx, assigned, { epoch, primary }), ...since });
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, op);
 }
@@ -575,7 +579,7 @@ export function eligibleAcknowledgers(
       // A member stays in the set until it has received nothing for `silentMs`. A new member must be streaming and
       // electable, because a failover could not use its acknowledgements otherwise.
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
-      .filter(({ name }) => !isPaused(ctx, name) && (before.includes(name) || mayJoinSet(ctx, name)))
+      .filter(({ name }) => !isPaused(ctx, name) && (before.includes(name) || mayJoinSet(ctx, primary, name)))
       // In MAINTENANCE a stalled replica stays ONLINE, but commits would still wait for it.
       .filter(({ name }) => !isReplicationStalled(ctx, name))
       .map(getName),

@@ -3,6 +3,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { activePrimary, streamsFrom } from "../datasources.ts";
 import { type ClusterResponse, refused } from "../responses.ts";
 import type { ClusterState } from "../state.ts";
+import { computeDefaultPolicy, hasDefaultDurability, listCountedMembers } from "./default.ts";
 import { eligibleAcknowledgers } from "./sync-sets.ts";
 
 /**
@@ -22,6 +23,12 @@ export function refuseIfAcknowledgerNeeded(state: ClusterState, name: MemberName
     "wrong-state",
     `each commit in '${dataservice}' waits for ${syncPolicy.k} replica${syncPolicy.k === 1 ? "" : "s"}, and without '${name}' there would be ${remaining}: add or recover another member first, or \`set durability\``,
   );
+}
+
+/** The same for a member that is no longer to be promoted. The default durability then follows the others. */
+export function refuseIfAcknowledgerLeaves(state: ClusterState, name: MemberName): ClusterResponse | null {
+  const { onLoss } = computeDefaultPolicy(listCountedMembers(state).filter((other) => other !== name).length);
+  return hasDefaultDurability(state) && onLoss === "degrade" ? null : refuseIfAcknowledgerNeeded(state, name);
 }
 
 /**

@@ -67,11 +67,15 @@ export function evaluateBootstrap(state: ClusterState, { primary, isForced }: Ph
   const endsWithPrimary =
     !!state.durable.watch ||
     names.some((name) => !state.durable.members[name]?.neverPrimary && !findOwnDurability(state, name));
-  const isLost = (name: MemberName) =>
-    endsWithPrimary && name === primary && state.durable.durability === "async" && !!findOwnDurability(state, name);
+  // Nor must the default replace a setting that asks for more than it can give.
+  const { durability, syncPolicy, members } = state.durable;
+  const replicas = Object.values(members).filter(({ name, neverPrimary }) => name !== primary && !neverPrimary);
+  const ownK = findOwnDurability(state, primary)?.k ?? 0;
+  const isWeaker =
+    durability === "async" ? endsWithPrimary && ownK > 0 : syncPolicy.isDefault && ownK > Math.min(1, replicas.length);
+  const isLost = (name: MemberName): boolean => name === primary && isWeaker === true;
   const waiting = namesWhere(({ name }) => waitsForNobody(state, name) || isLost(name));
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
-  const { durability, syncPolicy } = state.durable;
   const unable = namesWhere(({ name }) => durability === "sync" && syncPolicy.k > getMaxAcknowledgements(state, name));
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;

@@ -27,6 +27,7 @@ import { isBarred } from "../identity/barred-hosts.ts";
 import { isCutOffToo, isMemberUnreachable } from "../reach.ts";
 import { lastPollAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
+import { findMissingCommits, type MissingCommits } from "../durability/missing-commits.ts";
 import { usesAssignedSet } from "../durability/sync-sets.ts";
 import { isInActiveSite, mayWin, type PrimaryRequest } from "../sites.ts";
 import { type Defect, listDefects, scoreDefects } from "../defects.ts";
@@ -43,6 +44,8 @@ export interface Candidate {
   preferred: boolean;
   /** It was already elected in this failover, and did not open. In a tie another member is tried first. */
   hasFailed: boolean;
+  /** Acknowledged commits that it may lack, so that only an operator can promote it. */
+  missing?: MissingCommits | null;
   /** Its promotion would fail. Its log counts all the same. */
   isUnpromotable?: boolean;
   /** It may be running with a changed configuration that has not yet been seen to work. */
@@ -289,8 +292,9 @@ export function buildCandidates(
     const isRemote = !isInActiveSite(state, name);
     const trial = hasUnverifiedConfig(state.durable.config, name) && { isOnTrial: true };
     const stuck = findPromotionObstacle(state, name) && { isUnpromotable: true };
+    const missing = findMissingCommits(state, name);
     const traits = { hasFailed, isLate, isRemote, defects: listDefects(state, name), ...trial, ...reach, ...stuck };
-    return [{ member: name, position, priority, preferred: name === preferred, ...traits }];
+    return [{ member: name, position, priority, preferred: name === preferred, missing, ...traits }];
   });
 }
 
@@ -344,6 +348,7 @@ export function filterReachable(candidates: readonly Candidate[]): Candidate[] {
  * failed to open comes late, because it would otherwise be tried for ever. Spec: CHOOSE-4
  */
 export type Preference =
+  | "missing"
   | "unpromotable"
   | "unreached"
   | "has-failed"
@@ -362,6 +367,7 @@ function byDefects(by: Defect["grade"]): (typeof PREFERENCES)[number] {
 }
 
 const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candidate) => number }[] = [
+  { by: "missing", compare: (a, b) => Number(!!a.missing) - Number(!!b.missing) },
   { by: "unpromotable", compare: (a, b) => Number(a.isUnpromotable ?? false) - Number(b.isUnpromotable ?? false) },
   { by: "unreached", compare: (a, b) => Number(a.isUnreached ?? false) - Number(b.isUnreached ?? false) },
   { by: "has-failed", compare: (a, b) => Number(a.hasFailed) - Number(b.hasFailed) },

@@ -121,6 +121,8 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   // With synchronous replication, an acknowledged commit may be only on replicas that are not ready, and would be
   // lost. A read quorum is so many ready replicas that one of them must have every acknowledged commit.
   const unmetQuorums = missingQuorums(ctx, ready);
+  // The old primary's whole log does as well.
+  if (mayDecide && !isTargetPending && unmetQuorums.length > 0 && beginSalvage(ctx, phase, ready)) return;
   if (!mayDecide || isTargetPending || mustWaitForReadQuorums(ctx, phase, unmetQuorums)) {
     if (progress.waitedMs >= ctx.durable.settings.failoverMs) abortAfterTimeout(ctx, phase, ready, unmetQuorums);
     return;

@@ -4,7 +4,7 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
-import { isIntactSince } from "../durability/sync-sets.ts";
+import { isIntactSince } from "../durability/primary-log.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
 import { demotedPosition } from "../operations/demotion.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";

@@ -1,22 +1,17 @@
 /** Measures how much of the old primary's log a successor lacks. */
-import { type Padding, pickPadding } from "../../../domain/messages.ts";
+import { pickPadding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } from "../../../domain/position.ts";
+import { commonPoint, getLogUnit, logBeyond, type Position } from "../../../domain/position.ts";
+import type { LossFacts } from "../../../domain/problems/missing-commits.ts";
 import { getLossLimit } from "../../../domain/settings.ts";
+import { mayBeOutdated, toMissingFacts } from "../durability/missing-commits.ts";
+import { findFinalReport, type LogEnd, measureMissingRecords } from "../durability/primary-log.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { isLackingUnlogged, countUnlogged } from "../unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 import { lastReadReport } from "../datasources.ts";
-
-/**
- * Whether this coordinator took over from another by force, so that its state may be outdated. The other coordinator
- * may have changed the electorate or the sync sets, and told only members that were lost with it. Spec: SITE-3
- */
-export function mayBeOutdated({ durable }: ClusterState): boolean {
-  return durable.installation.standing === "forced";
-}
 
 /**
  * Returns null if the best candidate is known to have every acknowledged commit. Otherwise returns how much log it is
@@ -64,23 +59,44 @@ export function measureLostLog(
 }
 
 /**
+ * Returns why only an operator may promote this winner, or null. With synchronous durability the amount of missing log
+ * does not matter: either a client was told of a commit in it, or none was. Spec: SYNC-15, CHOOSE-6
+ */
+export function whyLossNeedsOperator(
+  state: ClusterState,
+  winner: Candidate,
+  election: { candidates: Candidate[]; deposed: MemberName },
+): "commits-missing" | "loss-exceeds-limit" | null {
+  if (state.durable.durability === "sync") return winner.missing ? "commits-missing" : null;
+  return isBeyondLimit(state, winner.position, measureLostLog(state, winner, election)) ? "loss-exceeds-limit" : null;
+}
+
+/** The facts with which to say what the promotion of this winner would lose. */
+export function buildLossFacts(
+  state: ClusterState,
+  { deposed, epoch }: { deposed: MemberName; epoch: number },
+  { best, candidates }: { best: Candidate; candidates: Candidate[] },
+): LossFacts {
+  const { live, lease } = state;
+  const polledAt = live.hosts[deposed]?.handledAt;
+  const reportedWallMs = polledAt === undefined ? lease?.grantedWallMs : live.wallMs - (live.at - polledAt);
+  return {
+    deposed,
+    lacks: measureLostLog(state, best, { candidates, deposed }),
+    lossUnit: getLogUnit(best.position.engine),
+    // The sum above varies by fractions of a millisecond, which would look like another problem each time.
+    reportedWallMs: reportedWallMs ? Math.floor(reportedWallMs / 1_000) * 1_000 : null,
+    isEndKnown: findFinalReport(state, { primary: deposed, epoch }) !== null,
+    ...toMissingFacts(best.member, best.missing ?? { cause: "degraded", primary: deposed }),
+  };
+}
+
+/**
  * Whether the loss exceeds the configured limit. If the successor also lacks data that was never logged, the limit is
  * 0, because the size of that data is unknown.
  */
 export function isBeyondLimit(state: ClusterState, position: Position, lost: number): boolean {
   return lost > (isLackingUnlogged(state, position) ? 0 : getLossLimit(state.durable.settings, position.engine).bytes);
-}
-
-/** The end of a log, and the padding before it that holds no records and so cannot be lost. */
-interface LogEnd extends Padding {
-  position: Position | null;
-}
-
-/** Returns how much of the log up to this end is missing at `own`. */
-export function measureMissingRecords(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
-  if (position === null || comparePositions(position, own) !== "covers") return 0;
-  const missingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
-  return missingUpTo(position.lsn) - Math.min(paddingBytes, missingUpTo(paddingEnd ?? position.lsn));
 }
 
 /** Returns how far `other` goes beyond the last point that both logs share. */

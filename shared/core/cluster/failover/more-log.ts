@@ -9,13 +9,14 @@ import type { Position } from "../../../domain/position.ts";
 import { listUnopenedEpochs } from "../../../domain/reign.ts";
 import { comparablePosition, isReporting } from "../datasources.ts";
 import { isOutOfSpace } from "../disk-space.ts";
+import { measureMissingRecords } from "../durability/primary-log.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { Ineligible } from "../events.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { findCommandResult } from "../operations/switchover.ts";
 import type { ClusterState, Downtime, LiveHost, PhaseOf } from "../state.ts";
 import { buildCandidates, chooseMostAdvanced, eligibleMembers, whyIneligible } from "./candidates.ts";
-import { isBeyondLimit, measureLostLog, measureMissingRecords } from "./loss.ts";
+import { whyLossNeedsOperator } from "./loss.ts";
 
 type EndedReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed" | "cause">;
 
@@ -43,9 +44,8 @@ export function listMembersWithMoreLog(state: ClusterState, ended: EndedReign): 
   const candidates = buildCandidates(state, eligible, null);
   const choice = chooseMostAdvanced(candidates);
   if (choice.kind !== "chosen") return [];
-  // A loss beyond the limit stops the failover anyway, and without a timeout. Spec: CHOOSE-6
-  const lost = measureLostLog(state, choice.winner, { candidates, deposed: ended.deposed });
-  if (isBeyondLimit(state, choice.winner.position, lost)) return [];
+  // Such a loss stops the failover anyway, and without a timeout. Spec: CHOOSE-6, SYNC-15
+  if (whyLossNeedsOperator(state, choice.winner, { candidates, deposed: ended.deposed }) !== null) return [];
   return electorate.members.filter((name) => {
     const { poll, downtime } = state.live.hosts[name] ?? {};
     if (!poll?.server || !isComingBack(state, ended, name, poll.server)) return false;

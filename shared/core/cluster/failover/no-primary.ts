@@ -11,15 +11,19 @@ import {
 import { emitCandidates } from "./election.ts";
 import { markFailedUnlessMaintenance } from "./old-primary.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import type { FailoverCause } from "../events.ts";
-import type { EndProof, OperationRecord, PhaseOf } from "../state.ts";
+import { isStoppedByHost } from "../datasources.ts";
+import { findCommandResult } from "../operations/switchover.ts";
+import { canFetchTail } from "./salvage.ts";
+import { chooseCandidate } from "./winner.ts";
+import type { AbortCode, FailoverCause } from "../events.ts";
+import type { ClusterState, EndProof, OperationRecord, PhaseOf } from "../state.ts";
 import { mayInquireAgain, needsInquiry } from "./inquiry.ts";
 import { isStartAdvancing } from "./more-log.ts";
 import { listAwaitedMembers } from "./outage.ts";
 import { isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setPhase, restartPhaseTimer } from "../context.ts";
-import { isBeyondLimit, measureLostLog } from "./loss.ts";
+import { isBeyondLimit, measureLostLog, whyLossNeedsOperator } from "./loss.ts";
 import { mayWin } from "../sites.ts";
 import { findBlockedWinner } from "./unpromotable.ts";
 
@@ -42,6 +46,7 @@ interface ElectionAttempt {
   byOperator: boolean;
   isForced: boolean;
   mayLose?: boolean;
+  isLossAccepted?: boolean;
 }
 
 /** Returns the election to start now, or null to keep waiting. Spec: UPSTREAM-1, POLICY-4 */
@@ -92,7 +97,10 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "members-awaited":
       return isWaitingForBoot(ctx, phase);
     case "loss-exceeds-limit":
-      return isLossBeyondLimit(ctx, phase);
+      return findLossObstacle(ctx, phase) !== null;
+    case "commits-missing":
+      // An election that has just ended would only end so again.
+      return ctx.live.at === ctx.live.phaseAt || (findLossObstacle(ctx, phase) !== null && !isFetchDue(ctx, phase));
     // Only earlier versions have stored this code. Today an exhausted budget only delays a failover.
     case "failover-budget-spent":
     case "no-candidate":
@@ -104,7 +112,7 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "promotion-failed":
       return findBlockedWinner(ctx, phase) !== null;
     case "read-quorum-missing":
-      return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0;
+      return missingQuorums(ctx, eligibleMembers(ctx, phase)).length > 0 && !isFetchDue(ctx, phase);
     // After `lease-lost` the target was the old primary, chosen by the policy. A target that an operator named needs a
     // new decision.
     case "target-not-eligible":
@@ -124,6 +132,29 @@ function isWaitingForBoot(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
 
 function hasWaitedInVain({ durable, live }: StepContext, { code }: PhaseOf<"vacant">): boolean {
   return code === "members-awaited" && live.at - live.phaseAt >= durable.settings.bootWaitMs;
+}
+
+/**
+ * Whether to fetch the log of an old primary that is back, but does not resume: its server has failed to start, or is
+ * to stay stopped. Spec: SYNC-15, CHOOSE-10
+ */
+function isFetchDue(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
+  const { deposed, op } = phase;
+  const hasStartFailed = findCommandResult(ctx, deposed, { kind: "start", op })?.outcome === "failed";
+  const staysStopped = isSetByOperator(member(ctx, deposed).reason) || isStoppedByHost(ctx, deposed);
+  const isLate = ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.failoverMs;
+  return (hasStartFailed || (staysStopped && isLate)) && canFetchTail(ctx, phase);
+}
+
+/** Returns why the likely successor could be promoted only by an operator, or null. */
+export function findLossObstacle(
+  state: ClusterState,
+  phase: Pick<PhaseOf<"vacant">, "epoch" | "deposed">,
+): AbortCode | null {
+  const candidates = buildCandidates(state, eligibleMembers(state, phase), null);
+  const choice = chooseCandidate(state, candidates);
+  if (choice.kind !== "chosen") return choice.kind === "none" ? "no-candidate" : "candidates-diverged";
+  return whyLossNeedsOperator(state, choice.winner, { candidates, deposed: phase.deposed });
 }
 
 /** Whether the likely successor lacks more log than the limit allows. */
@@ -157,6 +188,7 @@ export function retryElection(ctx: StepContext, phase: PhaseOf<"vacant">, attemp
     byOperator,
     isForced,
     mayLose,
+    ...(attempt.isLossAccepted && { isLossAccepted: true as const }),
     ...(hasWaitedInVain(ctx, phase) && { hasWaited: true as const }),
     ...(unanswered && { unanswered: { ...unanswered, times: unanswered.times + 1 } }),
   });

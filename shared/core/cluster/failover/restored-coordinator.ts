@@ -37,6 +37,7 @@ import {
   buildVoucher,
   withKnownHistory,
 } from "../voucher.ts";
+import { hasDefaultDurability } from "../durability/default.ts";
 import { assumeWorstCaseSet } from "../durability/sync-sets.ts";
 import {
   type StepContext,
@@ -442,6 +443,9 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
     syncVersion: Math.max(syncVersion, known.syncVersion),
     ...durabilityFromMembers(ctx, known),
   };
+  // It is not known which members had caught up. The default must not fall back to `degrade` for that. Spec: SYNC-16
+  if (hasDefaultDurability(ctx) && ctx.durable.syncPolicy.onLoss === "block")
+    for (const name of Object.keys(ctx.durable.members)) setMember(ctx, name, { hasCaughtUp: true });
   raisePhaseOp(ctx);
   const { epoch, op, phase } = ctx.durable;
   if (phase.kind === "reigning" || phase.kind === "deposing") assumeWorstCaseSet(ctx, phase);

@@ -12,7 +12,9 @@ import { TAIL_TIMEOUT_FACTOR } from "../../../domain/timing.ts";
 import { isReporting } from "../datasources.ts";
 import { findBestReachable } from "./stand-in.ts";
 import { isLogBeingRead } from "./handover.ts";
-import { buildCandidates, chooseMostAdvanced, whyIneligible, winnerInSite } from "./candidates.ts";
+import { buildCandidates, chooseMostAdvanced, presentCandidates, whyIneligible, winnerInSite } from "./candidates.ts";
+import { hasReleased } from "../identity/duplicate-agents.ts";
+import { effectiveProof } from "../lease/promises.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, PhaseOf, Salvage } from "../state.ts";
 import { hasCommandEnded, findCommandResult } from "../operations/switchover.ts";
@@ -20,6 +22,16 @@ import { type StepContext, emit, setPhase } from "../context.ts";
 
 type Collecting = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;
+
+const PLAIN_ELECTION = {
+  kind: "collecting",
+  inquiry: { kind: "clear" },
+  salvage: { kind: "none" },
+  target: null,
+  byOperator: false,
+  isForced: false,
+  mayLose: false,
+} as const;
 
 /**
  * Starts to fetch the tail (the end of the old primary's log), if the likely winner lacks part of it and it can be
@@ -33,6 +45,14 @@ export function beginSalvage(ctx: StepContext, phase: Collecting, ready: readonl
   emit(ctx, { kind: "tail-fetching", op: phase.op, member: winner, from: from.host, ...amount }, phase.op);
   setPhase(ctx, { ...phase, salvage });
   return true;
+}
+
+/** Whether another election would fetch log from the old primary's disk. */
+export function canFetchTail(state: ClusterState, vacancy: PhaseOf<"vacant">): boolean {
+  const { epoch, deposed } = vacancy;
+  if (!isReporting(state, deposed) || !hasReleased(state, { epoch, primary: deposed })) return false;
+  const phase = { ...vacancy, ...PLAIN_ELECTION, proof: effectiveProof(state, epoch, "released") };
+  return planTailFetch(state, phase, presentCandidates(state, phase)) !== null;
 }
 
 export function isTailAdvancing(ctx: StepContext, phase: Collecting): boolean {

@@ -11,8 +11,8 @@ import { isReporting, isPossibleSuccessor, isReplicating } from "../datasources.
 import { isOutOfSpace } from "../disk-space.ts";
 import type { FailoverCause } from "../events.ts";
 import type { PhaseOf } from "../state.ts";
-import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
-import { isLossBeyondLimit } from "./no-primary.ts";
+import { missingQuorums } from "../durability/sync-sets.ts";
+import { findLossObstacle, isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
 import { possibleAcknowledgers, expectedAcknowledgers } from "../durability/placement.ts";
 import { findReachResult } from "../reach.ts";
@@ -44,9 +44,12 @@ export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"re
   // This primary still serves readers, so it is only worth replacing if the successor could commit.
   if ((symptom === "cut-off" || symptom === "disk-full") && !couldCommit(ctx, others)) return null;
   if (cause === "disk-full" && !hasSuccessorWithSpace(ctx, others)) return null;
-  // If the loss limit would block the successor, fencing would leave no primary at all. It is better to wait for the
-  // disk.
-  return isProtected(ctx) || !isLossBeyondLimit(ctx, { epoch, deposed: primary }) ? cause : null;
+  // If the successor lacks too much, fencing would leave no primary at all. It is better to wait for the disk.
+  const reign = { epoch, deposed: primary };
+  const obstacle = findLossObstacle(ctx, reign);
+  // Unless the disk hangs, the successor can fetch the commits that it lacks from the stopped server.
+  const mayFetch = obstacle === "commits-missing" && cause !== "commit-stalled" && ctx.durable.settings.salvageMs > 0;
+  return obstacle === null || (mayFetch && !isLossBeyondLimit(ctx, reign)) ? cause : null;
 }
 
 /**

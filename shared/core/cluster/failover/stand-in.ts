@@ -3,10 +3,10 @@
  * instead.
  */
 import { coversPosition } from "../../../domain/position.ts";
-import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
+import { missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { type Candidate, chooseMostAdvanced, filterReachable, winnerInSite } from "./candidates.ts";
-import { isBeyondLimit, measureLostLog } from "./loss.ts";
+import { whyLossNeedsOperator } from "./loss.ts";
 
 /** Returns the best of the reachable candidates, or null if none of them may win. */
 export function findBestReachable(
@@ -41,6 +41,5 @@ export function replaceIfUnreachable(
     ).length > 0
   )
     return best;
-  const lost = measureLostLog(state, standIn, { candidates, deposed: phase.deposed });
-  return isProtected(state) || !isBeyondLimit(state, standIn.position, lost) ? standIn : best;
+  return whyLossNeedsOperator(state, standIn, { candidates, deposed: phase.deposed }) === null ? standIn : best;
 }

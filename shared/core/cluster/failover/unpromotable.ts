@@ -1,6 +1,5 @@
 /** What an election does if its winner cannot be promoted. That member's log counts all the same. Spec: DEFECT-6 */
 import type { MemberName } from "../../../domain/names.ts";
-import { newContext } from "../context.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { PrimaryRequest } from "../sites.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -26,7 +25,8 @@ export function screenCandidates(
   const able = candidates.filter(({ isUnpromotable }) => !isUnpromotable);
   const ableNames = able.map(({ member }) => member);
   const isDispensable = isProtected(state) && missingQuorums(state, ableNames).length === 0;
-  if (isDispensable && findWinner(state, request, able)) return { names: ableNames, blocked: null };
+  const other = isDispensable ? findWinner(state, request, able) : null;
+  if (other && !other.missing) return { names: ableNames, blocked: null };
   return { names, blocked: { ...obstacle, member: winner.member } };
 }
 
@@ -41,6 +41,6 @@ export function isAttemptRequested({ byOperator, target, cause }: PhaseOf<"colle
 }
 
 function findWinner(state: ClusterState, request: PrimaryRequest, candidates: Candidate[]): Candidate | null {
-  const choice = chooseCandidate(newContext(state), candidates);
+  const choice = chooseCandidate(state, candidates);
   return choice.kind === "chosen" ? winnerInSite(state, request, choice.winner, candidates) : null;
 }

@@ -22,15 +22,16 @@ import { whyLogIsIncomplete } from "./incomplete-log.ts";
 import { emitTailOutcome } from "./salvage.ts";
 import { replaceIfUnreachable } from "./stand-in.ts";
 import { findOwnEpoch } from "../voucher.ts";
-import type { PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state.ts";
 import { recordHandover } from "./handover.ts";
 import { recordPossibleLoss } from "../operations/lost-writes.ts";
 import { emitFailoverSteps, type StepContext, emit, member } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
 import { listDefects } from "../defects.ts";
-import { isIntactSince, isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
+import { isIntactSince } from "../durability/primary-log.ts";
+import { isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isInActiveSite } from "../sites.ts";
-import { isBeyondLimit, measureLostLog, possibleLoss } from "./loss.ts";
+import { measureLostLog, possibleLoss, whyLossNeedsOperator } from "./loss.ts";
 import { exceedsAcceptedLoss } from "./consent.ts";
 import { lastReadReport } from "../datasources.ts";
 
@@ -74,7 +75,7 @@ export function electBest(
  * open. If the old primary then returns, each has log that the other lacks. The earlier election has already given up
  * the old primary's extra log, so with `autoRebuild` the successor's timeline continues. Spec: REBUILD-8
  */
-export function chooseCandidate({ durable }: StepContext, candidates: Candidate[]): CandidateChoice {
+export function chooseCandidate({ durable }: ClusterState, candidates: Candidate[]): CandidateChoice {
   const choice = chooseMostAdvanced(candidates);
   if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
   const onTimeline = (timeline: number) => candidates.filter(({ position }) => includesTimeline(position, timeline));
@@ -111,12 +112,10 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
     ...(keepsAcknowledgedCommits(ctx, phase) && { isUnacknowledged: true as const }),
   };
   if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
-  // An automatic failover may lose only so much log. With synchronous replication no limit applies, because no client
-  // was told that the missing log had committed. Spec: CHOOSE-6
-  const isLimited = !phase.byOperator && !isProtected(ctx);
-  if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
-    return abortElection(ctx, phase, "loss-exceeds-limit", [winner.member]);
-  }
+  // Any `failover` overrides the limit of asynchronous replication. Spec: CHOOSE-6, SYNC-15
+  const obstacle = whyLossNeedsOperator(ctx, winner, { candidates, deposed: phase.deposed });
+  const isAccepted = obstacle === "commits-missing" ? phase.isLossAccepted || mayLoseCommits(phase) : phase.byOperator;
+  if (obstacle !== null && !isAccepted) return abortElection(ctx, phase, obstacle, [winner.member]);
 
   emitUnprotected(ctx, op, winner);
   emitUnobserved(ctx, phase, winner);

@@ -6,7 +6,15 @@
 import type { RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isOfflineUnconfirmed, isReporting, isOnline, isStoppedByHost } from "../datasources.ts";
+import {
+  hasDiverged,
+  isOfflineUnconfirmed,
+  isReporting,
+  isOnline,
+  isStoppedByHost,
+  isPossibleSuccessor,
+} from "../datasources.ts";
+import { hasDefaultDurability } from "../durability/default.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { isCancelPending, mustFailForReplay, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
@@ -55,7 +63,7 @@ export function considerRejoin(ctx: StepContext): void {
   reviewLosses(ctx);
   const { policy, phase, operation } = ctx.durable;
   const { autoRejoin, autoRebuild } = ctx.durable.settings;
-  if (!(autoRejoin || autoRebuild) || policy !== "automatic" || operation !== null) return;
+  if (!(autoRejoin || autoRebuild || isAwaitedByDefault(ctx)) || policy !== "automatic" || operation !== null) return;
   if (phase.kind !== "reigning" || !phase.opened || phase.isSuspected || isOfflineUnconfirmed(ctx)) return;
   if (!isReporting(ctx, phase.primary)) return;
   failStoppedReplicas(ctx);
@@ -80,6 +88,13 @@ export function considerRejoin(ctx: StepContext): void {
   };
   setPlan(ctx, plan);
   emitRecoveryBegun(ctx, plan);
+}
+
+/** Whether commits wait for want of a replica, although no operator has asked for `block`. Spec: SYNC-16 */
+function isAwaitedByDefault(ctx: StepContext): boolean {
+  const { members, syncPolicy } = ctx.durable;
+  if (!hasDefaultDurability(ctx) || syncPolicy.onLoss !== "block") return false;
+  return Object.keys(members).filter((name) => isPossibleSuccessor(ctx, name)).length <= syncPolicy.k;
 }
 
 /** A replica whose replay has failed keeps receiving, so its stream does not show the fault. Spec: REBUILD-1 */

@@ -131,6 +131,7 @@ function waitWithoutPrimary(state: ClusterState, phase: PhaseOf<"vacant">): Wait
   }
   const blocked = code === "promotion-failed" ? findBlockedWinner(state, phase) : null;
   if (blocked?.retryInMs) return { what: `the next attempt with ${blocked.member}`, leftMs: blocked.retryInMs };
+  if (code === "commits-missing") return { what: `${phase.deposed} to return`, leftMs: null };
   if (hasTrait({ code }, "ends-by-return")) return { what: "a member that can take over", leftMs: null };
   const what = code === "no-candidate" || code === "read-quorum-missing" ? describeMissing(state, phase) : null;
   return { what: what ?? "an operator's decision", leftMs: null };

@@ -16,6 +16,7 @@ import { bootstrapFacts } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
+import { areCommitsLocal } from "../durability/default.ts";
 import { getAckWaitMs, isDegrading, isPaused, mayJoinSet, reportsAckWaits } from "../durability/degrade.ts";
 import { matchesSyncSite } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
@@ -126,13 +127,14 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     k: set.k,
     otherSyncSite: spare.length >= syncPolicy.k ? opposite : null,
     wanted: syncPolicy.k,
+    ...(syncPolicy.isDefault && { isDefault: true }),
     members: set.members,
     streaming: set.members.filter(isStreaming),
     missing,
     hanging: isHanging(state, primary) ? primary : null,
     degradeMs: isDegrading(state) ? state.durable.settings.degradeMs : null,
     paused: left.filter((name) => isPaused(state, name)),
-    behind: left.filter((name) => !mayJoinSet(state, name)),
+    behind: left.filter((name) => !mayJoinSet(state, primary, name)),
     backlogged: set.members.filter((name) => isStreaming(name) && hasBacklog(state, name, primary)),
   };
   // Report nothing if the primary's server hangs because it waits for disk space. Replicas cannot connect to it then,
@@ -149,7 +151,9 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   const stored = isDegrading(state) ? state.durable.syncSets : [];
   const k = Math.min(set.k, ...stored.map((each) => each.k));
   const behind = k < set.k ? set.members : facts.behind;
-  return k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", { ...facts, k, behind }) : null;
+  return k < syncPolicy.k && !areCommitsLocal(state)
+    ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", { ...facts, k, behind })
+    : null;
 }
 
 function hasBacklog({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {

@@ -52,6 +52,7 @@ const RISKS_THAT_NAME_MEMBERS: ReadonlySet<Problem["code"]> = new Set([
   "read-quorum-missing",
   "candidates-diverged",
   "loss-exceeds-limit",
+  "commits-missing",
   "replay-late",
 ]);
 

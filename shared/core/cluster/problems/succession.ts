@@ -1,4 +1,5 @@
 /** Detects that there is no primary, or that it is being replaced. */
+import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { recordsEnd, getLogUnit } from "../../../domain/position.ts";
 import { type Problem, type ProblemFacts, buildFromRow, buildProblem } from "../../../domain/problems/declare.ts";
@@ -29,7 +30,9 @@ import {
   describeIneligible,
   presentCandidates,
 } from "../failover/candidates.ts";
+import { buildLossFacts } from "../failover/loss.ts";
 import { listAwaitedMembers } from "../failover/outage.ts";
+import { canFetchTail } from "../failover/salvage.ts";
 import { findBlockedWinner } from "../failover/unpromotable.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
@@ -166,9 +169,14 @@ function outageProblem(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   const { dataservice, policy, settings, members } = state.durable;
   const { code, deposed, cause, welcomed } = phase;
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = getLossLimit(settings, getMemberEngine(state, deposed));
+  const { reason = { kind: "none" } } = members[deposed] ?? {};
   // A later release may have stored a code that this one does not know.
   const row = Object.hasOwn(OUTAGE_PROBLEMS, code) ? OUTAGE_PROBLEMS[code] : unknownOutageRow(code);
-  const best = chooseMostAdvanced(buildCandidates(state, eligibleMembers(state, phase), null));
+  const eligible = eligibleMembers(state, phase);
+  const candidates = buildCandidates(state, eligible, null);
+  const best = chooseMostAdvanced(candidates);
+  // An election that fetches the old primary's log loses nothing.
+  const winner = best.kind === "chosen" && !canFetchTail(state, phase) ? best.winner : null;
   return buildFromRow(row, code, {
     dataservice,
     deposed,
@@ -190,6 +198,9 @@ function outageProblem(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
     ...lostSiteFacts(state),
     lossLimit,
     lossUnit,
+    ...(winner?.missing && buildLossFacts(state, phase, { best: winner, candidates })),
+    ...(winner && missingQuorums(state, eligible).length > 0 && { lacksQuorum: true }),
+    ...(code === "commits-missing" && { hasOther: eligible.length > 0, isKeptOut: isSetByOperator(reason) }),
   });
 }
 

@@ -19,6 +19,7 @@ import { computeMinPauseMs } from "../../../domain/pauses.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
+import { mustWaitForTail } from "../failover/salvage.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {
   buildCandidates,
@@ -530,10 +531,9 @@ function isOldPrimaryNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vac
     winners.some((name) => findCatchUpSource(ctx, phase, name))
   )
     return true;
-  // The old primary's own log also replaces a missing read quorum.
-  return (
-    buildCandidates(ctx, winners, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
-  );
+  if (buildCandidates(ctx, winners, null).every(({ hasFailed }) => hasFailed)) return true;
+  // The old primary's own log also replaces a missing read quorum. While that is fetched, its server must stay stopped.
+  return missingQuorums(ctx, eligible).length > 0 && !(phase.kind === "collecting" && mustWaitForTail(ctx, phase));
 }
 
 /** Whether the failover waits for an old primary, or for log that only an old primary has. */
@@ -542,6 +542,7 @@ function waitsForOldPrimary(ctx: StepContext, phase: PhaseOf<"collecting" | "vac
 }
 
 const CODES_NEEDING_OLD_PRIMARY: ReadonlySet<AbortCode> = new Set([
+  "commits-missing",
   "loss-exceeds-limit",
   "members-awaited",
   "promotion-failed",

@@ -12,7 +12,13 @@ import {
   refuseEndlessLease,
 } from "../responses.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
-import { buildCandidates, chooseMostAdvanced, whyIneligible, describeIneligible } from "../failover/candidates.ts";
+import {
+  presentCandidates,
+  buildCandidates,
+  chooseMostAdvanced,
+  whyIneligible,
+  describeIneligible,
+} from "../failover/candidates.ts";
 import { emitPositions } from "../failover/winner.ts";
 import { handleDatasourceCommand } from "./datasource-commands.ts";
 import { isReporting, isReignChanging, isStoppedByHost, activePrimary } from "../datasources.ts";
@@ -20,6 +26,12 @@ import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { handleBeforeBootstrap } from "./bootstrap-commands.ts";
 import { isDeciding, refuseNotDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
+import { describeLoss, describeMissingCommits } from "../../../domain/problems/missing-commits.ts";
+import { describeMissingAcknowledgers } from "../../../domain/problems/primary.ts";
+import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
+import { buildLossFacts } from "../failover/loss.ts";
+import { canFetchTail } from "../failover/salvage.ts";
+import { needsPromises } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
 import { isMemberUnreachable } from "../reach.ts";
@@ -212,16 +224,19 @@ function failover(
       const refusal =
         to !== null && refuseTarget(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
       if (refusal) return refusal;
+      const isLossAccepted = force || acceptLoss === true;
+      const lossy = !isLossAccepted && site === undefined && refuseLoss(ctx, phase);
+      if (lossy) return lossy;
       logRequest();
       const op = nextOp(ctx);
       beginOperation(ctx, op, "failover", true);
       emitPreview(ctx, op, { deposed, to, site });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
-      // The previous attempt failed because members that may have the last commits did not report. With force, or with
-      // consent to the loss, this attempt goes ahead without them.
-      const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";
+      // With force, or with consent to the loss, this attempt goes ahead without the members that may have the last
+      // commits, and are away.
+      const mayLose = isLossAccepted && missingQuorums(ctx, presentCandidates(ctx, phase)).length > 0;
       const proof = force ? assertReignOver(ctx, phase) : phase.proof;
-      retryElection(ctx, { ...phase, proof }, { ...attempt, mayLose });
+      retryElection(ctx, { ...phase, proof }, { ...attempt, mayLose, isLossAccepted });
       return { kind: "accepted", op };
     }
     // Only a failover that is delayed after repeated failovers gets here. During any other election, `refuseBusy` has
@@ -229,11 +244,34 @@ function failover(
     case "collecting":
       logRequest();
       ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
+      if (force || acceptLoss === true) acceptLossInElection(ctx);
       return restrictElection(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
     // This is unreachable, because `handleBeforeBootstrap` has handled that phase.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for it to finish");
   }
+}
+
+/** Refuses a `failover` that would give up acknowledged commits, and names the commands that do. Spec: SYNC-7, SYNC-15 */
+function refuseLoss(ctx: StepContext, phase: PhaseOf<"vacant">): ClusterResponse | null {
+  const present = presentCandidates(ctx, phase);
+  const candidates = buildCandidates(ctx, present, null);
+  const choice = chooseMostAdvanced(candidates);
+  const unread = listMissingMembers(missingQuorums(ctx, present));
+  if (choice.kind !== "chosen" || (!choice.winner.missing && unread.length === 0) || canFetchTail(ctx, phase))
+    return null;
+  const facts = buildLossFacts(ctx, phase, { best: choice.winner, candidates });
+  const why = choice.winner.missing ? describeMissingCommits(facts) : describeMissingAcknowledgers(unread);
+  const back = [...new Set([facts.holder, ...(choice.winner.missing ? [] : unread)])].join(" or ");
+  return refused(
+    "loss-not-accepted",
+    `${why}. ${describeLoss(facts)} To lose nothing, bring ${back} back. To give those commits up, run \`failover --accept-loss\` or \`failover --force\`, or choose a SHUNNED member with \`datasource MEMBER welcome --force\``,
+  );
+}
+
+function acceptLossInElection(ctx: StepContext): void {
+  const { phase } = ctx.durable;
+  if (phase.kind === "collecting") ctx.durable = { ...ctx.durable, phase: { ...phase, isLossAccepted: true } };
 }
 
 /**
@@ -251,6 +289,12 @@ function assertDead(
   if (to === primary && phase.kind === "reigning" && isReporting(ctx, primary))
     return refused("primary-is-healthy", `'${to}@${dataservice}' is the primary already: \`ls\` shows its state`);
   if (!force && hasNoExpiry(ctx) && !isReporting(ctx, primary)) return refuseEndlessLease(ctx, primary);
+  if (!force && !isReporting(ctx, primary) && !needsPromises(ctx, phase)) {
+    return refused(
+      "needs-force",
+      `'${primary}@${dataservice}' is not reporting, but may still be writing, and may have commits that no other member has. To lose nothing, bring it back. If you are certain that its host is down, and give those commits up, run \`failover --force\`: \`--accept-loss\` is not enough`,
+    );
+  }
   if (!force && phase.kind === "reigning") {
     return refused(
       "primary-is-healthy",
@@ -276,6 +320,7 @@ function assertDead(
   beginOperation(ctx, op, "failover", true);
   emitPreview(ctx, op, { deposed: primary, to, site });
   endReign(ctx, { ...phase, op }, "asserted", "operator-asserted");
+  acceptLossInElection(ctx);
   return restrictElection(ctx, to) ?? { kind: "accepted", op };
 }
 

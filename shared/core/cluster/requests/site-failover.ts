@@ -4,22 +4,22 @@
  * that loss. Spec: SITE-3
  */
 import type { MemberName, SiteName } from "../../../domain/names.ts";
-import { toLogAmount, getLogUnit } from "../../../domain/position.ts";
+import { toLogAmount } from "../../../domain/position.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
-import { formatUtcDateTime } from "../../../domain/utc.ts";
+import { describeLoss } from "../../../domain/problems/missing-commits.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isReporting } from "../datasources.ts";
+import { mayBeOutdated } from "../durability/missing-commits.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { abortElection } from "../failover/abort.ts";
 import {
-  type Candidate,
   buildCandidates,
   chooseMostAdvanced,
   whyIneligible,
   describeIneligible,
   presentCandidates,
 } from "../failover/candidates.ts";
-import { mayBeOutdated, possibleLoss } from "../failover/loss.ts";
+import { buildLossFacts, possibleLoss } from "../failover/loss.ts";
 import { updateElectorate } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
@@ -151,7 +151,8 @@ function restrictToSite(
   const shown = typeof acceptLoss === "object" ? acceptLoss : null;
   const isAsShown = shown !== null && present.includes(shown.member) && (acceptedLoss ?? 0) <= shown.bytes;
   if (acceptedLoss !== null && acceptLoss !== true && !isAsShown) {
-    const statement = describeLoss(ctx, phase.deposed, { best: choice.winner, present, lost: acceptedLoss });
+    const amount = describeLoss(buildLossFacts(ctx, phase, { best: choice.winner, candidates }));
+    const statement = `acknowledged writes may be lost, because ${whyUnprotected(ctx, present)}. ${amount}`;
     const prefix = shown ? `the loss may be greater than the one that was accepted with ${shown.member}: ` : "";
     const detail = `${prefix}${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``;
     const loss = { member: choice.winner.member, ...toLogAmount(choice.winner.position, acceptedLoss) };
@@ -171,18 +172,6 @@ function restrictToSite(
     },
   };
   return null;
-}
-
-function describeLoss(
-  ctx: StepContext,
-  deposed: MemberName,
-  { best, present, lost }: { best: Candidate; present: MemberName[]; lost: number },
-): string {
-  const lastPollAt = ctx.live.hosts[deposed]?.handledAt;
-  const wallMs = lastPollAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - lastPollAt);
-  const when = wallMs ? `by ${formatUtcDateTime(wallMs)} UTC` : "last";
-  const has = lost === 0 ? "has all" : `lacks ${lost} ${getLogUnit(best.position.engine)} of`;
-  return `acknowledged writes may be lost, because ${whyUnprotected(ctx, present)}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
 }
 
 function whyUnprotected(ctx: StepContext, present: MemberName[]): string {

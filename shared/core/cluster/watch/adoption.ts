@@ -65,7 +65,7 @@ export function planDurability(ctx: StepContext, sync: SyncPolicy | null, logReq
   const { members, operation, syncPolicy } = ctx.durable;
   if (operation !== null) return refuseOperationUnderWay(ctx);
   const replicas = Object.values(members).filter(({ neverPrimary }) => !neverPrimary).length - 1;
-  if (sync !== null && sync.k > replicas)
+  if (sync !== null && !sync.isDefault && sync.k > replicas)
     return refused("wrong-state", `${sync.k} of ${replicas} replicas cannot acknowledge: use a smaller number`);
   logRequest();
   return setAtOnce(ctx, "set-durability", (op) => {

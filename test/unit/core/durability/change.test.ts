@@ -157,7 +157,15 @@ describe("a change of durability from asynchronous to synchronous", () => {
     talk(cluster, "db3", { server: { position: AHEAD } });
     talk(cluster, "db1", { protocol: PROTOCOL_VERSION });
     const members = REPLICAS;
-    expect(viewOf(cluster)).toEqual({ mode: "sync", goal: "sync", k: 1, members, settled: true, step: null });
+    expect(viewOf(cluster)).toEqual({
+      mode: "sync",
+      goal: "sync",
+      k: 1,
+      members,
+      onLoss: "block",
+      settled: true,
+      step: null,
+    });
     expect(isProtected(cluster.state)).toBe(true);
   });
 

@@ -29,7 +29,7 @@ import {
   streamingPatch,
 } from "../builders.ts";
 import { restartCoordinator, live } from "../living.ts";
-import { endStreams, round, setsOf, synchronous, talk } from "../synchronous.ts";
+import { endStreams, round, setsOf, synchronous, talk, outlastLease } from "../synchronous.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { newLiveState, type ClusterState } from "#shared/core/cluster/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
@@ -281,7 +281,7 @@ describe("a failover with synchronous durability", () => {
   test("waits until every replica that may have acknowledged a commit has reported its final position", () => {
     const cluster = synchronous();
     round(cluster);
-    poll(cluster, "db1", releasedPatch(1));
+    poll(cluster, "db1", { ...releasedPatch(1), server: { ...releasedPatch(1).server, isWhole: false } });
     endStreams(cluster, ["db2", "db3"]);
     pass(cluster, 5_000);
     for (const host of ["db2", "db3"]) talk(cluster, host);
@@ -325,7 +325,7 @@ describe("a failover with synchronous durability", () => {
 
 // Spec: SYNC-6
 describe("a synchronous primary that is silent", () => {
-  test("is suspected of having failed after two seconds, and is replaced as soon as all its replicas are frozen", () => {
+  test("is suspected of having failed after two seconds, and is replaced once its lease is over and all its replicas are frozen", () => {
     const cluster = synchronous();
     round(cluster);
     pass(cluster, 2_000);
@@ -333,6 +333,7 @@ describe("a synchronous primary that is silent", () => {
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1, isSuspected: true });
     talk(cluster, "db2", frozenPatch(cluster));
     talk(cluster, "db3", frozenPatch(cluster));
+    outlastLease(cluster);
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 1 });
     talk(cluster, "db4", frozenPatch(cluster));
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 2, proof: "revoked" });
@@ -442,8 +443,7 @@ describe("with synchronous durability", () => {
 function electedAndLost(): Cluster {
   const cluster = synchronous();
   round(cluster);
-  pass(cluster, MEDIUM_SETTINGS.suspicionMs);
-  talk(cluster, "db2");
+  outlastLease(cluster);
   for (const host of ["db3", "db4", "db2"]) talk(cluster, host, frozenPatch(cluster));
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", proof: "revoked" });
   expect(cluster.state.lease).toMatchObject({ epoch: 2, member: "db2" });
@@ -597,9 +597,9 @@ test("after a failed promotion, a restored coordinator elects nobody while a mem
   // The hosts of db1 and of db3, which alone has acknowledged something, are gone.
   talkFor(cluster, 12, ["db2", "db4"]);
   ask(cluster, { kind: "set-policy", policy: "automatic" });
-  ask(cluster, { kind: "failover", to: null });
+  expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("loss-not-accepted");
   talkFor(cluster, 60, ["db2", "db4"]);
-  expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", code: "read-quorum-missing" } });
+  expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant" } });
 });
 
 test("after `restored --force` without the primary, a plain `failover` elects no member that may lack acknowledged commits", () => {
@@ -628,7 +628,7 @@ test("after `restored --force` without the primary, a plain `failover` elects no
   expect(ask(cluster, { kind: "coordinator-restored" }, { force: true }).answer.kind).toBe("accepted");
   talkFor(cluster, 3, ["db1", "db4"]);
   ask(cluster, { kind: "set-policy", policy: "automatic" });
-  ask(cluster, { kind: "failover", to: null });
+  expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("loss-not-accepted");
   talkFor(cluster, 60, ["db1", "db4"]);
-  expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant", code: "read-quorum-missing" } });
+  expect(cluster.state.durable).toMatchObject({ epoch: 2, phase: { kind: "vacant" } });
 });

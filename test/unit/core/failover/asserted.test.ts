@@ -26,7 +26,7 @@ import {
 import { phases } from "../tables/cluster-events.ts";
 import { listen, reasonsOf, refusalOf, type Told } from "../listening.ts";
 import { live, say } from "../living.ts";
-import { round, synchronous, talk } from "../synchronous.ts";
+import { round, synchronous, talk, outlastLease } from "../synchronous.ts";
 
 const { failoverMs, suspicionMs, ttlMs } = MEDIUM_SETTINGS;
 
@@ -37,8 +37,7 @@ const { failoverMs, suspicionMs, ttlMs } = MEDIUM_SETTINGS;
 function revoked(): { cluster: Cluster; told: Told } {
   const cluster = synchronous();
   round(cluster);
-  pass(cluster, suspicionMs);
-  talk(cluster, "db3");
+  outlastLease(cluster);
   talk(cluster, "db4", { server: { ...frozenPatch(cluster).server, report: STOPPED } });
   for (const host of ["db3", "db2"]) talk(cluster, host, frozenPatch(cluster));
   expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", epoch: 1, proof: "revoked" });
@@ -93,11 +92,9 @@ describe("an operator's `failover`, when an election is stuck because a replica 
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, proof: "asserted" });
   });
 
-  test("without --force waits for the missing replica again, and promotes nobody", () => {
+  test("without --force is refused, and promotes nobody", () => {
     const { cluster, told } = unread();
-    expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("accepted");
-    liveWithout4(cluster, 2_000);
-    expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", proof: "revoked", mayLose: false });
+    expect(refusalOf(ask(cluster, { kind: "failover", to: null }))).toBe("loss-not-accepted");
     liveWithout4(cluster, failoverMs);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "read-quorum-missing", proof: "revoked" });
     expect(reasonsOf(told, "read-quorum-overridden")).toEqual([]);

@@ -130,7 +130,9 @@ describe("after a failover, connectors may not move open sessions to the new pri
     ],
     ["the winner has replication filters", withReplicas({ health: filtered })],
   ])("with synchronous durability, if %s", (_, meanwhile) => {
-    expect(inherited(failOver(settled(), { isWhole: false }, meanwhile))).toBeUndefined();
+    const withConsent = (cluster: Cluster) =>
+      [meanwhile, withPhase({ isLossAccepted: true })].forEach((set) => set(cluster));
+    expect(inherited(failOver(settled(), { isWhole: false }, withConsent))).toBeUndefined();
   });
 
   test("if it is unknown whether the last commits waited for a replica", () => {
@@ -165,6 +167,8 @@ test.each([
     const cluster = settled();
     restartCoordinator(cluster);
     setDurable(cluster, { installation: { ...cluster.state.durable.installation, standing } });
+    live(cluster, 10_000, { silent: ["db1"] });
+    ask(cluster, { kind: "failover", to: null, acceptLoss: true });
     untilOpened(cluster, { silent: ["db1"] });
     expect(inherited(cluster)).toBe(expected);
   },

@@ -9,7 +9,7 @@ import { expect, test } from "vitest";
 import type { OperatorRequest, RecoverPlan } from "#shared/core/cluster/state.ts";
 import { ask, frozenPatch, pass, phaseOf, poll, setDurable, type Cluster } from "../builders.ts";
 import { commandsIn, refusalOf } from "../listening.ts";
-import { round, synchronous, talk } from "../synchronous.ts";
+import { round, synchronous, talk, outlastLease } from "../synchronous.ts";
 
 /** db1 is suspected, and db2 has obeyed its freeze; db3 and db4 have been told to freeze. */
 function suspected(): Cluster {
@@ -69,6 +69,7 @@ test("a recovery does not unfreeze a replica that was frozen because the synchro
 
 test("a failover that overtakes a member's recovery gets an operation number at least as high as the recovery's", () => {
   const cluster = suspected();
+  outlastLease(cluster);
   const { op } = recovering(cluster);
   for (const host of ["db3", "db4"]) talk(cluster, host, frozenPatch(cluster));
   expect(phaseOf(cluster)).toMatchObject({ epoch: 1, proof: "revoked" });

@@ -69,7 +69,7 @@ test("a primary that was replaced because its host went silent is recovered auto
   const cluster = allow(synchronous());
   round(cluster);
   const told = listen(cluster);
-  live(cluster, 5_000, { silent: ["db1"] });
+  live(cluster, 8_500, { silent: ["db1"] });
   expect(reasonsOf(told, "failover-completed")).toHaveLength(1);
   expect(reasonsOf(told, "recovery-started")).toEqual([]);
   expect(problemOf(cluster, "db1")?.remedy).toContain("member replace db1");
