@@ -114,7 +114,7 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
       if (candidate && !winners.includes(candidate)) return otherSiteOutlook(name, getSite(state, name), isOver);
       if (!candidate) return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
       if (!best) return divergedOutlook(name);
-      const outlook = electableOutlook(candidate, best, isBlocked && !isOver);
+      const outlook = electableOutlook(candidate, best, isBlocked && (!isOver || !!best.missing));
       return isOver ? outlook : withStaleData(state, outlook, problems);
     }),
   };
@@ -286,7 +286,8 @@ function excludedOutlook(
   const cannot = `${name} cannot take over`;
   if (why === null && isReporting(state, name))
     return { ...base, code: "behind", detail: `${cannot}: others have more.`, remedy: "" };
-  const code = why ?? "silent";
+  // The last report of a lost primary shows a writable server.
+  const code = why === null || (why === "server-writable" && !isReporting(state, name)) ? "silent" : why;
   const { phase } = state.durable;
   const lacksPrimary = phase.kind === "vacant" && phase.deposed !== name;
   const usesElectionReason = why === null || why === "never-primary" || problem === undefined;

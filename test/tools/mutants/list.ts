@@ -941,8 +941,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-6",
     what: "any loss is accepted",
     file: "shared/core/cluster/failover/winner.ts",
-    search: "if (obstacle !== null && !isAccepted) return",
-    replace: 'if (obstacle === "commits-missing" && !isAccepted) return',
+    search: 'obstacle === "loss-exceeds-limit" && !phase.byOperator',
+    replace: "lost < 0",
   },
   {
     id: "budget-ignored",

@@ -103,6 +103,10 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
   // An operator has accepted the loss that was shown. It may be larger now, if a candidate has gone since. Spec: SITE-3
   if (exceedsAcceptedLoss(ctx, phase, { best: winner, candidates }))
     return abortElection(ctx, phase, "loss-not-accepted", [winner.member]);
+  // This comes before any loss is logged, because none is to be expected. Spec: SYNC-15
+  const obstacle = whyLossNeedsOperator(ctx, winner, { candidates, deposed: phase.deposed });
+  if (obstacle === "commits-missing" && !phase.isLossAccepted && !mayLoseCommits(phase))
+    return abortElection(ctx, phase, obstacle, [winner.member]);
   const missing = listMissingMembers(missingQuorums(ctx, names));
   if (missing.length > 0) emit(ctx, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
 
@@ -112,10 +116,9 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
     ...(keepsAcknowledgedCommits(ctx, phase) && { isUnacknowledged: true as const }),
   };
   if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
-  // Any `failover` overrides the limit of asynchronous replication. Spec: CHOOSE-6, SYNC-15
-  const obstacle = whyLossNeedsOperator(ctx, winner, { candidates, deposed: phase.deposed });
-  const isAccepted = obstacle === "commits-missing" ? phase.isLossAccepted || mayLoseCommits(phase) : phase.byOperator;
-  if (obstacle !== null && !isAccepted) return abortElection(ctx, phase, obstacle, [winner.member]);
+  // Any `failover` overrides the limit of asynchronous replication. Spec: CHOOSE-6
+  if (obstacle === "loss-exceeds-limit" && !phase.byOperator)
+    return abortElection(ctx, phase, obstacle, [winner.member]);
 
   emitUnprotected(ctx, op, winner);
   emitUnobserved(ctx, phase, winner);
