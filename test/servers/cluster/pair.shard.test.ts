@@ -1,4 +1,4 @@
-/** Two members with `sync 1 degrade` and the timing `economy`, on each engine. */
+/** Two members with the default durability and the timing `economy`, on each engine. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
@@ -62,7 +62,7 @@ describe.each(ALL_DATABASES)("a pair of $title", (database) => {
     expect(await writer.lost()).toEqual([]);
   });
 
-  // Spec: CHOOSE-13
+  // Spec: SYNC-15
   test("loses no commit if the replica crashes, the primary writes on alone and crashes too, and the replica returns first", async () => {
     const { cluster, writer } = await startPair(database);
     const [primary, replica] = [cluster.host("db1"), cluster.host("db2")];
@@ -77,7 +77,7 @@ describe.each(ALL_DATABASES)("a pair of $title", (database) => {
     await freezeAll("the starting server", () => primary.servers);
     onTestFinished(() => thawAll(primary.servers));
     await replica.start();
-    const isAwaited = async () => (await cluster.status()).problems?.some(({ code }) => code === "members-awaited");
+    const isAwaited = async () => (await cluster.status()).problems?.some(({ code }) => code === "commits-missing");
     await until("the wait for the primary", isAwaited);
     thawAll(primary.servers);
     await writer.more(10);

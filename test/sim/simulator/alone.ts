@@ -112,7 +112,17 @@ function awaitSuccessor(script: Script, lost: Host): void {
   if (scenario.durability === "async") checkers.acceptLoss();
   // The replicas' long promises must run out first.
   script.wait(scenario.settings.bootWaitMs + MAX_EXTRA_MS);
+  // After a long outage of the coordinator, only the operator knows that nobody has released a pair's commits.
+  if (script.coordinator.stored.durable.syncPolicy.onLoss === "degrade" && scenario.durability === "sync")
+    acceptLoss(script);
   script.until("another member accepts writes", () => hosts.some((host) => host !== lost && host.server.accepts));
+}
+
+function acceptLoss(script: Script): void {
+  const { coordinator } = script;
+  script.until("the failover has ended", () => coordinator.stored.durable.operation === null);
+  script.wait(script.ports.scenario.settings.bootWaitMs);
+  coordinator.command({ kind: "failover", to: null, acceptLoss: true });
 }
 
 /** The primary's whole disk is put back, so its agent does not know that it had more log. An operator may insist. */
@@ -165,6 +175,7 @@ function releaseCommits(script: Script): void {
     replica.powerOn();
     // The replica counts its long promise again after its boot.
     script.wait(ports.scenario.settings.bootWaitMs + MAX_EXTRA_MS);
+    acceptLoss(script);
     return script.until("db2 accepts writes", () => replica.server.accepts);
   }
   for (let second = 0; second < 40; second += 1) {

@@ -7,7 +7,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { computeTimingChange } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/harness/cluster.ts";
-import { COORDINATOR_ROUND_TRIP_MS, PAIR_SYNC } from "../../support/harness/pair.ts";
+import { COORDINATOR_ROUND_TRIP_MS } from "../../support/harness/pair.ts";
 import { withClient } from "../../support/harness/database.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Pristine } from "../../support/harness/pristine.ts";
@@ -79,7 +79,7 @@ export class Testbed {
       ...(shape.isPair && PAIR.options),
       create: {
         durability: shape.durability,
-        ...(shape.isPair && shape.durability === "sync" && { sync: PAIR_SYNC }),
+        ...(shape.isPair && shape.durability === "sync" && { durability: "default" as const }),
         // Cases share a dataservice, and together fail over more often than the shipped budget allows.
         settings: {
           ...(shape.isPair && PAIR.settings),
