@@ -639,7 +639,7 @@ export const REFUSAL_PROBLEMS = {
   ),
   "unknown-member": genericRefusalRow(
     "unknown-member",
-    "A member's `agent.toml` has no `[server]`, or that of a router has one. Correct the file, and restart the agent.",
+    "A member's `agent.toml` has no `[server]`, that of a router has one, or that of a replacement has no `stream_tag`. Correct the file, and restart the agent.",
   ),
 };
 

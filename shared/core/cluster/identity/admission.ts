@@ -113,6 +113,16 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
         : `'${poll.host}' is a router host: its agent must not have a [server] section`,
     };
   }
+  // The old host's server may still stream under the member's name, and would acknowledge commits. Spec: HOSTS-3
+  const isNewHost =
+    isMember && identity.startCount === 0 && (identity.replaced ?? poll.incarnation) !== poll.incarnation;
+  if (isNewHost && poll.streamTag === undefined && state.durable.durability === "sync") {
+    const tag = identity.losses.toString(16).padStart(6, "0");
+    return {
+      code: "unknown-member",
+      detail: `'${poll.host}' replaces another host: add stream_tag = "${tag}" to the [server] section of its agent.toml`,
+    };
+  }
   // A late or repeated poll would replace a newer report with an older one.
   const last = state.live.hosts[poll.host]?.poll;
   if (last && isSameStart(last, poll) && poll.seq <= last.seq) {

@@ -124,6 +124,18 @@ test("after a host is replaced, the lists of synchronous replicas name the new h
   expect(members.filter(({ incarnation }) => incarnation === "").map(({ name }) => name)).toEqual(["db3"]);
 });
 
+test("with synchronous durability, a new host is refused until it has the stream tag that the refusal suggests", () => {
+  const cluster = synchronous();
+  round(cluster);
+  replace(cluster, "db3", true);
+  const send = (streamTag?: string) => {
+    const poll = { ...healthyPoll("db3"), incarnation: buildCopyIncarnation("new"), streamTag };
+    return step(cluster.state, { kind: "poll", at: cluster.atMs, wallMs: cluster.atMs, poll }).answer;
+  };
+  const [, tag] = /stream_tag = \\"([0-9a-f]{6})\\"/.exec(JSON.stringify(send())) ?? [];
+  expect([send().kind, send(tag).kind]).toEqual(["refused", "reply"]);
+});
+
 test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
   "the replication stream name for a new host of member %s is valid in every protocol version that accepts the member's name",
   (member) => {
