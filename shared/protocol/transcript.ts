@@ -8,7 +8,7 @@
 import { type CutCount, formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
 import { DIRECT_SESSIONS_REMEDY, type DirectSessions, formatDirectSessions } from "../domain/direct-sessions.ts";
-import type { LogPoint } from "../domain/messages.ts";
+import { formatUnloggedTables, type LogPoint, type UnloggedTables } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, parseLsn, type Lsn } from "../domain/position.ts";
 import {
@@ -86,6 +86,7 @@ export type TranscriptEvent =
   | { kind: "prior-primary-returning"; member: MemberName; stoppedFor?: string }
   | { kind: "prior-primary-not-back" | "switch-completed"; member: MemberName }
   | { kind: "slots-missing" | "slots-lost"; member: MemberName; slots: string[] }
+  | ({ kind: "unlogged-tables-emptied" } & UnloggedTables)
   | { kind: "switch-target-failed"; member: MemberName }
   | { kind: "hosts-unconfirmed"; hosts: HostName[]; awaited: string }
   | { kind: "switch-rolled-back"; member: MemberName; step: string; code: string }
@@ -342,6 +343,9 @@ const LINES: Renderers = {
   "slots-lost": ({ member, slots }, { dataservice: s }) => [
     `WARNING: THESE LOGICAL REPLICATION SLOTS HAVE NOT MOVED: ${slots.join(", ")}`,
     `  CREATE THEM AGAIN ON '${member}@${s}', AND HAVE THEIR CONSUMERS COPY THEIR TABLES AGAIN`,
+  ],
+  "unlogged-tables-emptied": (tables) => [
+    `WARNING: THE SWITCH EMPTIES THESE UNLOGGED TABLES: ${formatUnloggedTables(tables)}`,
   ],
   "switch-completed": ({ member }, { dataservice: s }) => [`SWITCH TO '${member}@${s}' WAS SUCCESSFUL`],
   "switch-target-failed": ({ member }, { dataservice: s }) => [

@@ -4,6 +4,7 @@
  * The coordinator sends the text with each event, so that an older console can show a newer kind.
  */
 import { formatSecondsToTenths } from "#shared/domain/durations.ts";
+import { formatUnloggedTables } from "#shared/domain/messages.ts";
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatSessionLines, formatTransactionLines } from "#shared/domain/transactions.ts";
@@ -281,6 +282,10 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   "slots-lost": [
     "primary",
     (e) => `${e.member} has taken over without these logical replication slots: ${e.slots.join(", ")}.`,
+  ],
+  "unlogged-tables-emptied": [
+    "primary",
+    (e) => `The switch empties these unlogged tables of ${e.member}: ${formatUnloggedTables(e)}.`,
   ],
   "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
   "switch-target-failed": ["primary", (e) => `${e.member} has failed before the switch to it was complete.`],

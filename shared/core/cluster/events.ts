@@ -6,7 +6,7 @@
 import type { UpgradeEvent } from "../../domain/upgrade.ts";
 import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
-import type { Guarantee, LogPoint, ReleaseCause } from "../../domain/messages.ts";
+import type { Guarantee, LogPoint, ReleaseCause, UnloggedTables } from "../../domain/messages.ts";
 import type { DirectSessions } from "../../domain/direct-sessions.ts";
 import type { LocalEvent } from "../../domain/local-events.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
@@ -411,6 +411,8 @@ export type LogEvent =
    */
   | { kind: "slots-missing"; op: number; member: MemberName; slots: string[] }
   | { kind: "slots-lost"; op: number; member: MemberName; slots: string[] }
+  /** A switch is about to empty the unlogged tables of the primary `member`. */
+  | ({ kind: "unlogged-tables-emptied"; op: number; member: MemberName } & UnloggedTables)
   | { kind: "switch-completed"; op: number; member: MemberName }
   | { kind: "switch-rolled-back"; op: number; member: MemberName; step: string; code: SwitchFailure }
   /**

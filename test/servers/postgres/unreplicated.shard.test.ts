@@ -83,14 +83,14 @@ test("a switch, a rolling restart and a failover name the unlogged tables that h
 
   await fill("create unlogged table carts as select generate_series(1, 1000)");
   expect((await cluster.rex(["validate"])).status).toBe(0);
-  await type("switch");
+  expect(await type("switch")).toContain('UNLOGGED TABLES: "Web shop".public.carts\n');
   expect(await fill("select from carts")).toEqual([]);
   expect((await findLoss())?.text).toMatch(/carts\. Nothing else was lost/);
 
   await fill(
     "do $$ begin for n in 1..2000 loop execute format('create unlogged table t%s as select 1', n); end loop; end $$",
   );
-  await type("restart", "--rolling");
+  expect(await type("restart", "--rolling")).toMatch(/UNLOGGED TABLES: .{100,300} and 1992 more\n/);
 
   await type("switch");
   await fill("insert into carts values (1)");

@@ -1,4 +1,4 @@
-/** The planted faults in the connector's guard against cancelled commits. */
+/** The planted faults in the guards against commits that succeed without a replica's acknowledgement. */
 import type { Fault } from "./fault.ts";
 
 const GUARD = "agent/connector/cancel-guard.ts";
@@ -31,5 +31,34 @@ export const CANCEL_FAULTS: readonly Fault[] = [
     replace: "",
     titles: "ends with a warning",
     ...ON_POSTGRES,
+  },
+  {
+    id: "subscription-left-off",
+    rule: "WATCH-5",
+    what: "the agent does not make a subscription wait in MAINTENANCE",
+    file: "agent/engine/postgres/conditions.ts",
+    search: "actions.makeWait(listUnsafeSubscriptions(facts)),\n  isRestoredInMaintenance: true,",
+    replace: "actions.makeWait(listUnsafeSubscriptions(facts)),",
+    tests: ["test/servers/postgres/conditions.shard.test.ts"],
+    titles: "subscriptions of every database",
+  },
+  {
+    id: "cancelled-wait-unreported",
+    rule: "LOSS-4",
+    what: "an incident says that nothing was lost although the successor lacks a cancelled commit",
+    file: "worker/incidents/doubts.ts",
+    search: "parseLsn(position.lsn) >= parseLsn(cancelledUntil)",
+    replace: "parseLsn(cancelledUntil) > 0n",
+    tests: ["test/servers/postgres/unreplicated.shard.test.ts"],
+    titles: "past the connector",
+  },
+  {
+    id: "replacement-without-tag",
+    rule: "HOSTS-3",
+    what: "a new host is admitted under the stream name of the old one",
+    file: "shared/core/cluster/identity/admission.ts",
+    search: "isNewHost && poll.streamTag === undefined",
+    replace: "isNewHost && poll.streamTag === null",
+    tests: ["test/unit/core/identity/replaced-hosts.test.ts"],
   },
 ];

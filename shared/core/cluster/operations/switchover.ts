@@ -43,7 +43,7 @@ import { isMemberUnreachable, evaluateReach } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { beginNextRound, findConnectorStallMs, isLettingClientsIn } from "./drain-rounds.ts";
-import { emitLostSlots, warnOfSlots } from "./logical-slots.ts";
+import { emitLostSlots, warnOfSlots, warnOfUnloggedTables } from "./unreplicated.ts";
 import {
   beginStage,
   extraWaitMs,
@@ -290,6 +290,7 @@ function advanceSavingSessions(ctx: StepContext, plan: SwitchPlan, waited: numbe
 function beginHold(ctx: StepContext, plan: SwitchPlan): void {
   emitSavepoint(ctx, plan.op, "switch");
   if (!plan.isUpgrade) warnOfReaders(ctx, plan);
+  warnOfUnloggedTables(ctx, plan);
   setStep(ctx, { ...plan, ...warnOfSlots(ctx, plan), step: { kind: "holding" } });
 }
 
