@@ -62,7 +62,12 @@ test("a subscription with default options loses no row when the link to the repl
     PATIENCE,
     async () => (await queryIn(cluster.member("db2").port, "shop", "select from fed where n = 43")).length === 1,
   );
-  expect([await count("db2"), verdict]).toEqual([43, "none"]);
+  const missing = await queryIn(
+    cluster.member("db2").port,
+    "shop",
+    "select generate_series(1, 43) except select n from fed",
+  );
+  expect([missing, verdict]).toEqual([[], "none"]);
 });
 
 // Spec: LOSS-4

@@ -142,6 +142,8 @@ export class RealHost {
     this.killAgent();
     this.killGuardian();
     for (const pid of this.childPids("connector")) signal(pid, "SIGKILL");
+    // No process may act on another's death. A subscription's worker would confirm the rows that wait for a replica.
+    for (const pid of this.servers) signal(pid, "SIGSTOP");
     const killed = await this.kill();
     await this.#agent?.ended;
     this.#isFrozen = false;
