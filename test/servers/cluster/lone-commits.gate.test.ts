@@ -1,7 +1,7 @@
 /** lone-commits.shard.test.ts has the other engines and cases. Spec: SYNC-15 */
 import { test } from "vitest";
 import { POSTGRES } from "../../support/harness/database.ts";
-import { resumeOldPrimary } from "./lone-commits.ts";
+import { expectOldPrimaryToResume } from "./lone-commits.ts";
 
 test("a pair whose replica lacks commits waits for the old primary's host, and loses nothing", () =>
-  resumeOldPrimary(POSTGRES));
+  expectOldPrimaryToResume(POSTGRES));

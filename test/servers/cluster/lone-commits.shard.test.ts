@@ -3,14 +3,11 @@ import { chmodSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { ALL_DATABASES } from "../../support/harness/databases.ts";
-import { expectNothingLost, loseLoneCommits, resumeOldPrimary, untilProblem } from "./lone-commits.ts";
+import { expectNothingLost, loseLoneCommits, expectOldPrimaryToResume, untilProblem } from "./lone-commits.ts";
 
 describe.each(ALL_DATABASES)(
   "a pair of $title whose replica lacks commits, after the primary's host is lost,",
   (database) => {
-    if (database.engine !== "postgres")
-      test("waits for that host, and loses nothing", () => resumeOldPrimary(database));
-
     test("loses nothing if the host returns, and its server no longer starts", async () => {
       const outage = await loseLoneCommits(database);
       const old = outage.cluster.host("db1");
@@ -29,4 +26,9 @@ describe.each(ALL_DATABASES)(
       await untilProblem(cluster, "writes-lost");
     });
   },
+);
+
+test.each(ALL_DATABASES.filter(({ engine }) => engine !== "postgres"))(
+  "a pair of $title whose replica lacks commits waits for the old primary's host, and loses nothing",
+  (database) => expectOldPrimaryToResume(database),
 );

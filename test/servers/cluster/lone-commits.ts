@@ -53,7 +53,7 @@ export async function expectNothingLost({ cluster, writer }: Outage, primary: st
   expect(status.problems?.map(({ code }) => code)).not.toContain("writes-lost");
 }
 
-export async function resumeOldPrimary(database: Database): Promise<void> {
+export async function expectOldPrimaryToResume(database: Database): Promise<void> {
   const outage = await loseLoneCommits(database);
   const { cluster } = outage;
   expect((await cluster.rex(["why"])).stdout).toMatch(/Waiting\s+for\s+db1\s+to\s+return[^]*failover\s+--accept-loss/);
