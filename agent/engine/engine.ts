@@ -38,6 +38,8 @@ export interface ObserveOptions {
   getDesired?: GetDesiredState;
   /** The primary's address, for as long as the coordinator reports that this server has diverged from it. */
   divergedFrom?: Endpoint | undefined;
+  /** What the coordinator has last said in `Reply.hasOldAgents`. */
+  hasOldAgents?: boolean | undefined;
 }
 
 /** An event after which the server should be observed at once. */

@@ -76,6 +76,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   const { engine, firewall, service, hook, managers, connectorReport } = ports;
   let starts = 0;
   let diverged: Reply["diverged"];
+  let hasOldAgents: Reply["hasOldAgents"];
   const getDesired = () => computeDesiredState(shell.state);
   const profile = engine && new ProfileWatch(engine, () => shell.pollSoon());
   const shell: AgentShell = new AgentShell(
@@ -99,6 +100,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
             mayRestart: mayRestart(shell.state) && service?.order !== "stop",
             getDesired,
             divergedFrom: diverged?.primary,
+            hasOldAgents,
           })
           .then((view) => managers?.withTrouble(view, shell.state) ?? view)
           .then((view) => then({ ...(hook?.withFailure(view) ?? view), hostOrder: service?.order }))
@@ -168,7 +170,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       return then(null, isErrorResponse(outcome), outcome.kind === "problem" ? outcome.code : undefined);
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
-    ({ diverged } = reply);
+    ({ diverged, hasOldAgents } = reply);
     // The operator's settings for the connector (such as `offline`) are applied before the routes, so that no client
     // gets in whom an operator has locked out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS, reply.watched === true);

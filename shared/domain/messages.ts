@@ -800,6 +800,8 @@ export interface Reply {
   sync: SyncSet | null;
   /** With `degrade`, how long this primary's commits wait before the coordinator lowers its sync set. Protocol version 7. */
   degradeMs?: number | undefined;
+  /** Whether a MariaDB member's agent is too old to repeat a lost acknowledgement; absent if unknown. Protocol version 8. */
+  hasOldAgents?: boolean | undefined;
   /** The log that the other members need; absent for agents of protocol version 1, and while it is unknown. */
   logNeeds?: LogNeed[] | undefined;
   /** Absent for agents of protocol version 1, and on a host without a server. */

@@ -675,6 +675,7 @@ export const zReply = z.strictObject({
    */
   sync: zSyncSet.nullable(),
   degradeMs: zCount.optional(),
+  hasOldAgents: z.boolean().optional(),
   /** From which position each other member still needs the log; protocol version 2. */
   logNeeds: z
     .array(z.strictObject({ member: zName, from: zLsn.nullable() }))

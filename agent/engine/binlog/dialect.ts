@@ -61,24 +61,32 @@ export interface Dialect {
   /** Replaces `beforeStop` when a switch stops the server while it is keeping client sessions out. */
   beforeSwitchStop?: (connection: ServerConnection, ms: number) => Promise<void>;
   /**
-   * Runs before `beforeStop`, and resolves once no commit is waiting and none can begin. If `isDone` is true, the
-   * caller may use SIGKILL, because a clean shutdown would save nothing more. This hook is null for an engine whose
-   * shutdown never reports a waiting commit as successful.
+   * Runs before `beforeStop`, and deals with the commits that wait for a replica. If `isDone` is true, the
+   * caller uses SIGKILL, because a clean shutdown would save nothing more, or report a waiting commit as successful.
    */
-  endCommits:
-    | ((
-        connection: ServerConnection,
-        ms: number,
-        stop: { dataDirectory: string; isForSwitch: boolean },
-      ) => Promise<{ isDone: boolean }>)
-    | null;
+  endCommits: (
+    connection: ServerConnection,
+    ms: number,
+    stop: { dataDirectory: string; isForSwitch: boolean },
+  ) => Promise<{ isDone: boolean }>;
   demotion: DemotionDialect;
   semiSync: SemiSyncDialect;
   /** Frees a primary's hung dump threads, which keep their replicas from reconnecting. Returns how many there were. */
   freeStreams?: (connection: ServerConnection, replica: ServerConnection) => Promise<number>;
+  /** What a running replica needs more often than it is probed, and the risk if that fails. */
+  replicaDuties: readonly { create: ReplicaDuty; risk: string }[];
   rebuild: (control: RebuildContext) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
 }
+
+/** Returns the function that does one round of the work. `query` is only for statements that never block. */
+export type ReplicaDuty = (means: {
+  options: BinlogOptions;
+  query: QueryFn;
+  remote: (server: Endpoint, user: string) => ConnectionTarget;
+  /** Runs `work` as a task of the engine. */
+  run: (work: (control: Control) => Promise<void>) => Promise<void>;
+}) => () => Promise<void>;
 
 export interface CheckTargets {
   /** The logins to the local server: the agent's own, and the one that replicas use. */
@@ -91,6 +99,8 @@ export interface CheckTargets {
 export interface PromotionContext {
   timeline: number;
   mayOpen: MayOpen;
+  /** Whether the server has written while its binary log had stopped. */
+  isStopUnmarked: boolean;
   /**
    * Blocks statements such as `CREATE USER` until `k` replicas are connected. Call it once commits are set to wait for
    * `k` replicas, just before clients may write.
@@ -105,6 +115,6 @@ export interface DemotionDialect {
   barrier: readonly string[];
   /** Whether some accounts are blocked only as long as the session that ran `barrier` stays open. */
   holdsLock: boolean;
-  /** Lists the accounts of connected clients whose privileges let them write on a replica. */
-  privilegedClients?: (query: QueryFn) => Promise<string[]>;
+  /** Makes `read_only` apply to the later sessions of privileged accounts, and to their routines. */
+  revokeExemptions?: (control: Control) => Promise<void>;
 }

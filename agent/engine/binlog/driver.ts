@@ -38,9 +38,10 @@ import { UpstreamWatch } from "../watches.ts";
 import { listLogFiles } from "./log/files.ts";
 import { LogTail } from "./log/tail.ts";
 import type { ProbeSample, RestoreActions, PeriodicSample } from "./conditions/table.ts";
+import { readSemiSyncState } from "./conditions/semi-sync.ts";
 import { watchConditions } from "./conditions/watch.ts";
 import { getErrorCode, isServerError, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
-import { type Control, isReadOnly, assertReadOnly } from "./control.ts";
+import { type Control, isReadOnly, assertReadOnly, runQuery } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { type GtidComparison, findErrant, findOwnWrites } from "./errant/find.ts";
 import { repair } from "./errant/repair.ts";
@@ -74,7 +75,7 @@ import { SessionBlock } from "./server/session-block.ts";
 import { RunningEvents } from "./server/running-events.ts";
 import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
-import { pause, until } from "../../os/wait.ts";
+import { pause, repeat, until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
 import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
@@ -121,6 +122,12 @@ const ACCOUNT_REVIEW_MS = 2_000;
  * often it checks.
  */
 const STUCK_STREAMS_MS = 1_000;
+
+const DUTY_EVERY_MS = 250;
+/** An attempt that fails may have held commits up for a second. */
+const WAIT_POINT_RETRY_MS = 60_000;
+/** How long the undoing of a switch waits for an acknowledgement. */
+const COVER_MS = 500;
 
 /** Throws a RangeError for invalid options. It does not touch the server or its files. */
 export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
@@ -173,6 +180,8 @@ class BinlogDriver implements Driver {
   #helpedStreams = "";
   #nextAccountReview = new Deadline(0);
   #isUnfounded = false;
+  #isManagedReplica = false;
+  #nextWaitPoint = new Deadline(0);
   /** When to check next for hung dump threads; null while a check is running. */
   #nextStreamCheck: Deadline | null = new Deadline(0);
   #afterPromotion: Promise<unknown> = Promise.resolve();
@@ -186,7 +195,6 @@ class BinlogDriver implements Driver {
     this.#blockedLogins = new BlockedLogins({
       semiSync: dialect.semiSync,
       connection: () => new ServerConnection(this.#localTarget()),
-      onUnacknowledged: () => this.#probe.unacknowledged.excuse(),
     });
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, replicationUser } = options;
@@ -255,12 +263,16 @@ class BinlogDriver implements Driver {
       hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
       onLost: () => this.#supervisor.hint("upstream-lost"),
     });
+    for (const duty of dialect.replicaDuties) void this.#keepDuty(duty);
   }
 
   async observe(rights?: ObserveOptions): Promise<Observation> {
     if (rights) this.#isUnfounded = rights.getDesired?.()?.role === "unfounded";
     const probed = await this.#probeAfterNewLogin();
     const { report } = probed;
+    // Nothing may be changed before the bootstrap, and the first probe of an agent is not told whether that is over.
+    const isManaged = rights ? !this.#isUnfounded : readMetadata(this.#options.dataDirectory).upstream !== null;
+    this.#isManagedReplica = isManaged && report.state === "running" && report.inRecovery;
     if (report.state === "stopped") this.#blockedFollow.expect(null);
     if (!this.#probe.commitsBypassReplicas) this.#commitLock.release();
     if (!this.#supervisor.isClosed && report.state !== "unresponsive")
@@ -284,7 +296,7 @@ class BinlogDriver implements Driver {
   *backgroundWork(observation: Observation, rights: ObserveOptions): Iterable<BackgroundWork> {
     const { report } = observation;
     const upstream = observation.receiver.configured;
-    const { awaited, dirtyLimits } = readMetadata(this.#options.dataDirectory);
+    const { awaited, dirtyLimits, showsCommits } = readMetadata(this.#options.dataDirectory);
     const isRunning = report.state === "running";
     const isWritable = isRunning && report.writable;
     if (!isRunning || !report.inRecovery)
@@ -328,6 +340,8 @@ class BinlogDriver implements Driver {
     const followed = isRunning && desired?.isMaintenance === false ? desired.upstream : null;
     if (followed && this.#supervisor.isIdle && isRelayLogUnreadable(this.#probe.replica))
       yield { start: () => this.#refetchRelayLog(followed), risk: "this replica cannot read its relay log" };
+    if (isRunning && desired && desired.role !== "unfounded" && rights.hasOldAgents === !showsCommits)
+      yield { start: () => this.#changeWaitPoint(!showsCommits), risk: "the wait point of commits was not changed" };
     if (isWritable && this.#supervisor.isIdle && desired !== null)
       yield {
         start: () => this.#events.watch((sql) => this.#probe.query(sql), desired?.role === "primary"),
@@ -397,11 +411,13 @@ class BinlogDriver implements Driver {
         "accounts were not locked",
         this.#blockedLogins.holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs)),
       );
-    await this.#dialect.promote(control, { timeline, mayOpen, connect, holdAccounts }).catch((error: unknown) => {
+    const promotion = { timeline, mayOpen, connect, holdAccounts, isStopUnmarked: this.#probe.history.isStopUnmarked };
+    await this.#dialect.promote(control, promotion).catch((error: unknown) => {
       this.#blockedLogins.close();
       throw error;
     });
     this.#probe.expectPrimary();
+    this.#isManagedReplica = false;
     this.#acceptLog();
     this.#upstreamWatch.watch(null);
     const resumed = this.#events.resume(() => schedulerSetting(this.#options, this.#dialect));
@@ -476,8 +492,14 @@ class BinlogDriver implements Driver {
   async unblockSessions(deadlineMs: number): Promise<void> {
     this.#fence.forgetSwitch();
     await this.#sessionBlock.end(deadlineMs);
-    // The server counts the commits of the terminated sessions as unacknowledged, so the agent's count starts again.
-    this.#probe.unacknowledged.reset();
+    // The commits of terminated sessions count as unacknowledged, unless a replica acknowledges a later one at once.
+    const cover = async (connection: ServerConnection) => {
+      const state = await readSemiSyncState((sql) => connection.query(sql), { isSet: true, isReadOnly: false });
+      if (this.#probe.unacknowledged.update(state) === 0) return;
+      await wakeCommits(connection, this.#dialect.semiSync);
+      this.#probe.unacknowledged.reset();
+    };
+    await this.#withExtraConnection((each) => withTimeout(cover(each), COVER_MS, "a replica")).catch(() => {});
   }
 
   async probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
@@ -565,6 +587,8 @@ class BinlogDriver implements Driver {
       this.#acknowledgers = [];
       const onChange = () => this.#blockedLogins.release();
       if (set.k === 0) onChange();
+      // The replica that could acknowledge may need an account first. Spec: SYNC-11
+      else while (await this.#areAccountsLocked(control)) await this.#abandonCommits(control);
       await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded, onChange }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
     };
@@ -589,9 +613,10 @@ class BinlogDriver implements Driver {
     [this.#helpedStreams, this.#nextAccountReview] = [waiting.streams, new Deadline(ACCOUNT_REVIEW_MS)];
     const { semiSync } = this.#dialect;
     const onChange = () => this.#blockedLogins.release();
-    await this.#runExclusively(REVIEW_MS.change, (control) =>
-      createMemberAccounts({ ...control, semiSync, onChange }, this.#acknowledgers),
-    );
+    await this.#runExclusively(REVIEW_MS.change, async (control) => {
+      if (!(await this.#areAccountsLocked(control)))
+        await createMemberAccounts({ ...control, semiSync, onChange }, this.#acknowledgers);
+    });
     if (isNew) await this.#withExtraConnection((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
@@ -608,8 +633,49 @@ class BinlogDriver implements Driver {
 
   async #unblockCopy(): Promise<void> {
     if (!this.#blockedCopy.isCheckDue(this.#probe.waiting?.areTooFew === true)) return;
-    const check = (control: Control) => this.#blockedCopy.check(control, () => this.#probe.unacknowledged.excuse());
+    const check = async (control: Control) => {
+      if (await this.#blockedCopy.check(control)) await this.#abandonCommits(control);
+    };
     await assertOk(this.#runExclusively(REVIEW_MS.change, check));
+  }
+
+  async #abandonCommits(control: Control): Promise<void> {
+    const sessions = await this.#dialect.semiSync.abandonCommits(control);
+    this.#probe.unacknowledged.add(sessions);
+    control.options.log.warn(
+      { sessions },
+      "terminated sessions whose commits kept out the replica that they waited for",
+    );
+  }
+
+  async #areAccountsLocked(control: Control): Promise<boolean> {
+    return (await this.#dialect.semiSync.areAccountsLocked?.((sql) => runQuery(control, sql))) === true;
+  }
+
+  /** Spec: ACK-1 */
+  async #changeWaitPoint(showsCommits: boolean): Promise<void> {
+    const { changeWaitPoint } = this.#dialect.semiSync;
+    if (!changeWaitPoint || !this.#nextWaitPoint.isExpired) return;
+    this.#nextWaitPoint = new Deadline(WAIT_POINT_RETRY_MS);
+    await assertOk(this.#runExclusively(RESTORE_MS, (control) => changeWaitPoint(control, showsCommits)));
+    this.#nextWaitPoint = new Deadline(0);
+  }
+
+  /** Repeats a duty until the engine is closed. It rests during tasks, which change what it looks at. */
+  async #keepDuty({ create, risk }: Dialect["replicaDuties"][number]): Promise<void> {
+    const round = create({
+      options: this.#options,
+      query: (sql) => this.#probe.query(sql),
+      remote: (server, user) => this.#remoteTarget(server, user),
+      run: (work) => assertOk(this.#runExclusively(RESTORE_MS, work)),
+    });
+    let lastError = "";
+    await repeat({ everyMs: DUTY_EVERY_MS, ref: false, asLongAs: () => !this.#supervisor.isClosed }, async () => {
+      if (!this.#isManagedReplica || !this.#probe.isConnected || !this.#supervisor.isIdle) return;
+      const error = await round().then(() => "", String);
+      if (error !== "" && error !== lastError) this.#options.log.warn({ error }, risk);
+      lastError = error || lastError;
+    });
   }
 
   async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {
@@ -623,6 +689,7 @@ class BinlogDriver implements Driver {
     // accounts.
     if (report.state !== "unresponsive" && this.#probe.waiting?.areTooFew !== true) return;
     const sessions = await this.#blockedLogins.check();
+    this.#probe.unacknowledged.add(sessions);
     if (sessions > 0)
       this.#options.log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
   }
@@ -818,7 +885,7 @@ class BinlogDriver implements Driver {
   /** The ids of the agent's own sessions, which no operation terminates. */
   #ownSessionIds(): number[] {
     const ids = [
-      this.#probe.session,
+      ...this.#probe.sessions,
       this.#controlConnection.id,
       this.#blockConnection.id,
       this.#commitLock.session,

@@ -1,117 +1,100 @@
-/**
- * Finds the accounts that can write on a read-only MariaDB server. Such a write on a replica breaks its replication.
- */
-import { type CheckFinding, warning, passing } from "../requirements.ts";
-import { buildGrantRemedy } from "../binlog/check.ts";
-import { isServerError, quoteString, type Row, columnText, type QueryFn } from "../binlog/connection/connection.ts";
-import { until } from "../../os/wait.ts";
+/** Keeps the exemptions from `read_only` revoked on a replica (`exemptions.ts`). Spec: OPEN-13 */
+import { Deadline } from "../../os/deadline.ts";
+import { buildGrantRemedy, findMissingPrivileges } from "../binlog/check.ts";
+import { columnText, getErrorCode, quoteString, type QueryFn } from "../binlog/connection/connection.ts";
+import { assertReadOnly, type Control, runQuery } from "../binlog/control.ts";
+import type { ReplicaDuty } from "../binlog/dialect.ts";
+import { isClientSql } from "../binlog/server/sessions.ts";
+import { type CheckFinding, passing, warning } from "../requirements.ts";
+import { buildRevocation, formatAdministrators, IS_CHANGED_SQL, IS_EXEMPT_SQL, ROLE_PREFIX } from "./exemptions.ts";
 
-const MAX_NAMED = 5;
-const ADMINISTRATORS = new Set(["root", "mariadb.sys", "mysql"]);
+const READ_ONLY = 1_290;
+/** Rounds in a row after which a revocation counts as useless, and is repeated only rarely. */
+const USELESS = { afterRounds: 40, everyMs: 10_000 };
 
-/**
- * Bit 33 is READ_ONLY ADMIN, and bit 15 is SUPER. SUPER includes READ_ONLY ADMIN if it was granted before version
- * 10.11.
- */
-const HOLDERS_SQL = `
-  SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host FROM mysql.global_priv
-  WHERE CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED)
-    & IF(IFNULL(JSON_VALUE(priv, '$.version_id'), 0) < 101100, 1 << 33 | 1 << 15, 1 << 33)`;
-const GRANTS_SQL = `
-  SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host, CONVERT(role USING utf8mb4) AS role
-  FROM mysql.roles_mapping`;
-const CLIENTS_SQL = `
-  SELECT id AS id, user AS user, host AS host, command = 'Sleep' AS idle
-  FROM information_schema.processlist WHERE host LIKE '%:%' AND command <> 'Binlog Dump'`;
-const DEFINERS_SQL =
-  "SELECT DISTINCT CONVERT(definer USING utf8mb4) AS definer FROM mysql.proc WHERE security_type = 'DEFINER'";
-const SAMPLES = { times: 10, everyMs: 20 };
+/** `newest` is read first: every session up to it has logged in under the privileges that the other columns show. */
+const STATE_SQL = `SELECT (SELECT MAX(id) FROM information_schema.processlist) AS newest, CONNECTION_ID() AS session,
+  (SELECT MAX(role_name) FROM information_schema.applicable_roles WHERE is_default = 'YES') AS own_role,
+  EXISTS (SELECT 1 FROM information_schema.user_privileges WHERE privilege_type = 'READ_ONLY ADMIN') AS is_exempt`;
+/** `user_privileges` leaves out roles. */
+const ROLES_SQL = `SET STATEMENT lock_wait_timeout = 0 FOR SELECT CONVERT(user USING utf8mb4) AS name, ${IS_CHANGED_SQL} AS is_changed
+  FROM mysql.global_priv WHERE host = '' AND ${IS_EXEMPT_SQL} OR ${IS_CHANGED_SQL}`;
+/** Those who have the privilege. One that comes through a role other than PUBLIC can be taken up in any session. */
+const HOLDERS_SQL = `SET STATEMENT lock_wait_timeout = 0 FOR WITH RECURSIVE holders AS (
+    SELECT user, host, 0 AS by_role FROM mysql.global_priv WHERE ${IS_EXEMPT_SQL}
+    UNION SELECT m.user, m.host, 1 FROM mysql.roles_mapping m JOIN holders h ON h.host = '' AND m.role = h.user)
+  SELECT CONVERT(user USING utf8mb4) AS name, by_role FROM holders WHERE host <> '' OR user = 'PUBLIC'`;
 
-/** An account or a role. A role has an empty host. */
-interface Grantee {
-  user: string;
-  host: string;
+/** A replicated `GRANT` or `FLUSH PRIVILEGES` brings the privilege back, and so does a start by hand. */
+export const keepExemptionsRevoked: ReplicaDuty = ({ options, query, run }) => {
+  let safe = { session: 0, newest: 0 };
+  let [rounds, pause] = [0, new Deadline(0)];
+  return async () => {
+    const [state = {}] = await query(STATE_SQL);
+    const [session, newest, ownRole] = [
+      Number(state["session"]),
+      Number(state["newest"]),
+      columnText(state["own_role"]),
+    ];
+    const isRoleExempt = await hasExemptRole(query, ownRole);
+    const mayAgentWrite = ownRole.startsWith(ROLE_PREFIX) || (ownRole !== "" && (await isExemptRole(query, ownRole)));
+    if (mayAgentWrite && Number(state["is_exempt"]) === 0 && !isRoleExempt) {
+      [safe, rounds] = [{ session, newest }, 0];
+      return;
+    }
+    if (!pause.isExpired) throw new Error("the privilege READ_ONLY ADMIN could not be revoked from all accounts");
+    // After a restart the ids of sessions begin anew.
+    const isNew = `p.id > ${safe.session === session ? safe.newest : 0}`;
+    const holders = (await query(HOLDERS_SQL)).map(({ name, by_role: isByRole }) => {
+      const isUser = name === "PUBLIC" ? "TRUE" : `p.user = ${quoteString(columnText(name))}`;
+      return isRoleExempt && Number(isByRole) === 1 ? isUser : `${isUser} AND ${isNew}`;
+    });
+    const sessions = `(${[...holders, "FALSE"].join(" OR ")}) AND ${isClientSql(options.replicationUser)}
+      AND NOT (p.host = 'localhost' AND p.user IN (${formatAdministrators(options.user)}))`;
+    await run(async (control) => {
+      await assertReadOnly(control, "it has been promoted");
+      await revokeExemptions(control, { lockWaitS: 0, sessions });
+    });
+    if ((rounds += 1) >= USELESS.afterRounds) pause = new Deadline(USELESS.everyMs);
+  };
+};
+
+async function hasExemptRole(query: QueryFn, ownRole: string): Promise<boolean> {
+  for (const { name, is_changed: isChanged } of await query(ROLES_SQL))
+    if (Number(isChanged) === 1 || (name !== ownRole && (await isExemptRole(query, columnText(name))))) return true;
+  return false;
 }
 
-/** Returns each account or role that was granted the privilege, with the accounts that have it through that grant. */
-async function readHolders(query: QueryFn): Promise<{ holder: Grantee; accounts: Grantee[] }[]> {
-  const read = async (sql: string) =>
-    (await query(sql)).map((row) => ({
-      user: columnText(row["user"]),
-      host: columnText(row["host"]),
-      role: columnText(row["role"]),
-    }));
-  const [holders, grants] = [await read(HOLDERS_SQL), await read(GRANTS_SQL)];
-  return holders.map((holder) => ({ holder, accounts: listAccountsWith(holder, grants) }));
+/** The role's own grant comes before those of the roles that it has. */
+async function isExemptRole(query: QueryFn, role: string): Promise<boolean> {
+  const own = (await listGrants(query, `FOR ${quoteString(role)}`)).find((grant) => grant.includes(" ON *.* TO "));
+  return /^GRANT [A-Z_, ]*(?:READ_ONLY ADMIN|ALL PRIVILEGES)/.test(own ?? "");
 }
 
-/**
- * Returns the user names of the TCP clients whose accounts can write on a read-only server.
- *
- * While a session runs a routine, trigger or view, the process list shows the definer's account instead of the
- * client's. So a busy session that shows exactly a privileged account is ambiguous. It is sampled again until it is
- * idle or shows another name. If it stays ambiguous, it counts as privileged unless that account has defined a routine.
- * Spec: PROOF-8
- */
-export async function findPrivilegedClients(query: QueryFn): Promise<string[]> {
-  const holders = (await readHolders(query)).flatMap(({ accounts }) => accounts);
-  const names = new Set(holders.map(({ user }) => user));
-  const accounts = new Set(holders.map(({ user, host }) => `${user}@${host}`));
-  const list = async () =>
-    (await query(CLIENTS_SQL)).map(parseClient).filter(({ user }) => names.has(user) || names.has("PUBLIC"));
-  let unclear = await list();
-  const certain = await until({ everyMs: SAMPLES.everyMs }, async (attemptIndex) => {
-    const ids = new Set(unclear.map(({ id }) => id));
-    if (attemptIndex > 0) unclear = (await list()).filter(({ id }) => ids.has(id));
-    const found = unclear.filter(({ isIdle, account }) => isIdle || !accounts.has(account));
-    return (found.length > 0 || unclear.length === 0 || attemptIndex === SAMPLES.times) && found;
+async function listGrants(query: QueryFn, whose = ""): Promise<string[]> {
+  return (await query(`SHOW GRANTS ${whose}`)).map((row) => columnText(Object.values(row)[0]));
+}
+
+export async function revokeExemptions(control: Control, how?: Parameters<typeof buildRevocation>[1]): Promise<void> {
+  const sql = buildRevocation(control.options.user, how);
+  const revoke = () => control.withExtraConnection((connection) => runQuery({ ...control, connection }, sql));
+  await revoke().catch(async (error: unknown) => {
+    if (getErrorCode(error) !== READ_ONLY) throw error;
+    // A replicated statement has taken the agent's own role away.
+    await runQuery(control, "FLUSH LOCAL PRIVILEGES");
+    control.connection.discard();
+    await revoke();
   });
-  if (certain.length > 0 || unclear.length === 0) return certain.map(({ user }) => user);
-  const definers = new Set((await query(DEFINERS_SQL)).map(({ definer }) => columnText(definer)));
-  return unclear.filter(({ account }) => !definers.has(account)).map(({ user }) => user);
 }
 
-function parseClient(row: Row): { id: number; user: string; account: string; isIdle: boolean } {
-  const [user, host] = [columnText(row["user"]), columnText(row["host"]).replace(/:\d+$/, "")];
-  return { id: Number(row["id"]), user, account: `${user}@${host}`, isIdle: Number(row["idle"]) === 1 };
-}
-
-export async function checkWriters(query: QueryFn, agent: string): Promise<CheckFinding> {
-  try {
-    const isApplicationAccount = ({ user }: Grantee) => user !== agent && !ADMINISTRATORS.has(user);
-    const found = (await readHolders(query))
-      .map(({ holder, accounts }) => ({ holder, accounts: accounts.filter(isApplicationAccount) }))
-      .filter(({ accounts }) => accounts.length > 0);
-    if (found.length === 0) return passing("none but administrators");
-    const named = found.flatMap(({ holder, accounts }) =>
-      accounts.map((each) =>
-        each === holder ? formatGrantee(each) : `${formatGrantee(each)} through the role ${formatGrantee(holder)}`,
-      ),
-    );
-    const revoke = `REVOKE READ_ONLY ADMIN ON *.* FROM ${found.map(({ holder }) => formatGrantee(holder)).join(", ")}`;
-    const more = named.length > MAX_NAMED ? ` and ${named.length - MAX_NAMED} more` : "";
-    return warning(
-      named.slice(0, MAX_NAMED).join(", ") + more,
-      `if applications use them, run \`${revoke}\` on the primary`,
-    );
-  } catch (error) {
-    if (!isServerError(error)) throw error;
-    return warning("the agent may not read who has which rights", await buildGrantRemedy(query, ["SELECT"], "mysql.*"));
-  }
-}
-
-/**
- * Returns the accounts that have the privileges of `holder`, including through nested roles. PUBLIC stands for all
- * accounts.
- */
-function listAccountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
-  const reached = new Map([[formatGrantee(holder), holder]]);
-  for (const { user, host } of reached.values())
-    for (const each of grants) if (host === "" && each.role === user) reached.set(formatGrantee(each), each);
-  return [...reached.values()].filter(({ user, host }) => host !== "" || user === "PUBLIC");
-}
-
-function formatGrantee({ user, host }: Grantee): string {
-  if (host !== "") return `${quoteString(user)}@${quoteString(host)}`;
-  return user === "PUBLIC" ? user : quoteString(user);
+export async function checkWriters(query: QueryFn): Promise<CheckFinding> {
+  const needed = ["SELECT", "UPDATE", "DELETE", "LOCK TABLES", "SUPER"];
+  const mayGrant = (await listGrants(query)).some((grant) => / ON \*\.\* TO .* WITH .*GRANT OPTION/.test(grant));
+  if (mayGrant && (await findMissingPrivileges(query, needed)).length === 0)
+    return passing("none but local administrators");
+  const remedy = `${await buildGrantRemedy(query, ["ALL PRIVILEGES"])} WITH GRANT OPTION`;
+  return warning(
+    "the agent may not revoke READ_ONLY ADMIN on a replica, and a switch restarts the old primary",
+    remedy,
+  );
 }

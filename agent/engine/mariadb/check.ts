@@ -87,10 +87,9 @@ export const MARIADB_CHECKS: EngineChecks = {
     {
       code: "accounts-that-write-on-replicas",
       line: "accounts that write on replicas",
-      must: "Only administrators have `READ_ONLY ADMIN`.",
-      evaluate: ({ query, options }) => checkWriters(query, options.user),
+      must: "The agent may revoke `READ_ONLY ADMIN` on a replica.",
+      evaluate: ({ query }) => checkWriters(query),
     },
-    { code: "xa-transactions", line: "XA transactions", must: "No client uses `XA PREPARE`.", evaluate: checkXa },
     {
       code: "accounts-for-synchronous-commits",
       line: "accounts for synchronous commits",
@@ -136,18 +135,6 @@ async function checkServerId({ query }: ServerCheckContext): Promise<CheckFindin
   const [{ id, ro } = {}] = await query("SELECT @@server_id AS id, @@read_only AS ro");
   if (!isEnabled(ro) || decodePrimaryTimeline(Number(id)) === null) return passing(String(id));
   return failing(`${String(id)} is reserved for primaries`, "choose a smaller one, different on each member");
-}
-
-/**
- * Warns if clients have used `XA PREPARE`. The server confirms that statement without waiting for a replica, so a
- * failover can lose it.
- */
-async function checkXa({ query }: ServerCheckContext): Promise<CheckFinding> {
-  const [row] = await query("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
-  const count = Number(row?.["Value"] ?? 0);
-  if (count === 0) return passing("none since the server's start");
-  const found = `${count} prepared since the server's start, and a failover can lose one that is prepared and not committed, also with synchronous durability`;
-  return warning(found, "after a failover, compare XA RECOVER with the transaction manager's log");
 }
 
 /**

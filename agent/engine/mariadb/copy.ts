@@ -19,6 +19,7 @@ import { type Gtid, formatGtid, findLastGtid, parseGtids } from "./gtid.ts";
 import { isEnabled, quoteString } from "../binlog/connection/connection.ts";
 import { runQuery } from "../binlog/control.ts";
 import { findLoggingProblem, readDefaults } from "../binlog/server/defaults.ts";
+import { updateMetadata } from "../binlog/server/metadata.ts";
 import { makeJob } from "../../os/job.ts";
 import { assertComplete, removeSecrets, buildPrepareCommand, useLocalKeys } from "./copy-files.ts";
 import { describeDamage, describeBackupFailure, listBackupWarnings } from "./copy-output.ts";
@@ -238,6 +239,7 @@ function queryPrimary(control: RebuildContext): Promise<{ log: Gtid[]; password:
 async function setStartGtids(control: RebuildContext, start: readonly Gtid[]): Promise<void> {
   const state = start.map(formatGtid).join();
   const end = findLastGtid(start);
+  updateMetadata(control.options.dataDirectory, { completeUpTo: end?.sequence ?? 0 });
   await runQuery(control, "RESET MASTER");
   await runQuery(control, `SET GLOBAL gtid_binlog_state = ${quoteString(state)}`);
   await runQuery(control, `SET GLOBAL gtid_slave_pos = ${quoteString(end ? formatGtid(end) : "")}`);

@@ -1,4 +1,4 @@
-import { findPrivilegedClients } from "./accounts.ts";
+import { keepExemptionsRevoked, revokeExemptions } from "./accounts.ts";
 import { readGtidsBefore, walkLog } from "./binlog.ts";
 import { findLastGtid } from "./gtid.ts";
 import { checkServer } from "../binlog/check.ts";
@@ -9,13 +9,13 @@ import type { Dialect } from "../binlog/dialect.ts";
 import { MariadbLogReader } from "./log-reader.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
 import { RECEIVING } from "./relay-log.ts";
-import { adopt } from "../binlog/replication/receiver.ts";
 import { follow } from "./follow.ts";
-import { promote } from "./promote.ts";
-import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
+import { repeatLostAcks } from "./lost-acks.ts";
+import { adopt, promote } from "./promote.ts";
+import { COMMITTING_SQL, MARIADB_SEMI_SYNC } from "./semi-sync.ts";
 import { MARIADB_GTIDS } from "./errant.ts";
 import { MARIADBD } from "./start.ts";
-import { shutDownAfterSending } from "./stop.ts";
+import { findWaitingCommits, shutDownAfterSending } from "./stop.ts";
 import { freeStreams } from "./stuck-streams.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import type { Engine } from "../engine.ts";
@@ -38,8 +38,7 @@ export const MARIADB: Dialect = {
   conditions: MARIADB_CONDITIONS,
   rights: MARIADB_CHECKS.rights,
   logStatusSql: () => "SHOW MASTER STATUS",
-  committingSql:
-    "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
+  committingSql: COMMITTING_SQL,
   logReader: (member) => new MariadbLogReader(member),
   walk: () => async (file, onTransaction, start) => {
     const each = ({ gtid, from, to }: { gtid: { sequence: number }; from: number; to: number }) =>
@@ -55,15 +54,19 @@ export const MARIADB: Dialect = {
   promote,
   beforeStop: null,
   beforeSwitchStop: shutDownAfterSending,
-  endCommits: null,
-  // `read_only` does not restrict an account with READ_ONLY ADMIN, or the routines that such an account has defined.
+  endCommits: findWaitingCommits,
+  // `read_only` does not restrict sessions that have logged in with READ_ONLY ADMIN.
   demotion: {
     barrier: ["FLUSH TABLES WITH READ LOCK", "SET GLOBAL read_only = 1"],
     holdsLock: true,
-    privilegedClients: findPrivilegedClients,
+    revokeExemptions,
   },
   semiSync: MARIADB_SEMI_SYNC,
   freeStreams,
+  replicaDuties: [
+    { create: keepExemptionsRevoked, risk: "privileged accounts may be able to write on this replica" },
+    { create: repeatLostAcks, risk: "commits may wait although this replica has them" },
+  ],
   rebuild: (control) => rebuild(control, MARIADB_BACKUP),
   check: (options, targets) => checkServer(options, targets, { dialect: MARIADB, own: MARIADB_CHECKS }),
 };

@@ -16,6 +16,7 @@ import {
 import { decodePrimaryTimeline, isReplicaServerId } from "../binlog/replication/server-id.ts";
 import { GTID_COLUMNS, detectOwnWrite, findWriteSince, recordFollowing } from "./own-write.ts";
 import { lastReceived, findUnlogged } from "./relay-log.ts";
+import { lacksUnloggedWrites } from "./unlogged.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { type Row, columnText } from "../binlog/connection/connection.ts";
@@ -72,6 +73,7 @@ export class MariadbLogReader implements LogReader {
       position: domains.length <= 1 ? computeMariadbPosition({ systemId, written, received: beyond, own }) : null,
       applied: positionNumber(computeMariadbPosition({ systemId, written, own })),
       ...(unlogged && { passed: unlogged.sequence }),
+      unlogged: Number(isReadOnly && lacksUnloggedWrites(dataDirectory, [...written, ...received])),
       troubles,
     };
   }

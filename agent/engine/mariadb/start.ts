@@ -1,11 +1,15 @@
 /** The arguments with which the agent starts `mariadbd`. */
-import { parse } from "node:path";
+import { join, parse } from "node:path";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../os/files.ts";
 import type { Deadline } from "../../os/deadline.ts";
+import { SESSION_SQL } from "../binlog/connection/connection.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { formatArguments, type Program } from "../binlog/server/start.ts";
 import { startupOptions } from "../binlog/settings.ts";
+import { buildRevocation } from "./exemptions.ts";
 import { reopenLog } from "./reopen-log.ts";
 
 /**
@@ -33,9 +37,24 @@ const DISABLE_SEMI_SYNC_MASTER = "--loose-rpl-semi-sync-master-enabled=0";
 export const MARIADBD: Program = {
   name: "mariadbd",
   args: [...formatArguments(REQUIRED_SETTINGS), DISABLE_SEMI_SYNC_MASTER],
-  moreArgs: relayLogArguments,
+  moreArgs: async (options, deadline) => [
+    ...(await relayLogArguments(options, deadline)),
+    ...(await initFileArguments(options, deadline).catch(() => [])),
+  ],
   repair: reopenLog,
 };
+
+/**
+ * Has the server revoke the exemptions from `read_only` before it lets clients in. With an init file of the operator's,
+ * or a full disk, the agent does that a moment later. Spec: OPEN-13
+ */
+async function initFileArguments(options: BinlogOptions, deadline: Deadline): Promise<string[]> {
+  if ((await readDefaults(options, deadline)).has("init-file")) return [];
+  const path = join(options.dataDirectory, "interrex-init.sql");
+  const sql = `${SESSION_SQL};\n${buildRevocation(options.user)};\n`;
+  if (readIfExists(path) !== sql) writeDurably(path, sql);
+  return [`--init-file=${path}`];
+}
 
 // If no option names the relay log, MariaDB names it after the pid file. The agent uses a different pid file than some
 // packages do, so after a start by the agent the server would not find its existing relay log.

@@ -1,7 +1,22 @@
-/** The shutdown that a switch tries on a MariaDB server before it sends a signal. */
+/** The steps that prepare a MariaDB server for a stop, before it is sent a signal. */
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection, QueryFn } from "../binlog/connection/connection.ts";
 import { untilAllIsSent } from "../binlog/replication/sending.ts";
+import { readMetadata } from "../binlog/server/metadata.ts";
+import type { Dialect } from "../binlog/dialect.ts";
+import { MARIADB_SEMI_SYNC } from "./semi-sync.ts";
+
+const QUERY_TIMEOUT_MS = 250;
+
+/**
+ * Has the server killed if commits wait. A shutdown ends the sessions one by one, and the end of a group's leader
+ * reports success to those that are left. Spec: FENCE-1
+ */
+export const findWaitingCommits: Dialect["endCommits"] = async (connection, ms, { dataDirectory }) => {
+  const query: QueryFn = (sql) => connection.query(sql, Math.min(ms, QUERY_TIMEOUT_MS));
+  const mayWait = readMetadata(dataDirectory).awaited > 0;
+  return { isDone: mayWait && (await MARIADB_SEMI_SYNC.isLogLocked?.(query).catch(() => false)) === true };
+};
 
 /** The fraction of the timeout that is spent waiting for lagging replicas. */
 const SEND_WAIT_FRACTION = 1 / 3;

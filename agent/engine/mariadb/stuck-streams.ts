@@ -17,7 +17,7 @@ const ENDING_THREADS_SQL =
 const CONFIRM_MS = 200;
 
 /** With heartbeats, the server ends the stream even if the agent dies first. */
-const ACT_AS_REPLICA_SQL = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
+export const ACT_AS_REPLICA_SQL = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
   @master_binlog_checksum = @@global.binlog_checksum, @master_heartbeat_period = 500000000`;
 
 /**

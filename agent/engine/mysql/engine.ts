@@ -64,6 +64,7 @@ export const MYSQL: Dialect = {
   endCommits,
   demotion: { barrier: ["SET GLOBAL super_read_only = 1"], holdsLock: false },
   semiSync: MYSQL_SEMI_SYNC,
+  replicaDuties: [],
   rebuild: (control) => rebuild(control, CLONE_PLUGIN),
   check: (options, targets) => checkServer(options, targets, { dialect: MYSQL, own: MYSQL_CHECKS }),
 };

@@ -101,7 +101,7 @@ export async function promote(
     await stopApplier(control);
     await beginReign(control, opener, timeline);
     if (awaited > 0) {
-      await enableSemiSync((sql) => opener.query(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);
+      await enableSemiSync({ ...control, connection: opener }, MYSQL_SEMI_SYNC, awaited);
       await holdAccounts(awaited);
     }
     assertNotCancelled(control);

@@ -16,7 +16,6 @@ const POLL_EVERY_MS = 10;
 const MAX_SERVER_ID = 2 ** 32 - 1;
 
 export const MYSQL_SEMI_SYNC: SemiSyncDialect = {
-  point: "AFTER_SYNC",
   terms: { source: "source", replica: "replica" },
   maxUserLength: 32,
   replicasSql: "SHOW REPLICAS",

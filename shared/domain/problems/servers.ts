@@ -570,11 +570,15 @@ export const ERRANT_PROBLEMS = {
 const UNLOGGED_EXAMPLE = { member: "db1", count: 50, lacking: ["db2", "db3"] as readonly string[] };
 
 export const UNLOGGED_PROBLEMS = {
-  "unlogged-transactions": defineRows<typeof UNLOGGED_EXAMPLE & SyncReplicaFacts>(UNLOGGED_EXAMPLE)({
-    detail: ({ member, count, lacking }) =>
-      `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${joinWithAnd(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
+  "unlogged-transactions": defineRows<typeof UNLOGGED_EXAMPLE & SyncReplicaFacts & { hadLogStopped?: true }>(
+    UNLOGGED_EXAMPLE,
+  )({
+    detail: ({ member, count, lacking, hadLogStopped }) =>
+      hadLogStopped
+        ? `${joinWithAnd(lacking)} did not receive what was written while the primary's binary log had stopped.`
+        : `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${joinWithAnd(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
     remedy: ({ lacking: [first = "", ...others], ...facts }) =>
-      advise`When the dump is loaded, run ${buildRepairCommands(first, "provision", facts)}${others.length > 0 ? `, and then the same for ${joinWithAnd(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
+      advise`${facts.hadLogStopped ? "Run" : "When the dump is loaded, run"} ${buildRepairCommands(first, "provision", facts)}${others.length > 0 ? `, and then the same for ${joinWithAnd(others)}` : ""}. ${facts.hadLogStopped ? "Then take a new backup." : "Make the next dump with --set-gtid-purged=OFF."}`,
     severity: "critical",
     note: "MySQL. These replicas lack what was loaded, and cannot connect again once their stream has ended. No switch and no automatic failover goes to them.",
   }),

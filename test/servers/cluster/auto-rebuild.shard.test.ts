@@ -54,7 +54,9 @@ test.each([POSTGRES, MARIADB, MYSQL])(
       1, 2, 3, 4,
     ]);
     const { events } = await cluster.client.events(DATASERVICE, 0);
-    expect(events.filter(({ kind }) => kind === "durability-broken")).toEqual([]);
+    // A client that retries finds the rows of the terminated commits, which no replica has yet.
+    const gaps = events.filter(({ kind }) => kind === "durability-broken").map((event) => JSON.stringify(event));
+    expect(gaps).toEqual(database === POSTGRES ? [] : [expect.stringContaining("unacknowledged-commits")]);
     // Before that, `auto_rejoin` may start a server whose log is not read yet, and rightly give it up.
     const allowedAt = events.findIndex(({ kind }) => kind === "setting-changed");
     expect(allowedAt).toBeGreaterThan(0);

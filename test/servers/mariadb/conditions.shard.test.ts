@@ -114,14 +114,14 @@ test("a commit whose wait for a replica was ended by KILL QUERY is reported as a
 
 test("the agent restores semi-synchronous replication settings that somebody has changed on the primary and on the replica", async () => {
   const point = primary.untilRepaired(["semi-sync-changed"], () =>
-    primary.run("SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC"),
+    primary.run("SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_COMMIT"),
   );
   await replica.untilRepaired(["replica-waits", "acknowledgements-changed", "relay-log-unsynced"], () =>
     replica.run(
       "SET GLOBAL rpl_semi_sync_master_enabled = 1, GLOBAL rpl_semi_sync_slave_enabled = 0, GLOBAL sync_relay_log = 0",
     ),
   );
-  expect(await point).toContain("AFTER_SYNC");
+  expect(await point).toContain("AFTER_COMMIT");
   const values = "@@rpl_semi_sync_master_enabled + 0, @@rpl_semi_sync_slave_enabled + 0, @@sync_relay_log";
   expect(await valueOn(replica.member, `SELECT CONCAT(${values})`)).toBe("011");
   expect(await (await write()).end).toBe("acknowledged");
@@ -195,35 +195,21 @@ test("an unmanaged copy of a replica acknowledges no commits by default, and is 
   await MARIADB.stop(copy, "immediate");
 });
 
-test("--check warns of an account whose roles let it write on replicas, until the remedy is applied", async () => {
-  await primary.run(
-    "CREATE ROLE dba, ops",
-    "GRANT READ_ONLY ADMIN ON *.* TO dba",
-    "GRANT dba TO ops",
-    `GRANT ops TO ${CLIENT}`,
-  );
-  const line = async () =>
-    (await primary.engine.check()).find(({ name }) => name === "accounts that write on replicas");
-  const found = await line();
-  expect(found).toMatchObject({
-    level: "warning",
-    found: "'app'@'%' through the role 'dba'",
-  });
-  await primary.run(...statementsIn(found?.remedy), "GRANT READ_ONLY ADMIN ON *.* TO PUBLIC");
-  const everybody = await line();
-  expect(everybody?.found).toBe("PUBLIC");
-  await primary.run(...statementsIn(everybody?.remedy));
-  expect(await line()).toMatchObject({ level: "ok" });
-});
-
-test("`--check` warns where XA transactions are in use, because XA PREPARE does not wait for a replica's acknowledgement", async () => {
+test("XA PREPARE waits for a replica, which then has the prepared transaction", async () => {
   await freeze();
   const client = await session(primary.member);
-  for (const sql of ["XA START 'x'", "INSERT INTO kept VALUES (-1)", "XA END 'x'", "XA PREPARE 'x'"])
-    await client.query(sql);
-  expect(await primary.complaints()).toEqual(["XA transactions"]);
+  for (const sql of ["XA START 'x'", "INSERT INTO kept VALUES (-1)", "XA END 'x'"]) await client.query(sql);
+  const prepared = client.query("XA PREPARE 'x'");
+  await untilValue(
+    primary.member,
+    "SELECT MAX(info) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'",
+    "XA PREPARE 'x'",
+  );
   await follow();
+  await prepared;
+  await untilValue(replica.member, "XA RECOVER", "x");
   await client.query("XA COMMIT 'x'");
+  expect(await primary.complaints()).toEqual([]);
 });
 
 test("settings that take effect at a restart are reported: a binary log filter, skipped errors, a relay log in memory", async () => {

@@ -762,19 +762,13 @@ test("--check passes on a sound server, and reports each setting that is wrong",
   ]);
   await sql(1, `CREATE TABLE ${CLIENT}.old (id INT) ENGINE=MyISAM`);
   await sql(1, `CREATE TABLE ${CLIENT}.brief (id INT) ENGINE=MEMORY`);
-  await sql(1, "GRANT READ_ONLY ADMIN ON *.* TO app@'%'");
   await sql(1, "STOP SLAVE");
   await sql(1, "SET GLOBAL replicate_wild_ignore_table = 'app.cache%'");
   const found = await complaints();
-  const names = [
-    "GTID domains",
-    "accounts that write on replicas",
-    "replication filters",
-    "tables without transactions",
-  ];
+  const names = ["GTID domains", "replication filters", "tables without transactions"];
   expect(found.map(({ name }) => name)).toEqual(names);
   expect(found[0]?.remedy).toContain("DELETE_DOMAIN_ID");
-  expect(found[2]?.found).toContain("replicate_wild_ignore_table = app.cache%");
+  expect(found[1]?.found).toContain("replicate_wild_ignore_table = app.cache%");
   for (const table of ["old", "brief"]) expect(found.at(-1)?.found).toContain(`${CLIENT}.${table}`);
   expect(await engineOf(1).fence(FENCE)).toEqual({ ok: true });
   expect((await engineOf(1).check())[0]).toMatchObject({ name: "server", ok: false });

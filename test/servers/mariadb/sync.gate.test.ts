@@ -109,6 +109,20 @@ async function untilThere(index: number, id: number): Promise<void> {
   await until(`row ${id}`, POLL_LIMITS, async () => (await rowsOn(index)).includes(id));
 }
 
+/**
+ * Begins three writes. The replica `index` has the first, and the next group of commits keeps the log locked, so that nothing
+ * more can be sent.
+ */
+async function writeUntilLogIsLocked(index: number): Promise<Awaited<ReturnType<typeof write>>[]> {
+  const written = [await write()];
+  await untilThere(index, lastId);
+  for (let each = 0; each < 2; each += 1) {
+    written.push(await write());
+    await pause(WAIT_MS / 2);
+  }
+  return written;
+}
+
 test("a commit waits for the members of the sync set, even if other replicas have it", async () => {
   expect(await (await write()).end).toBe("acknowledged");
   await sync(engines[0], ["db2"]);
@@ -121,14 +135,11 @@ test("a commit waits for the members of the sync set, even if other replicas hav
   expect(await written.end).toBe("acknowledged");
 });
 
+// Spec: ACK-1, ACK-2
 test("a waiting commit completes under a new sync set whose members had already received it", async () => {
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
-  const written = [];
-  // Each is in the log by itself.
-  for (let each = 0; each < 3; each += 1) {
-    written.push(await write());
-    await untilThere(2, lastId);
-  }
+  const written = await writeUntilLogIsLocked(2);
+  expect((await rowsOn(0)).filter((id) => id > lastId - 3)).toEqual([]);
   await sync(engines[0], ["db3"]);
   for (const { end } of written) expect(await end).toBe("acknowledged");
   await follow(engines[1]);
@@ -139,6 +150,36 @@ test("a waiting commit completes under a new sync set whose members had already 
   primary.discard();
   const verbs = logged.filter((info) => info.includes("wake_")).map((info) => /\b(DROP|FLUSH)\b/.exec(info)?.[1]);
   expect(new Set(verbs)).toEqual(new Set(["FLUSH"]));
+});
+
+// Spec: ACK-2
+test("an acknowledgement is repeated only for what the replica has on its disk", async () => {
+  const db3 = sessionOn(2);
+  // A stream that does not acknowledge stands for one whose acknowledgements are lost.
+  const restart = async (settings: string) => {
+    for (const sql of ["STOP SLAVE IO_THREAD", `SET GLOBAL ${settings}`, "START SLAVE IO_THREAD"]) await db3.query(sql);
+  };
+  await restart("rpl_semi_sync_slave_enabled = 0, GLOBAL sync_relay_log = 0");
+  const written = [await write(), await write()];
+  await untilThere(2, lastId - 1);
+  await pause(3 * WAIT_MS);
+  expect(written.map(({ state }) => state())).toEqual(["waits", "waits"]);
+  await restart("rpl_semi_sync_slave_enabled = 1, GLOBAL sync_relay_log = 1");
+  for (const { end } of written) expect(await end).toBe("acknowledged");
+  db3.discard();
+});
+
+// Spec: SYNC-11
+test("a waiting statement on accounts does not keep a replica out of the sync set", async () => {
+  expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
+  const primary = sessionOn(0);
+  const created = primary.query("CREATE USER waiting").catch(() => "failed");
+  await pause(WAIT_MS);
+  await sync(engines[0], ["db2"]);
+  expect(await created).toBe("failed");
+  await follow(engines[2]);
+  await sync(engines[0], ["db3"]);
+  expect(await (await write()).end).toBe("acknowledged");
 });
 
 // Spec: SYNC-11
@@ -195,13 +236,11 @@ test("a switch does not terminate a commit that waits for a replica's acknowledg
 // Spec: FENCE-1
 test("a waiting commit is not acknowledged when its server is stopped, but stays in the log", async () => {
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
-  const written = await Promise.all([write(), write(), write()]);
-  for (const { id } of written) await untilThere(1, id);
-  await pause(WAIT_MS);
+  const written = await writeUntilLogIsLocked(1);
   expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
   for (const { end } of written) expect(await end).toBe("failed");
   expect(await engines[0].start(STEP_MS)).toEqual({ ok: true });
-  expect(await rowsOn(0)).toEqual(expect.arrayContaining(written.map(({ id }) => id)));
+  expect(await rowsOn(0)).toContain(written[0]?.id);
 });
 
 // Spec: SYNC-3
@@ -268,15 +307,17 @@ test.for([
     const block = { drainMs: 300, successor: "db3", deadlineMs: STEP_MS };
     expect(await engine.blockSessions(block)).toMatchObject({ ok: true });
     expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
-    const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
+    expect(await (await write(0, "exempt")).end).toBe("failed");
+    const [administrator, agent, id] = [sessionOn(0), sessionOn(0), (lastId += 1)];
+    const written = administrator.query(`INSERT INTO ${CLIENT}.kept VALUES (${id})`).catch(() => "failed");
     await until("its wait", async () =>
       (await agent.query("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
     );
     agent.discard();
     expect(await engine.fence(FENCE)).toEqual({ ok: true });
-    expect(await written.end).toBe("failed");
+    expect(await written).toBe("failed");
     expect(await engine.start(STEP_MS)).toEqual({ ok: true });
-    expect(await rowsOn(0)).not.toContain(written.id);
+    expect(await rowsOn(0)).not.toContain(id);
     expect(await engine.promote(epoch, STEP_MS)).toEqual({ ok: true });
     for (const replica of engines.slice(1)) await follow(replica);
     await sync(engine, membersBut(0));

@@ -311,7 +311,11 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       expect({ status, text }).toMatchObject({ status: 0 });
       expect(server.pid).toBe(pid);
       expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
-      expect(existsSync(join(server.dataDirectory, "interrex.json"))).toBe(false);
+      expect(readdirSync(server.dataDirectory).filter((name) => name.startsWith("interrex."))).toEqual([]);
+      // Spec: OPEN-13
+      const grants = JSON.stringify(await server.sql("SHOW GRANTS FOR root@localhost"));
+      expect(grants).toContain("ALL PRIVILEGES");
+      expect(grants).not.toContain("interrex_exempt");
       expect(existsSync(join(host.configuration, "agent.toml"))).toBe(false);
     }
     await Promise.all(sites.map(({ server }) => server.stop()));

@@ -10,23 +10,17 @@ import { clusterOf } from "./cluster.ts";
 import { hammer, run, switchTo, TABLE, TIMEOUT, untilItHas } from "./switching.ts";
 
 test(
-  "a switch stops the old primary's MariaDB if a privileged client is connected, and loses no write made by a privileged routine",
+  "MariaDB keeps running in a switch, and then refuses the writes of a privileged account and of a privileged routine",
   TIMEOUT,
   async () => {
     const cluster = await clusterOf(MARIADB, {});
     const routine = "CREATE PROCEDURE app.put(n int) INSERT INTO app.t VALUES (n)";
     await run(cluster, "db1", TABLE, routine, "CREATE USER mighty@'%'", "GRANT ALL ON *.* TO mighty@'%'");
-    const idle = await createConnection({ host: "127.0.0.1", port: cluster.member("db1").port, user: "mighty" });
-    idle.on("error", () => {});
-    expect(await switchTo(cluster, "db2")).toContain("the account mighty is in use");
-
-    const end = await hammer(cluster.member("db2").port, "app", "CALL app.put(?)");
-    const { epoch } = await cluster.status();
-    const switched = switchTo(cluster, "db3");
-    await cluster.untilPrimary({ afterEpoch: epoch });
-    // Later it could write there as on every replica.
-    const acknowledged = await end();
-    expect(await switched).toBeNull();
+    const { port } = cluster.member("db1");
+    const ends = [await hammer(port, "mighty"), await hammer(port, "app", "CALL app.put(?)")];
+    expect(await switchTo(cluster, "db2")).toBeNull();
+    await cluster.untilOnline();
+    const acknowledged = (await Promise.all(ends.map((end) => end()))).flat();
     for (const name of ["db1", "db2", "db3"]) await untilItHas(cluster, name, acknowledged);
     await cluster.untilOnline();
   },

@@ -12,7 +12,7 @@ export function queryViaConnector({ database, connectorPort: port }: RealCluster
 }
 
 /**
- * Starts an insert, and returns once the primary shows its commit as waiting for a replica. On MySQL only the first
+ * Starts an insert, and returns once the primary shows its commit as waiting for a replica. On MariaDB and MySQL only the first
  * commit of a group shows that it waits for the semi-sync ACK.
  */
 export async function insertHanging(cluster: RealCluster, n: number): Promise<{ outcome: Promise<string> }> {
@@ -21,7 +21,7 @@ export async function insertHanging(cluster: RealCluster, n: number): Promise<{ 
   const waiting =
     cluster.database === POSTGRES
       ? `select 1 from pg_stat_activity where query = '${sql}' and wait_event = 'SyncRep'`
-      : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit'`;
+      : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit|^Commit$'`;
   await until(
     `the commit of ${n} waits`,
     POLL_LIMITS,

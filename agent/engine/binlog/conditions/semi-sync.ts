@@ -90,27 +90,24 @@ export function toAckSample(state: Pick<ProbeSample, "syncVariables" | "semiSync
 export class UnacknowledgedCommits {
   #last: { yes: number; no: number } | null = null;
   #count = 0;
-  #excused = 0;
 
-  /** Excludes one commit from the count. The agent is terminating its session, so the client does not see a success. */
-  excuse(): void {
-    this.#excused += 1;
+  /** Counts commits that the agent has made the server give up. MySQL takes those for acknowledged. */
+  add(commits: number): void {
+    this.#count += commits;
+    if (commits > 0) this.#last = null;
   }
 
-  update(status: ProbeSample["semiSync"]): number {
-    if (status === null) {
+  update(state: Pick<ProbeSample, "syncVariables" | "semiSync">): number {
+    if (state.semiSync === null) {
       this.reset();
       return 0;
     }
-    const now = { yes: Number(status["yes_tx"]), no: Number(status["no_tx"]) };
+    const now = { yes: Number(state.semiSync["yes_tx"]), no: Number(state.semiSync["no_tx"]) };
     const last = this.#last ?? now;
     // If both counters have grown, it is unknown which commit came last, so the unacknowledged ones count. FLUSH STATUS
     // resets both counters.
-    if (now.no > last.no) {
-      const excused = Math.min(this.#excused, now.no - last.no);
-      this.#excused -= excused;
-      this.#count += now.no - last.no - excused;
-    } else if (now.yes > last.yes) this.reset();
+    if (now.no > last.no) this.#count += now.no - last.no;
+    else if (now.yes > last.yes && !hasTooFewReplicas(state)) this.reset();
     this.#last = now;
     return this.#count;
   }
@@ -118,7 +115,6 @@ export class UnacknowledgedCommits {
   reset(): void {
     this.#last = null;
     this.#count = 0;
-    this.#excused = 0;
   }
 }
 

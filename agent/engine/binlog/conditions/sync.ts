@@ -42,12 +42,12 @@ function isSyncPrimary(desired: DesiredState): boolean {
 
 /** Lists the settings that let a commit return without waiting for `k` replicas. */
 function findSyncBypasses(
-  { syncVariables, semiSync: status }: ProbeSample,
+  { syncVariables, semiSync: status, metadata }: ProbeSample,
   semiSync: SemiSyncDialect,
   k: number,
 ): string[] {
   if (!syncVariables.enabled) return ["semi-synchronous replication is not set up"];
-  const changed = Object.entries(semiSyncValuesFor(k, semiSync)).flatMap(([key, wanted]) => {
+  const changed = Object.entries(semiSyncValuesFor(k, semiSync, metadata)).flatMap(([key, wanted]) => {
     const found = syncVariables[key as SemiSyncVariable];
     return found?.value === wanted ? [] : [`${found?.name} is ${found?.value}`];
   });
@@ -59,12 +59,12 @@ async function restoreSemiSync(control: Control, semiSync: SemiSyncDialect, k: n
   const query: QueryFn = (sql) => runQuery(control, sql);
   updateMetadata(control.options.dataDirectory, { awaited: k });
   await installSemiSync({ ...control, semiSync });
-  await enableSemiSync(query, semiSync, k);
+  await enableSemiSync(control, semiSync, k);
   // After a timeout the server falls back to asynchronous replication until a replica has caught up. Disabling and
   // enabling ends that at once. No commit is waiting in this state, so none is released.
   if ((await readSemiSyncStatus(query))["status"] !== "OFF") return;
   await setSemiSyncVariables(query, { enabled: "0" });
-  await enableSemiSync(query, semiSync, k);
+  await enableSemiSync(control, semiSync, k);
 }
 
 function commitsWait(semiSync: SemiSyncDialect): ProbeCondition {
@@ -102,9 +102,9 @@ const ENOUGH_ACKNOWLEDGE: ProbeCondition = {
 };
 
 /**
- * Reports commits that have ended without an acknowledgement. That happens after `KILL QUERY` on a waiting commit,
- * whose client sees a success. The agent repairs it by committing an empty transaction, because an acknowledgement
- * covers all earlier commits too.
+ * Reports commits that have ended without an acknowledgement, because their sessions or queries were killed. A client
+ * then sees a success, or finds its rows when it retries. The agent repairs it by committing an empty transaction,
+ * because an acknowledgement covers all earlier commits too.
  */
 const ALL_ACKNOWLEDGED: ProbeCondition = {
   code: "unacknowledged-commits",

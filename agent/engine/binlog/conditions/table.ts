@@ -8,6 +8,7 @@ import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
+import type { Metadata } from "../server/metadata.ts";
 import { type BinlogEngine, listRequiredSettings } from "../settings.ts";
 import { listFilters } from "../replication/filters.ts";
 import type { SemiSyncStatus, SemiSyncVariables } from "../replication/semi-sync.ts";
@@ -24,6 +25,7 @@ export interface ProbeSample {
   tooFewMs: number;
   /** How many commits have ended without an acknowledgement, and are not known to be on a replica yet. */
   unacknowledged: number;
+  metadata: Metadata;
 }
 
 /** The state that is read only every few seconds. */
@@ -33,8 +35,8 @@ export interface PeriodicSample {
   syncVariables: SemiSyncVariables;
   /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
-  /** `binlog_do_db` and `binlog_ignore_db`. */
-  logFilters: Row;
+  /** `binlog_do_db` and `binlog_ignore_db`; null while the binary log is locked. */
+  logFilters: Row | null;
   /** The log directories that are on tmpfs or ramfs. Empty if the data directory is in memory too. */
   volatile: string[];
   /** The replicas that are not members and may be acknowledging commits; null if only members acknowledge. */

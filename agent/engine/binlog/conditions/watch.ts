@@ -34,7 +34,7 @@ export function watchConditions(
   let cached: { life: number; fixed: StaticState } | null = null;
   const survey = async (): Promise<PeriodicSample> => {
     const { life, sample, replica } = probe;
-    if (cached?.life !== life)
+    if (cached?.life !== life || cached.fixed.logFilters === null)
       cached = { life, fixed: await withExtraConnection((query) => readStaticState(query, dialect, options)) };
     return {
       ...cached.fixed,
@@ -69,8 +69,9 @@ export async function checkConditions(
 ): Promise<EngineCheck[]> {
   const [settings = {}] = await query(`SELECT @@global.read_only AS read_only, ${dialect.columns}`);
   const isReadOnly = isEnabled(settings["read_only"]);
-  const isSet = readMetadata(options.dataDirectory).awaited > 0;
-  const look = { settings, ...(await readSemiSyncState(query, { isSet, isReadOnly })), unacknowledged: 0, tooFewMs: 0 };
+  const metadata = readMetadata(options.dataDirectory);
+  const sync = await readSemiSyncState(query, { isSet: metadata.awaited > 0, isReadOnly });
+  const look = { settings, ...sync, metadata, unacknowledged: 0, tooFewMs: 0 };
   const survey = {
     ...(await readStaticState(query, dialect, options)),
     ...(await readDynamicState(query, { dialect, options, look })),
@@ -118,7 +119,8 @@ export async function readStaticState(
   const [row = {}] = await query(
     "SELECT @@version AS version, @@global.log_bin_basename AS log, @@global.relay_log_basename AS relay",
   );
-  const [logFilters = {}] = await query(dialect.logStatusSql(columnText(row["version"])));
+  const isLocked = await dialect.semiSync.isLogLocked?.(query);
+  const [logFilters = {}] = isLocked ? [null] : await query(dialect.logStatusSql(columnText(row["version"])));
   const names = [columnText(row["log"]), columnText(row["relay"])].filter((name) => name !== "");
   const directories = new Set(names.map((name) => dirname(resolve(dataDirectory, name))));
   return { logFilters, volatile: isInMemory(dataDirectory) ? [] : [...directories].filter(isInMemory) };

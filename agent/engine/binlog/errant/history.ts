@@ -32,6 +32,7 @@ export class LogHistory {
   #seen: GtidSnapshot | null = null;
   #problem: ProblemReport | null = null;
   #wroteUnlogged = false;
+  #isStopUnmarked = false;
 
   constructor(gtids: GtidDialect, dataDirectory: string) {
     this.#gtids = gtids;
@@ -67,9 +68,15 @@ export class LogHistory {
   }
 
   /** Records that the server accepts writes and does not log all of them. */
-  recordUnloggedWrites(): void {
+  recordUnloggedWrites(hasLogStopped: boolean): void {
     this.#wroteUnlogged = true;
-    this.#store({ wroteUnlogged: true });
+    this.#isStopUnmarked ||= hasLogStopped;
+    this.#store({ wroteUnlogged: true, ...(hasLogStopped && { isStopUnmarked: true }) });
+  }
+
+  /** Whether the server has written while its binary log had stopped, and has not begun a reign since. */
+  get isStopUnmarked(): boolean {
+    return this.#isStopUnmarked || readMetadata(this.#dataDirectory).isStopUnmarked === true;
   }
 
   /**
@@ -86,8 +93,8 @@ export class LogHistory {
 
   /** Accepts the binary log as it is from now on, because the server was rebuilt, or begins a reign. */
   forget(): void {
-    [this.#seen, this.#problem, this.#wroteUnlogged] = [null, null, false];
-    this.#store({ hadGtids: "", wroteUnlogged: false });
+    [this.#seen, this.#problem, this.#wroteUnlogged, this.#isStopUnmarked] = [null, null, false, false];
+    this.#store({ hadGtids: "", wroteUnlogged: false, isStopUnmarked: false });
   }
 
   /** Returns the GTIDs that the server once had, if some of them are missing now, and otherwise null. */

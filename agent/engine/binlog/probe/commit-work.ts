@@ -13,7 +13,8 @@ const QUERY_TIMEOUT_MS = 5_000;
  * Finds a transaction that is committing inside InnoDB. It does not match a commit that waits for the binary log or the
  * redo log.
  */
-const IN_INNODB_SQL = "SELECT 1 FROM information_schema.innodb_trx WHERE trx_operation_state = 'committing' LIMIT 1";
+export const IN_INNODB_SQL =
+  "SELECT 1 FROM information_schema.innodb_trx WHERE trx_operation_state = 'committing' LIMIT 1";
 
 export class CommitProgress {
   readonly flush: LogFlush;

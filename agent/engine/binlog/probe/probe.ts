@@ -53,6 +53,7 @@ import { GlobalLockWatch } from "./global-lock.ts";
 import type { LogReader, RemoteTargetFactory } from "./log-reader.ts";
 import type { PendingSettings } from "./pending-settings.ts";
 import { findReplayFailure } from "./replay-failure.ts";
+import { StatusSession } from "./status-session.ts";
 import { ReplacedProgramWatch } from "../../replaced-program.ts";
 import { retry } from "../../../os/wait.ts";
 
@@ -64,6 +65,7 @@ const FACTS_SQL = `
     @@global.relay_log_index AS relay_index, @@global.innodb_read_only AS innodb_read_only`;
 
 const ACCESS_DENIED = 1_045;
+const LOG_STOPPED = problemReport("log-stopped", "the server could not rotate it");
 
 type ProbeResult = { kind: "answered"; observation: Observation } | { kind: "failed"; error: unknown };
 
@@ -109,6 +111,7 @@ export class Probe {
   readonly #start = new StartProgress(() => this.#startBytes());
   readonly #applier = new StoppedApplier();
   readonly #acks = new AckTimer();
+  readonly #status: StatusSession;
   readonly #shortage = new ReplicaShortageTimer();
   readonly #unmanagedSemiSync = new UnmanagedSemiSyncWatch();
   readonly unacknowledged = new UnacknowledgedCommits();
@@ -149,6 +152,7 @@ export class Probe {
     this.#log = options.dialect.logReader(options.member, options.remote);
     this.#logStart = new LogStart(options.dialect.numberBefore);
     this.#connection = new ServerConnection(options.target, options.onLost);
+    this.#status = new StatusSession(options.target, (sql) => this.#connection.query(sql));
   }
 
   get isConnected(): boolean {
@@ -163,8 +167,8 @@ export class Probe {
     return this.#connection.logins;
   }
 
-  get session(): number | null {
-    return this.#connection.id;
+  get sessions(): (number | null)[] {
+    return [this.#connection.id, this.#status.connection.id];
   }
 
   /** Pass a session other than the probe's. The next probe reports what this has found. */
@@ -239,13 +243,14 @@ export class Probe {
    */
   async query(sql: string): Promise<Row[]> {
     if (this.isStopping) throw new Error("the server is being stopped");
-    return this.#connection.query(sql);
+    return this.#status.query(sql);
   }
 
   close(): void {
     this.#accepts.close();
     this.#commitProgress.close();
     this.#log.close?.();
+    this.#status.connection.discard();
     this.#connection.discard();
   }
 
@@ -330,16 +335,21 @@ export class Probe {
     const isReadOnly = isEnabled(facts["read_only"]);
     // Whether the agent has set up semi-synchronous replication. If an operator has set it up instead, it is not part
     // of the dataservice's guarantees.
-    const isSet = this.commitsBypassReplicas || readMetadata(dataDirectory).awaited > 0;
-    const sync = await readSemiSyncState((sql) => this.query(sql), { isSet, isReadOnly });
+    const stored = readMetadata(dataDirectory);
+    const isSet = this.commitsBypassReplicas || stored.awaited > 0;
+    const mayBlock = isSet && !isReadOnly && dialect.engine === "mariadb";
+    const { isStale, ...sync } = mayBlock
+      ? await this.#status.read()
+      : { ...(await readSemiSyncState((sql) => this.query(sql), { isSet, isReadOnly })), isStale: false };
     if (!isSet) problems.push(...(await this.#unmanagedSemiSync.findProblems((sql) => this.query(sql))));
     const { semiSync } = sync;
     const tooFewMs = this.#shortage.update(sync);
     this.waiting =
       Number(semiSync?.["wait_sessions"]) > 0 ? { ...(await this.#listDumpThreads()), areTooFew: tooFewMs > 0 } : null;
-    const unacknowledged = this.unacknowledged.update(semiSync);
+    const unacknowledged = this.unacknowledged.update(sync);
     const isAtRest = tasks.isIdle && !this.#isOutdated;
-    this.sample = isAtRest ? { settings: facts, ...sync, unacknowledged, tooFewMs } : null;
+    this.sample =
+      isAtRest && !isStale ? { settings: facts, ...sync, metadata: stored, unacknowledged, tooFewMs } : null;
     this.replica = replica;
     const relayIndex = resolveRelayIndex(facts["relay_index"], replica, dataDirectory);
     const logIndex = facts["log_index"] ? resolve(dataDirectory, columnText(facts["log_index"])) : null;
@@ -382,7 +392,7 @@ export class Probe {
     if (this.#options.isWatched !== true) {
       const isLasting = tasks.isIdle && !this.#isOutdated && position !== null && position.own === undefined;
       this.history.record({ gtids: columnText(facts["history"]), life: this.life, isLasting });
-      if (!isReadOnly && (!logsAll || this.#hasLogStopped)) this.history.recordUnloggedWrites();
+      if (!isReadOnly && (!logsAll || this.#hasLogStopped)) this.history.recordUnloggedWrites(this.#hasLogStopped);
       if (isReadOnly) problems.push(...watchFilters(dataDirectory, replica));
     }
     problems.push(...this.history.problems, ...findNamedConnectionProblems(connections, this.#options.member));
@@ -391,7 +401,7 @@ export class Probe {
       problems.push(...(await this.#globalLock.findProblems((sql) => this.query(sql))));
     // The server can go on for hours in the files that it has open.
     if (isWithoutTables(dataDirectory)) problems.unshift(problemReport("data-deleted", ""));
-    if (this.#hasLogStopped) problems.push(problemReport("log-stopped", "the server could not rotate it"));
+    if (this.#hasLogStopped) problems.push(isReadOnly ? LOG_STOPPED : { ...LOG_STOPPED, breaks: ["G2", "G5"] });
     if (!logsAll) problems.push(problemReport("log-incomplete", "log_bin and log_slave_updates are not both on"));
     problems.push(...log.troubles, ...this.#applier.findProblems(isReadOnly ? replica : undefined, isAtRest));
     if (isReadOnly) problems.push(...(await findReplayFailure((sql) => this.#connection.query(sql), replica)));

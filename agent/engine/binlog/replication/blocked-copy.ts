@@ -4,7 +4,7 @@
  * use up all connections, so that no replica can log in.
  *
  * The sessions of the waiting commits are terminated. Their clients see no success, and do not learn the outcome, as
- * after a crash. Later commits wait as before.
+ * after a crash. The commits take effect, so they count as unacknowledged. Later commits wait as before.
  *
  * Semi-synchronous replication is never turned off for this, not even briefly. A commit in that moment would succeed
  * without a replica, and so would all later ones if the agent died. Spec: REBUILD-7
@@ -50,18 +50,14 @@ export class BlockedCopy {
     return true;
   }
 
-  async check(control: Control, onUnacknowledged: () => void): Promise<void> {
+  /** Whether the waiting commits must be given up. */
+  async check(control: Control): Promise<boolean> {
     const before = this.#sentBytes;
     const rows = await runQuery(control, this.#semiSync.copiesSql);
     const sent = rows.length === 0 ? null : rows.reduce((sum, row) => sum + Number(row["sent"]), 0);
     this.#sentBytes = sent;
     const isBlocked = sent !== null && before !== null && Math.abs(sent - before) < MIN_PROGRESS_BYTES;
-    if (!isBlocked && !(await isOutOfConnections(control))) return;
-    const sessions = await this.#semiSync.abandonCommits(control, onUnacknowledged);
-    control.options.log.warn(
-      { sessions },
-      "terminated sessions whose commits kept out the replica that they waited for",
-    );
+    return isBlocked || isOutOfConnections(control);
   }
 }
 

@@ -24,8 +24,6 @@ const QUERY_TIMEOUT_MS = 5_000;
 export interface BlockedLoginsOptions {
   semiSync: SemiSyncDialect;
   connection: () => ServerConnection;
-  /** Called for each waiting commit that the server will count as unacknowledged. */
-  onUnacknowledged: () => void;
 }
 
 export class BlockedLogins {
@@ -81,7 +79,7 @@ export class BlockedLogins {
    */
   async check(): Promise<number> {
     const [first] = this.#spares;
-    const { semiSync, onUnacknowledged } = this.#options;
+    const { semiSync } = this.#options;
     const { blockedLoginsSql } = semiSync;
     if (this.#isChecking || blockedLoginsSql === null || !first?.isUp) return 0;
     this.#isChecking = true;
@@ -101,10 +99,7 @@ export class BlockedLogins {
       const spares = [...used];
       const withExtraConnection = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);
       return await semiSync
-        .abandonCommits(
-          { connection: first, deadline: new Deadline(QUERY_TIMEOUT_MS), withExtraConnection },
-          onUnacknowledged,
-        )
+        .abandonCommits({ connection: first, deadline: new Deadline(QUERY_TIMEOUT_MS), withExtraConnection })
         .finally(() => used.forEach((connection) => connection.discard()));
     } finally {
       this.#isChecking = false;

@@ -4,10 +4,9 @@
  */
 import { getErrorCode, type Row, columnText, UNKNOWN_VARIABLE, type QueryFn } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
+import type { Metadata } from "../server/metadata.ts";
 
 export interface SemiSyncDialect {
-  /** The wait point: whether a commit waits before or after it becomes visible to other sessions. */
-  point: "AFTER_SYNC" | "AFTER_COMMIT";
   /** The engine's terms for the two sides, as they appear in variable names and statements. */
   terms: { source: string; replica: string };
   /** The maximum length of a user name. */
@@ -45,15 +44,18 @@ export interface SemiSyncDialect {
    * Ends the wait of all commits in progress, without reporting success to their clients. Returns how many sessions
    * were terminated.
    */
-  abandonCommits: (
-    control: Pick<Control, "connection" | "deadline" | "withExtraConnection">,
-    onUnacknowledged: () => void,
-  ) => Promise<number>;
+  abandonCommits: (control: Pick<Control, "connection" | "deadline" | "withExtraConnection">) => Promise<number>;
   /**
    * Returns whether all commits in progress end within `ms`. Null for an engine whose commits wait for at most one
    * replica.
    */
   haveCommitsEnded: ((control: Control, ms: number) => Promise<boolean>) | null;
+  /** Whether a commit has long been waiting for a replica, so that a statement on the binary log may wait with it. */
+  isLogLocked?: (query: QueryFn) => Promise<boolean>;
+  /** Whether a statement such as `GRANT` keeps the accounts locked while it waits for a replica. */
+  areAccountsLocked?: (query: QueryFn) => Promise<boolean>;
+  /** Absent for an engine whose commits always wait before other sessions can read them. */
+  changeWaitPoint?: (control: Control, showsCommits: boolean) => Promise<void>;
 }
 
 /** The variables under MariaDB's names, without `rpl_semi_sync_` and `master_`. */
@@ -144,10 +146,11 @@ const ENDLESS_MS = 315_360_000_000;
 /** Returns the values with which every commit waits until `k` replicas have it. */
 export function semiSyncValuesFor(
   k: number,
-  { point, haveCommitsEnded }: SemiSyncDialect,
+  { changeWaitPoint, haveCommitsEnded }: SemiSyncDialect,
+  { showsCommits }: Pick<Metadata, "showsCommits">,
 ): Partial<Record<SemiSyncVariable, string>> {
   return {
-    wait_point: point,
+    wait_point: changeWaitPoint && showsCommits ? "AFTER_COMMIT" : "AFTER_SYNC",
     timeout: String(ENDLESS_MS),
     wait_no_slave: "1",
     ...(haveCommitsEnded && { wait_for_slave_count: String(k) }),

@@ -61,7 +61,7 @@ export async function applySyncSet(context: SyncSetContext, { k, members }: Sync
   await createMemberAccounts(context, members);
   if (!isReplica) {
     if ((await readRequiredAcks(context)) < k) await waitForAcknowledgers(context, k);
-    await enableSemiSync(query, semiSync, k);
+    await enableSemiSync(context, semiSync, k);
   }
   assertNotSuperseded(context);
   await (needsSeveralAcks ? dropCountedAccounts(context, members) : dropOtherAccounts(context, members));
@@ -73,15 +73,15 @@ export async function installSemiSync(context: AccountContext): Promise<void> {
 }
 
 /** Every commit from now on waits until `k` replicas have it. Fails with `not-supported`. */
-export async function enableSemiSync(query: QueryFn, semiSync: SemiSyncDialect, k: number): Promise<void> {
-  const { enabled } = await setSemiSyncVariables(query, semiSyncValuesFor(k, semiSync));
+export async function enableSemiSync(control: Control, semiSync: SemiSyncDialect, k: number): Promise<void> {
+  const values = semiSyncValuesFor(k, semiSync, readMetadata(control.options.dataDirectory));
+  const { enabled } = await setSemiSyncVariables((sql) => runQuery(control, sql), values);
   if (!enabled) throw new Refusal("not-supported", "the server has no plugin for semi-synchronous replication");
 }
 
 /**
- * Logs a statement that changes nothing, so that replicas have something to acknowledge. A MariaDB replica that
- * reconnects does not acknowledge what it already had, so a waiting commit would hang forever unless another one
- * follows.
+ * Logs a statement that changes nothing, so that replicas have something to acknowledge. That covers all earlier
+ * commits, which a MariaDB replica does not acknowledge if it already had them when it connected.
  */
 export async function wakeCommits(connection: ServerConnection, { noOperation }: SemiSyncDialect): Promise<void> {
   const { value } = await connection.queryOne("SELECT @@global.read_only AS value", WAKE_MS);
@@ -120,12 +120,8 @@ async function clearCountedIfCommitsEnded(context: SyncSetContext): Promise<bool
 
 /** Returns how many replicas the server's commits currently wait for. */
 async function readRequiredAcks(context: SyncSetContext): Promise<number> {
-  const {
-    enabled,
-    wait_point: point,
-    wait_for_slave_count: count,
-  } = await readSemiSyncVariables((sql) => runQuery(context, sql));
-  return enabled?.value === "1" && point?.value === context.semiSync.point ? Number(count?.value ?? 1) : 0;
+  const { enabled, wait_for_slave_count: count } = await readSemiSyncVariables((sql) => runQuery(context, sql));
+  return enabled?.value === "1" ? Number(count?.value ?? 1) : 0;
 }
 
 /**

@@ -38,19 +38,8 @@ const QUERY_TIMEOUT_MS = 1_000;
 
 const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
 
-/**
- * Returns why the server must be stopped instead of demoted, or null if no reason is known. It runs while clients still
- * write, so the demotion itself may still find a reason. Spec: PROOF-8
- */
-export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): Promise<string | null> {
-  const [account] = (await dialect.demotion.privilegedClients?.(query)) ?? [];
-  return account === undefined
-    ? findDemotionBlocker(query, dialect)
-    : `the account ${account} is in use, and can write on a replica: keep its direct clients away from this server`;
-}
-
-/** Returns why the data could change even without a new client transaction, or null if it cannot. */
-async function findDemotionBlocker(query: QueryFn, { engine }: Dialect): Promise<string | null> {
+/** Returns why the data could change even without a new client transaction, or null if it cannot. Spec: PROOF-8 */
+export async function findDemotionBlocker(query: QueryFn, { engine }: Dialect): Promise<string | null> {
   // MySQL needs XA_RECOVER_ADMIN for this. If the agent's account lacks it, the server is restarted.
   if ((await query("XA RECOVER")).length > 0) return "it has prepared XA transactions";
   const { managed, named } = await readReplicationConnections(query, engine);
@@ -98,6 +87,7 @@ export class Demotion {
     await this.#holder.connect();
     const { session } = this;
     await stopEventScheduler(control);
+    await this.#dialect.demotion.revokeExemptions?.(control);
     await this.#raiseBarrier(control);
     const blocker = await findDemotionBlocker(query, this.#dialect);
     if (blocker !== null) throw new Refusal("writable", blocker);

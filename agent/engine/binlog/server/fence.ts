@@ -10,7 +10,7 @@ import type { Control } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
 import type { Probe } from "../probe/probe.ts";
 import { BufferPool } from "./buffer-pool.ts";
-import { Demotion, predictDemotionBlocker } from "./demotion.ts";
+import { Demotion, findDemotionBlocker } from "./demotion.ts";
 import { readMetadata } from "./metadata.ts";
 import { type FenceLimits, fenceProcess } from "./stop.ts";
 
@@ -68,10 +68,13 @@ export class Fence {
         await this.bufferPool
           .flush(query, { deadline: new Deadline(deadline.remainingMs * FLUSH_SHARE), signal })
           .catch(this.#warn);
-      if (await probe.needsNewLogFile("agent")) await query("FLUSH LOCAL BINARY LOGS");
-      const [row] = await query("SELECT @@version AS version");
-      if ((await query(dialect.logStatusSql(columnText(row?.["version"])))).length === 0)
-        throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
+      // A log for which commits wait has not stopped.
+      if (!(await dialect.semiSync.isLogLocked?.(query))) {
+        if (await probe.needsNewLogFile("agent")) await query("FLUSH LOCAL BINARY LOGS");
+        const [row] = await query("SELECT @@version AS version");
+        if ((await query(dialect.logStatusSql(columnText(row?.["version"])))).length === 0)
+          throw new Refusal("log-stopped", "the server writes no binary log: others lack what it has written since");
+      }
       if (!signal.aborted) this.#prepared = { blocker };
     });
   }
@@ -103,7 +106,7 @@ export class Fence {
   async #findBlocker(query: QueryFn): Promise<string | null> {
     const { probe, dialect } = this.#deps;
     if (await probe.isRestartPending()) return "a restart was pending";
-    return predictDemotionBlocker(query, dialect).catch((error: Error) => error.message);
+    return findDemotionBlocker(query, dialect).catch((error: Error) => error.message);
   }
 
   /** Returns null on success, and otherwise the reason for the failure. */
@@ -136,8 +139,7 @@ export class Fence {
     if (probe.commitsBypassReplicas || this.demotion.holdsCommitsBack)
       return fenceProcess(dataDirectory, { fastMs: 0, deadlineMs }).finally(() => this.demotion.abandon());
     this.demotion.abandon();
-    if ((beforeStop === null && !isForSwitch) || fastMs === 0 || tryFindServerProcess(dataDirectory) === null)
-      return fenceProcess(dataDirectory, limits);
+    if (fastMs === 0 || tryFindServerProcess(dataDirectory) === null) return fenceProcess(dataDirectory, limits);
     probe.isStopping = true;
     const [cleanShutdown, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
     try {
@@ -166,7 +168,6 @@ export class Fence {
   async #shouldKill(ms: number, isForSwitch: boolean): Promise<boolean> {
     const { dialect, withExtraConnection, options } = this.#deps;
     const [{ endCommits }, { dataDirectory }] = [dialect, options];
-    if (endCommits === null) return false;
     return withExtraConnection((connection) => endCommits(connection, ms, { dataDirectory, isForSwitch })).then(
       ({ isDone }) => isDone,
       () => readMetadata(dataDirectory).awaited > 0,

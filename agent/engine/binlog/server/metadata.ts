@@ -15,6 +15,8 @@ export interface Metadata {
   upstream: Endpoint | null;
   /** How many replicas must acknowledge a commit when this server is the primary; 0 in an asynchronous dataservice. */
   awaited: number;
+  /** Whether MariaDB's commits wait only after other sessions can read them, as agents before 0.8.0 need it. */
+  showsCommits: boolean;
   /**
    * The accounts that could acknowledge commits before a member left the sync set. It is set while a waiting commit may
    * still count that member's acknowledgement, and is otherwise null.
@@ -49,6 +51,10 @@ export interface Metadata {
   hadGtids: string;
   /** Whether the server was seen to accept writes without logging them. */
   wroteUnlogged: boolean;
+  /** Whether it did so because its binary log had stopped, and has not marked that in the log yet. */
+  isStopUnmarked?: boolean;
+  /** The sequence number up to which a MariaDB server also has the unlogged writes (`../../mariadb/unlogged.ts`). */
+  completeUpTo?: number;
   /**
    * The replica's delay in seconds while it is suspended, from a failover until the server follows again; otherwise 0.
    */
@@ -64,6 +70,7 @@ const EMPTY_METADATA: Metadata = {
   systemId: null,
   upstream: null,
   awaited: 0,
+  showsCommits: false,
   countedWith: null,
   logIndex: null,
   relayIndex: null,
@@ -89,7 +96,8 @@ export function readMetadata(dataDirectory: string): Metadata {
   const cached = inMemory.get(dataDirectory);
   if (cached) return cached;
   try {
-    return { ...EMPTY_METADATA, ...(JSON.parse(readIfExists(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
+    const stored = JSON.parse(readIfExists(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>;
+    return { ...EMPTY_METADATA, showsCommits: Number(stored.awaited) > 0, ...stored };
   } catch {
     return EMPTY_METADATA;
   }

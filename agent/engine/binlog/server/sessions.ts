@@ -42,17 +42,17 @@ export interface ClientSession {
 const NON_CLIENT_COMMANDS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
 const COLUMNS = `p.id AS id, p.command IN ('Query', 'Execute') AS executes, IF(p.command = 'Sleep', p.time, 0) AS slept,
   ${IS_EVENT_SQL} AS is_event`;
+export const IS_AWAITING_REPLICA_SQL = "state LIKE 'Waiting for semi-sync ACK%'";
 const SESSIONS_SQL = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
 const SESSIONS_WITH_TRANSACTIONS_SQL = `
-  SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
+  SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state = 'Commit' OR ${IS_AWAITING_REPLICA_SQL} AS commits
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id`;
 
 /** The columns that identify the session in row `p` of the process list. */
 export const SESSION_COLUMNS =
   "p.id AS id, p.user AS user, COALESCE(p.db, '') AS db, p.host AS host, p.command = 'Sleep' AS idle";
 
-export const AWAITING_REPLICA_SQL =
-  "SELECT id AS id FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%'";
+export const AWAITING_REPLICA_SQL = `SELECT id AS id FROM information_schema.processlist WHERE ${IS_AWAITING_REPLICA_SQL}`;
 
 /**
  * `information_schema.innodb_trx` is served from a cache, which InnoDB refreshes only if nobody has read it for 100 ms.
@@ -67,14 +67,15 @@ export function isClientSql(replicationUser: string): string {
 
 /**
  * Lists all client sessions, including those that have connected but not yet logged in. Set `includesTransactions` at
- * most once every TRANSACTIONS_EVERY_MS.
+ * most once every TRANSACTIONS_EVERY_MS. A session that waits for a replica comes last: on MariaDB its end would report
+ * success to those that commit with it. Spec: ACK-1
  */
 export async function listClientSessions(
   { connection, replicationUser, ownSessionIds }: SessionContext,
   { ms, includesTransactions }: { ms: number; includesTransactions: boolean },
 ): Promise<ClientSession[]> {
   const rows = await connection.query(
-    `${includesTransactions ? SESSIONS_WITH_TRANSACTIONS_SQL : SESSIONS_SQL} WHERE ${isClientSql(replicationUser)}`,
+    `${includesTransactions ? SESSIONS_WITH_TRANSACTIONS_SQL : SESSIONS_SQL} WHERE ${isClientSql(replicationUser)} ORDER BY ${IS_AWAITING_REPLICA_SQL}`,
     ms,
   );
   const spared = new Set(ownSessionIds());

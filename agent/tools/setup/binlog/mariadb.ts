@@ -3,6 +3,7 @@ import type { ServerFacts, Software } from "../server.ts";
 import { queryAsAdmin } from "./administrator.ts";
 import { softwareFor } from "./software.ts";
 import { MARIADB_CHECKS } from "../../../engine/mariadb/check.ts";
+import { RESTORATION_SQL } from "../../../engine/mariadb/exemptions.ts";
 import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
 
@@ -41,7 +42,11 @@ export const MARIADB: Software = softwareFor({
       : [],
   derivePassword: (given) => given,
   arrange: async () => ({ afterRestart: [], others: [ALLOW_PURGE], changes: [], tasks: [] }),
-  restore: () => ({ changes: [], tasks: [] }),
+  restore: (facts) => {
+    const apply = async () => void (await queryAsAdmin(facts, RESTORATION_SQL));
+    const change = { what: "give privileged accounts their READ_ONLY ADMIN back", details: [], apply };
+    return { changes: facts.role === "replica" && facts.queryError === null ? [change] : [], tasks: [] };
+  },
 });
 
 async function isFit(

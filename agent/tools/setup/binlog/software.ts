@@ -23,8 +23,8 @@ import { restrictSocket, hasOwnDirectory, unrestrictSocket } from "./socket.ts";
 import { deleteFile, type Change, hostPath } from "../../../os/file-changes.ts";
 import type { EngineCheck } from "../../../engine/requirements.ts";
 
-/** The file that the agent keeps in the data directory. */
-const AGENT_DATA_FILE = "interrex.json";
+/** The files that the agent keeps in the data directory. */
+const AGENT_DATA_FILES = ["interrex.json", "interrex-init.sql"];
 
 export function softwareFor(dialect: SetupDialect): Software {
   const { engine, program } = dialect;
@@ -55,7 +55,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       ...new ManagedOptionFile(host, facts.configFile, READ_ONLY_FILE).delete(),
       ...unrestrictSocket(host, { server, facts }),
       ...(isBootstrapped ? await restorePlainReplication(dialect, { server, facts }, isLast) : []),
-      ...deleteFile(hostPath(host, join(server.dataDirectory, AGENT_DATA_FILE))),
+      ...AGENT_DATA_FILES.flatMap((file) => deleteFile(hostPath(host, join(server.dataDirectory, file)))),
     ],
     // Setup never has to create a server, because installing the package does that.
     create: () => null,

@@ -71,7 +71,14 @@ function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
   const lacking = membersLackingUnlogged(state).filter((name) => name !== member && !hasDiverged(state, name));
   if (lacking.length === 0) return [];
   const count = Math.max(...lacking.map((name) => countUnlogged(state, name)));
-  const facts = { member, count, lacking, ...repairFacts(state, lacking[0] ?? "", "provision") };
+  const isMariadb = state.live.hosts[member]?.poll.server?.position?.engine === "mariadb";
+  const facts = {
+    member,
+    count,
+    lacking,
+    ...(isMariadb && { hadLogStopped: true as const }),
+    ...repairFacts(state, lacking[0] ?? "", "provision"),
+  };
   return [buildProblem(UNLOGGED_PROBLEMS, "unlogged-transactions", facts)];
 }
 

@@ -14,6 +14,7 @@ import {
   KNOWS_CANCEL_GUARD,
   KNOWS_DRAIN_ROUNDS,
   KNOWS_INSTALLATIONS,
+  KNOWS_LOST_ACKS,
   KNOWS_ORDERS,
   KNOWS_UPGRADES,
   KNOWS_WATCH,
@@ -149,6 +150,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && buildResumeTerms(ctx, poll)),
     ...(decides && buildDivergence(ctx, poll)),
     ...(decides && buildDegradeLimit(ctx, poll.host)),
+    ...(decides && describeAgents(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
     routes,
@@ -162,6 +164,16 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     call,
     peers: listPeers(ctx, poll.host),
   };
+}
+
+/** A member that has not been heard may have an old agent, until it counts as silent. Spec: ACK-1 */
+function describeAgents(ctx: StepContext, { protocol, server }: Poll): Pick<ReplyBody, "hasOldAgents"> {
+  if (protocol < KNOWS_LOST_ACKS || server?.position?.engine !== "mariadb") return {};
+  const known = Object.keys(ctx.durable.members).map((name) => ctx.live.hosts[name]?.poll.protocol);
+  if (known.some((each) => each !== undefined && each < KNOWS_LOST_ACKS)) return { hasOldAgents: true };
+  return known.includes(undefined) && reachableForMs(ctx) < ctx.durable.settings.silentMs
+    ? {}
+    : { hasOldAgents: false };
 }
 
 type ReplyDecisions = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"> & {

@@ -43,6 +43,7 @@ beforeEach(() => {
   const kept = {
     upstream: null,
     awaited: 0,
+    showsCommits: false,
     countedWith: null,
     relayIndex: null,
     purged: "",

@@ -54,7 +54,7 @@ test.each([
       rebuild: null,
       log: pino({ level: "silent" }),
     };
-    const engine = binlogEngine(options, { ...MYSQL, beforeStop, endCommits: null });
+    const engine = binlogEngine(options, { ...MYSQL, beforeStop, endCommits: async () => ({ isDone: false }) });
     const ended = once(server, "exit");
     expect(await engine.fence({ fastMs, killMs: 20_000, deadlineMs: 30_000 })).toEqual({ ok: true });
     const [, by] = (await ended) as [unknown, string];
