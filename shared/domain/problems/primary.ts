@@ -277,6 +277,8 @@ export const OUTAGE_PROBLEMS = {
       detail: (facts) => (facts.hasOther === false ? describeObstacles(facts) : `${describePrimaryLoss(facts)}.`),
       remedy: (facts) => {
         const { deposed, holder = deposed, policy, isKeptOut } = facts;
+        if (facts.hasLostLog || holder === facts.successor)
+          return advise`If newer data of ${holder} exists, put it back first. ${ACCEPT_LOSS} then promotes the member with the most data.`;
         const back =
           policy === "automatic" && !isKeptOut
             ? `To lose nothing, bring ${holder} back: it then resumes by itself.`

@@ -67,6 +67,10 @@ function withoutPrimary(durable: DurableState, hosts: Host[], { code, cause, dep
   const isOldPrimaryExcluded = deposed !== null && isSetByOperator((durable.members[deposed] as MemberRecord).reason);
   if ((code === "loss-exceeds-limit" || code === "commits-missing") && isOldPrimaryExcluded)
     return { kind: "needs-a-person", code };
+  // The only disk that had the missing commits has gone back, or belongs to another machine.
+  const { lostEpoch = 0, forkedEpoch = 0, replaced } = durable.identities[deposed] ?? {};
+  const isOtherDisk = Math.max(lostEpoch, forkedEpoch) >= lastOpenedEpoch(durable.reigns, durable.epoch) || replaced;
+  if (code === "commits-missing" && isOtherDisk) return { kind: "needs-a-person", code };
   if (!hasEligible(durable, hosts)) return { kind: "needs-a-person", code: "nobody-left" };
   // An operator named a target that cannot take over. The operator was told, and must decide.
   const wasNamed = code === "target-behind" || (code === "target-not-eligible" && cause !== "lease-lost");

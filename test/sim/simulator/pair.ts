@@ -91,6 +91,25 @@ export const PAIR_WORLDS: Readonly<Record<string, Partial<Scenario>>> = {
   "overlaps-mysql": { ...OVERLAPS, engine: "mysql" },
   "overlaps-three": { ...OVERLAPS, members: THREE, autoRejoin: false, chaosFromMs: 30_000, alwaysWaits: true },
   "overlaps-three-degrade": { ...OVERLAPS, members: THREE, syncPolicy: { k: 1, onLoss: "degrade" } },
+  // The coordinator that has lowered the sync set may be gone, and its successor's copy may be older.
+  "overlaps-standby": {
+    ...OVERLAPS,
+    checksRefusals: false,
+    hasStandby: true,
+    faults: ["overlap", "overlap", "deciding-coordinator-lost", "coordinators-partition", "operator-takeover"],
+    faultEveryMs: 12_000,
+  },
+  "overlaps-restores": {
+    ...OVERLAPS,
+    checksRefusals: false,
+    faults: ["overlap", "overlap", "coordinator-restore", "coordinator-away"],
+    faultEveryMs: 12_000,
+  },
+  "overlaps-older-data": {
+    ...OVERLAPS,
+    checksRefusals: false,
+    faults: ["overlap", "overlap", "data-restored", "state-file-lost"],
+  },
   "pair-crashes": CRASHING_SERVERS,
   "pair-crashes-async": { ...CRASHING_SERVERS, durability: "async" },
   "three-crash-async": {

@@ -243,6 +243,20 @@ test("nobody is promoted if the dead server's log is longer, and can neither be 
   expect(phaseOf(cluster)).toMatchObject(BLOCKED);
 });
 
+test("if the old primary returns with an older copy of its data, only the command that `ls` prints ends the outage", () => {
+  const cluster = loseHost(degraded());
+  killServer(cluster, "db1");
+  say(cluster, "db1", { server: { position: position("0/3000080") } });
+  live(cluster, 20_000, { usesSyncSets: true, obey: HOST_LOST.obey! });
+  expect([phaseOf(cluster), listProblems(cluster.state)[0]?.remedy]).toMatchObject([
+    BLOCKED,
+    expect.stringMatching(/^If newer data/),
+  ]);
+  ask(cluster, { ...FAILOVER, acceptLoss: true });
+  live(cluster, 10_000, { usesSyncSets: true });
+  expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", opened: true });
+});
+
 test("a primary that has committed alone is not deposed while its disk hangs", () => {
   const cluster = degraded();
   talk(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, commitWaitMs: 60_000 } } });
