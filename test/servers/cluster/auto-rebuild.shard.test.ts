@@ -56,7 +56,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     const { events } = await cluster.client.events(DATASERVICE, 0);
     // A client that retries finds the rows of the terminated commits, which no replica has yet.
     const gaps = events.filter(({ kind }) => kind === "durability-broken").map((event) => JSON.stringify(event));
-    expect(gaps).toEqual(database === POSTGRES ? [] : [expect.stringContaining("unacknowledged-commits")]);
+    expect(gaps.map((gap) => gap.includes("unacknowledged-commits"))).toEqual(database === POSTGRES ? [] : [true]);
     // Before that, `auto_rejoin` may start a server whose log is not read yet, and rightly give it up.
     const allowedAt = events.findIndex(({ kind }) => kind === "setting-changed");
     expect(allowedAt).toBeGreaterThan(0);
