@@ -22,7 +22,7 @@ import type { ConnectionContext } from "./connection-context.ts";
 import { GateClient } from "./gate-client.ts";
 import { SessionMover } from "./keep/mover.ts";
 import type { ConnectionControls, Forwarding, LentServer, Mover, Talk } from "./mover-interface.ts";
-import type { ReadOnlyFilter, SessionEnds } from "./protocol/wire-protocol.ts";
+import type { SessionFilter, SessionEnds } from "./protocol/wire-protocol.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import { closeWith, closeNowWith } from "./refusal.ts";
 import { SERVER_LEFT, Session } from "./session.ts";
@@ -37,7 +37,7 @@ type ConnectionPhase =
       destination: Destination;
       attempt: Attempt;
       sent: number;
-      filter: ReadOnlyFilter | null;
+      filter: SessionFilter | null;
       sinceMs: number;
     }
   | { kind: "talking"; talk: Talk }
@@ -349,7 +349,9 @@ export class Connection {
     this.#mover?.onPassthrough();
     this.#client.early = this.#client.early.subarray(sent);
     this.#opened(destination, sinceMs);
-    this.#startForwarding(destination, { server: link, fromServer: first, edits: filter });
+    const { protocol, isForReaders } = this.#context;
+    const edits = filter ?? (isForReaders ? null : (protocol.guard?.(first) ?? null));
+    this.#startForwarding(destination, { server: link, fromServer: first, edits });
   }
 
   /**
@@ -366,7 +368,7 @@ export class Connection {
   /** Starts forwarding, beginning with the bytes that are already buffered. Spec: DOOR-2 */
   #startForwarding(destination: Destination, { server, fromServer, own = NOTHING, edits, watcher }: Forwarding): void {
     const { nextCarrier, covers, coveredForMs, isVacated, now, cancels, isForReaders } = this.#context;
-    const [{ toServer, toClient, isHolding }, { gated }] = [edits ?? {}, this];
+    const [{ toServer, toClient, isHolding, findCargo }, { gated }] = [edits ?? {}, this];
     this.#client.stopReadingEarly();
     const early = this.#client.takeEarly();
     let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
@@ -386,6 +388,7 @@ export class Connection {
         first,
         edit: toServer && ((chunk) => (watcher?.takesRequest(chunk) ? NOTHING : toServer(chunk))),
         isHolding,
+        findCargo,
       },
       toClient: {
         first: greeting,

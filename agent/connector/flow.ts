@@ -10,6 +10,7 @@
 import type { Socket } from "node:net";
 import { NOTHING } from "./bytes.ts";
 import type { Carrier, Loan } from "./carrier/carrier.ts";
+import type { Cargo } from "./carrier/slots.ts";
 import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
 import { crash } from "../process/faults.ts";
 
@@ -35,7 +36,8 @@ export interface FlowOptions {
   /** While `edit` holds bytes back, reading pauses and the source's EOF is not forwarded. `wake` runs `edit` again. */
   isHolding?: (() => boolean) | undefined;
   mayForward: (chunk: Buffer) => boolean;
-  /** Ignored if `edit` is set. */
+  /** What the carrier may forward from now on. By default that is anything, or nothing if `edit` is set. */
+  findCargo?: (() => Cargo | null) | undefined;
   lending?: Lending | null;
   /** Called when everything read has been forwarded: once at the start, and then after each chunk. */
   onForwarded?: (() => void) | undefined;
@@ -73,6 +75,7 @@ export class Flow {
     first,
     edit,
     isHolding,
+    findCargo = () => (edit ? null : "anything"),
     mayForward,
     lending,
     onForwarded,
@@ -103,7 +106,7 @@ export class Flow {
       this.#pending = this.#edit ? this.#edit(chunk) : chunk;
       this.advance();
       this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
-      if (lending && !edit && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending);
+      if (lending && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending, findCargo());
     });
     source.once("end", this.#onSourceEnd);
   }
@@ -185,19 +188,20 @@ export class Flow {
     return !this.#isFlushing;
   }
 
-  #lend({ carrier, provedForMs }: Lending): void {
+  #lend({ carrier, provedForMs }: Lending, cargo: Cargo | null): void {
+    if (!cargo) return;
     carrier.countChunk();
     if (this.#pending || this.#isFlushing) return;
     const [source, destination] = [this.#source, this.#destination];
     if (!(source instanceof KeptBufferSocket && destination instanceof KeptBufferSocket)) return;
-    this.#loan = carrier.take({ source, destination, provedForMs, onReturned: this.#onReturned });
+    this.#loan = carrier.take({ source, destination, cargo, provedForMs, onReturned: this.#onReturned });
     if (this.#loan) source.pause();
   }
 
-  readonly #onReturned = (bytes: Buffer | null): void => {
+  readonly #onReturned = (bytes: Buffer | null, needsEdit: boolean): void => {
     this.#loan = null;
     this.#smallChunks = 0;
-    this.#pending = bytes;
+    this.#pending = bytes && needsEdit && this.#edit ? this.#edit(bytes) : bytes;
     // A session that is being cut gets no more bytes.
     if (!this.#source.destroyed && !this.#destination.destroyed) this.advance();
   };

@@ -6,7 +6,7 @@ import type { Destination } from "#shared/core/connector/route-rules.ts";
 import type { ClientSide } from "./client-side.ts";
 import type { GateClient } from "./gate-client.ts";
 import type { Link } from "./keep/channel.ts";
-import type { ReadOnlyFilter, SessionEnds } from "./protocol/wire-protocol.ts";
+import type { SessionFilter, SessionEnds } from "./protocol/wire-protocol.ts";
 
 /** A connection to a server, and the bytes that the server has sent on it and nobody has read. */
 export interface LentServer {
@@ -47,7 +47,7 @@ export interface Forwarding {
   fromServer: Buffer;
   /** The connector's own messages to the client, which go first. */
   own?: Buffer;
-  edits: ReadOnlyFilter | null;
+  edits: SessionFilter | null;
   watcher?: SessionWatcher | undefined;
 }
 

@@ -8,7 +8,7 @@ import type { Link } from "./keep/channel.ts";
 import { closeNowWith } from "./refusal.ts";
 import type { TerminationDetector } from "./termination-detector.ts";
 
-type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
+type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding" | "findCargo">;
 
 export interface SessionOptions extends Pick<FlowOptions, "lending" | "onForwarded"> {
   mayForward: () => boolean;

@@ -12,7 +12,7 @@ import { getSystemErrorName } from "node:util";
 import { Worker } from "node:worker_threads";
 import { getDescriptor, type KeptBufferSocket } from "../socket-io.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
-import { LAYOUT_VERSION, SLOT_COUNT, Slots } from "./slots.ts";
+import { type Cargo, LAYOUT_VERSION, SLOT_COUNT, Slots } from "./slots.ts";
 import { loadSystemCalls, type SystemCalls } from "./system-calls.ts";
 import type { Leftover, ThreadData, ThreadMessage } from "./thread.ts";
 
@@ -36,10 +36,11 @@ const THRESHOLDS: CarrierThresholds = { chunks: 1_000, busyMs: 1_000, quietMs: 6
 export interface FlowOffer {
   source: KeptBufferSocket;
   destination: KeptBufferSocket;
+  cargo: Cargo;
   /** Returns for how many more milliseconds bytes may be forwarded. */
   provedForMs: () => number;
-  /** Called when the flow returns to the connector. `bytes` were read but not yet written. */
-  onReturned: (bytes: Buffer | null) => void;
+  /** Called when the flow returns to the connector. `bytes` were read but not yet written, and with `needsEdit` are no cargo. */
+  onReturned: (bytes: Buffer | null, needsEdit: boolean) => void;
 }
 
 export interface Loan {
@@ -90,7 +91,7 @@ export class Carrier {
   }
 
   /** Lends a flow to the thread. Returns null if the thread cannot take it. */
-  take({ source, destination, provedForMs, onReturned }: FlowOffer): Loan | null {
+  take({ source, destination, cargo, provedForMs, onReturned }: FlowOffer): Loan | null {
     const thread = this.#thread;
     if (!thread?.isReady) return null;
     const [from, to] = [getDescriptor(source), getDescriptor(destination)];
@@ -110,14 +111,14 @@ export class Carrier {
       system.unwatch(epoll, from);
       this.#endLoan(slot, {});
     };
-    this.#loans.set(slot, ({ bytes, errno }) => {
+    this.#loans.set(slot, ({ bytes, errno, needsEdit = false }) => {
       for (const socket of [source, destination]) socket.off("closing", recall);
       if (errno !== undefined) source.destroy(new Error(`read ${getSystemErrorName(errno)}`));
-      onReturned(bytes ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : null);
+      onReturned(bytes ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : null, needsEdit);
     });
     for (const socket of [source, destination]) socket.on("closing", recall);
     renew();
-    slots.lend(slot, from, to);
+    slots.lend(slot, from, to, cargo);
     return { renew };
   }
 

@@ -11,10 +11,13 @@
  * Increment this whenever the slots, or the thread's data or messages, change. After an upgrade, the thread's file on
  * disk can be newer than the running process.
  */
-export const LAYOUT_VERSION = 1;
+export const LAYOUT_VERSION = 2;
 
 /** Flows beyond this number stay with the connector. */
 export const SLOT_COUNT = 32_768;
+
+/** What the thread may forward of a flow. `commands` are those of a MariaDB client, if they are whole and no `KILL`. */
+export type Cargo = "anything" | "commands";
 
 const EMPTY = 0;
 const LENT = 1;
@@ -33,13 +36,19 @@ export class Slots {
   readonly #states: Int32Array;
   readonly #sources: Int32Array;
   readonly #destinations: Int32Array;
+  readonly #takesAnything: Uint8Array;
 
-  constructor(memory = new SharedArrayBuffer(20 * SLOT_COUNT)) {
+  constructor(memory = new SharedArrayBuffer(21 * SLOT_COUNT)) {
     this.memory = memory;
     this.#provedUntilMs = new Float64Array(memory, 0, SLOT_COUNT);
     this.#states = new Int32Array(memory, 8 * SLOT_COUNT, SLOT_COUNT);
     this.#sources = new Int32Array(memory, 12 * SLOT_COUNT, SLOT_COUNT);
     this.#destinations = new Int32Array(memory, 16 * SLOT_COUNT, SLOT_COUNT);
+    this.#takesAnything = new Uint8Array(memory, 20 * SLOT_COUNT, SLOT_COUNT);
+  }
+
+  getCargo(slot: number): Cargo {
+    return this.#takesAnything[slot] ? "anything" : "commands";
   }
 
   getSource(slot: number): number {
@@ -64,7 +73,8 @@ export class Slots {
   }
 
   /** Makes a flow available to the thread. The connector calls this after it has set the deadline with `prove`. */
-  lend(slot: number, source: number, destination: number): void {
+  lend(slot: number, source: number, destination: number, cargo: Cargo): void {
+    this.#takesAnything[slot] = Number(cargo === "anything");
     this.#sources[slot] = source;
     this.#destinations[slot] = destination;
     Atomics.store(this.#states, slot, LENT);

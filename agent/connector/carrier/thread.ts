@@ -5,7 +5,7 @@
  */
 import { constants } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
-import { mayWarnOfCancel } from "../cancel-signs.ts";
+import { areHarmlessCommands, mayWarnOfCancel } from "../cancel-signs.ts";
 import { LAYOUT_VERSION, Slots } from "./slots.ts";
 import { loadSystemCalls } from "./system-calls.ts";
 
@@ -25,6 +25,8 @@ export interface Leftover {
    * did not accept them.
    */
   bytes?: Uint8Array;
+  /** The bytes are a whole chunk that is not the flow's cargo. */
+  needsEdit?: boolean;
   /** The negated errno of a failed read. It is passed on because the kernel reports it only once. */
   errno?: number;
 }
@@ -54,6 +56,8 @@ function carry(slot: number): Leftover | null {
   if (length === -EAGAIN) return null;
   // EOF need not be passed on, because the connector's next read sees it again.
   if (length <= 0) return length === 0 ? NO_LEFTOVER : { errno: length };
+  if (slots.getCargo(slot) === "commands" && !areHarmlessCommands(received, length))
+    return { bytes: system.chunk.slice(0, length), needsEdit: true };
   const mayPass = !mayWarnOfCancel(received, length) && slots.isProved(slot, system.bootNowMs());
   const written = mayPass ? Math.max(0, system.send(slots.getDestination(slot), length)) : 0;
   return written === length ? null : { bytes: system.chunk.slice(written, length) };

@@ -1,6 +1,6 @@
 /** The interface that each database protocol implements so that sessions can move to another server. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { ChunkTransform, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
+import type { ChunkTransform, SessionFilter, SessionEnds } from "../protocol/wire-protocol.ts";
 import type { CancelDone } from "./cancels.ts";
 import type { Channel } from "./channel.ts";
 import type { SessionIds } from "./session-ids.ts";
@@ -82,7 +82,7 @@ export interface Keeper {
    */
   login: (client: Channel, server: Channel) => Promise<CutReason | null>;
   /** Edits the traffic after the login, for a session that can never move to another server. */
-  readonly filter?: ReadOnlyFilter | null;
+  readonly filter?: SessionFilter | null;
   /**
    * `toServer` and `toClient` see every chunk after the login, in order. A chunk's buffer is reused after the call.
    * They never throw.

@@ -63,11 +63,6 @@ export function formatAmbiguousIdError(named: number): string {
 export class SessionIds {
   /** Increases when a session begins, moves or ends. */
   version = 0;
-  /**
-   * Records cancels in the other connector processes. Returns null if there are no others, and rejects if one does not
-   * respond.
-   */
-  announceCancel: (locations: SessionLocation[]) => Promise<CancelDone> | null = () => null;
   #foreign: SessionIdEntry[] = [];
   readonly #entries = new Set<SessionIdEntry>();
   /** The sessions by every id that they have had. */
@@ -130,11 +125,6 @@ export class SessionIds {
     for (const entry of this.#foreign) this.#unindex(entry);
     this.#foreign = entries.map((entry) => ({ ...entry, cancels: new Cancels() }));
     for (const entry of this.#foreign) this.#index(entry);
-  }
-
-  /** Records the cancels that another process is about to send. */
-  cancelAt(locations: SessionLocation[]): CancelDone {
-    return combineCancels(locations.map((at) => this.#findOwner(at.id, { at })?.cancels.add()));
   }
 
   /** Finds the session for the key of a CancelRequest, which begins with the process id. */

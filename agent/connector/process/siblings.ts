@@ -9,12 +9,12 @@ import { withTimeout } from "../../os/deadline.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
 import type { CancelGuard, CancelTarget } from "../cancel-guard.ts";
 import { type CancelDone, completeCancelLater } from "../keep/cancels.ts";
-import type { SessionLocation, SessionIds, SharedSessionIdEntry } from "../keep/session-ids.ts";
+import type { SessionIds, SharedSessionIdEntry } from "../keep/session-ids.ts";
 
 const RESPONSE_TIMEOUT_MS = 2_000;
 
-type CancelNotice = { places: SessionLocation[]; target?: CancelTarget };
-type SiblingRequest = { kind: "drain"; timeoutMs: number } | ({ kind: "cancel" } & CancelNotice);
+/** A process of 0.7.0 needs `places`, and sends no `target`. */
+type SiblingRequest = { kind: "drain"; timeoutMs: number } | { kind: "cancel"; places: []; target?: CancelTarget };
 type SiblingMessage =
   | { kind: "sibling" }
   | { kind: "sessions"; seats: SharedSessionIdEntry[] }
@@ -46,16 +46,11 @@ export class Siblings {
     this.#ids = ids;
     this.#onDrain = onDrain;
     this.#guard = guard;
-    if (ids) ids.announceCancel = (places) => (this.isEmpty ? null : this.#announce({ places }));
     guard.siblings = this;
   }
 
   get isEmpty(): boolean {
     return this.#all.size === 0;
-  }
-
-  hold(target: CancelTarget): Promise<CancelDone> {
-    return this.#announce({ places: [], target });
   }
 
   add(messages: SiblingSocket): void {
@@ -86,10 +81,10 @@ export class Siblings {
     this.#sendAll({ kind: "sessions", seats: this.#ids.shared() });
   }
 
-  async #announce(notice: CancelNotice): Promise<CancelDone> {
+  async hold(target: CancelTarget): Promise<CancelDone> {
     const id = ++this.#lastId;
     const markDone: CancelDone = (hasFailed) => this.#sendAll({ kind: "landed", id, hasFailed });
-    await this.#requestAll({ kind: "cancel", ...notice }, id).catch((error: unknown) => {
+    await this.#requestAll({ kind: "cancel", places: [], target }, id).catch((error: unknown) => {
       markDone(true);
       throw error;
     });
@@ -117,7 +112,7 @@ export class Siblings {
         this.shareSessions();
         return messages.send({ kind: "done", id: message.id });
       case "cancel": {
-        const done = message.target ? this.#guard.hold(message.target) : this.#ids?.cancelAt(message.places);
+        const done = message.target && this.#guard.hold(message.target);
         if (done) cancels.set(message.id, done);
         return messages.send({ kind: "done", id: message.id });
       }

@@ -18,6 +18,15 @@ export function errorPacket(sequence: number, error: { code: number; sqlState: s
   return buildPacket(sequence, Buffer.concat([head, Buffer.from(`#${error.sqlState}${error.text}`, "utf8")]));
 }
 
+/** The version in a greeting can be changed, but MariaDB also leaves out the first capability, CLIENT_MYSQL. */
+export function isMariadbGreeting(payload: Buffer): boolean {
+  const versionEnd = payload.indexOf(0, 1);
+  return (
+    versionEnd > 0 &&
+    (payload.subarray(0, versionEnd).includes("MariaDB") || ((payload[versionEnd + 14] ?? 1) & 1) === 0)
+  );
+}
+
 export interface PacketHead {
   sequence: number;
   /**

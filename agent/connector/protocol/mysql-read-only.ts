@@ -17,7 +17,7 @@ import {
   PacketRelay,
   type PacketAction,
 } from "./mysql-packets.ts";
-import type { ReadOnlyFilter, SessionEnds } from "./wire-protocol.ts";
+import type { SessionFilter, SessionEnds } from "./wire-protocol.ts";
 
 const CLIENT_COMPRESS = 1 << 5;
 const CLIENT_SSL = 1 << 11;
@@ -58,7 +58,7 @@ type ReadOnlyPhase =
  * Filters the session of a reader that was sent to the primary because no replica could serve it. No command passes
  * until the server has confirmed that the session is read-only. Spec: READ-3
  */
-export class MysqlReadOnly implements ReadOnlyFilter {
+export class MysqlReadOnly implements SessionFilter {
   readonly #ends: SessionEnds;
   readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#handleClientPacket(head));
   readonly #fromServer = new PacketRelay(HEAD_BYTES, (head) => this.#handleServerPacket(head));

@@ -2,8 +2,9 @@
  * The protocol of MariaDB and MySQL, in which the server speaks first. No client bytes can reach a server before its
  * greeting, so nothing can be executed twice.
  */
-import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
+import { ERROR_PACKET, errorPacket, HEADER_BYTES, isMariadbGreeting } from "./mysql-packets.ts";
 import { MysqlReadOnly } from "./mysql-read-only.ts";
+import { SoftKills } from "./soft-kills.ts";
 import type { FirstResponse, WireProtocol } from "./wire-protocol.ts";
 import { closeWith, type ClientError } from "../refusal.ts";
 
@@ -19,6 +20,7 @@ export const MYSQL_PROTOCOL: WireProtocol = {
   readFirstResponse,
   refuse: (client, _early, refusal) => closeWith(client, encodeRefusal(refusal)),
   readOnly: (ends) => new MysqlReadOnly(ends),
+  guard: (first) => (isMariadbGreeting(first.subarray(HEADER_BYTES)) ? new SoftKills() : null),
 };
 
 /** "Too many connections" (error 1040) counts as a response, because the client must see it. */

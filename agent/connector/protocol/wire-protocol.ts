@@ -1,5 +1,6 @@
 /** What the connector needs to know about a database's wire protocol until a client's session has begun. */
 import type { Socket } from "node:net";
+import type { Cargo } from "../carrier/slots.ts";
 import type { ClientError } from "../refusal.ts";
 
 export interface WireProtocol {
@@ -15,18 +16,22 @@ export interface WireProtocol {
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */
   refuse: (client: Socket, early: Buffer, refusal: ClientError) => void;
   /** Creates the filter for one reader's session on the primary. */
-  readOnly: (ends: SessionEnds) => ReadOnlyFilter;
+  readOnly: (ends: SessionEnds) => SessionFilter;
+  /** Creates the filter that a writer's session needs, if any, given the server's first bytes. */
+  guard?: (first: Buffer) => SessionFilter | null;
 }
 
 /** Transforms the bytes of one direction. It is called with the chunks in order. */
 export type ChunkTransform = (bytes: Buffer) => Buffer;
 
-/** Makes a session read-only. Spec: READ-3 */
-export interface ReadOnlyFilter {
+/** Changes the traffic of a session, for example to make it read-only. */
+export interface SessionFilter {
   toServer: ChunkTransform;
   toClient?: ChunkTransform;
   /** Whether client bytes are held back until the server responds. Reading from the client pauses meanwhile. */
   isHolding?: () => boolean;
+  /** What may bypass `toServer` from now on, so that the carrier thread can forward it. By default nothing may. */
+  findCargo?: () => Cargo | null;
 }
 
 export interface SessionEnds {

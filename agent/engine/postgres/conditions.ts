@@ -128,7 +128,11 @@ const COMMITS_WAIT: PostgresCondition = {
     return {
       found: `synchronous_commit is ${named.map(({ found }) => found).join(" and ")}${more}: such commits wait for no replica's disk`,
       remedy: named.map(({ remedy }) => remedy).join(" "),
-      names: listOffValue([server, ...others.map(({ value }) => value)]),
+      // The server's own value is no client's opt-out. Spec: SYNC-15
+      names: [
+        ...listOffValue([server, ...others.map(({ value }) => value)]),
+        ...(waitsForReplicas(server) ? [] : ["server"]),
+      ],
     };
   },
 };

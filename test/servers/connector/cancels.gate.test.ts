@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import { appendFileSync } from "node:fs";
 import { connect as connectTo } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import type { Client } from "pg";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
@@ -345,40 +346,27 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       expect(await written).toBe("success");
     });
 
-    // Spec: COMMIT-1
+    // Spec: COMMIT-3
     test.each([
       ["a number", "do 1", INSERT],
       ["a number", `begin; ${INSERT}`, "commit"],
       ["a number", `begin; ${INSERT}`, "begin"],
       ["a number", "do 1", `${INSERT} returning n`],
       ["a number", "do 1", `${INSERT}; select 1`],
+      ["a number", "do 1", "select noted()"],
       ["a parameter", "do 1", INSERT],
       ["one of two statements", "do 1", INSERT],
       ["the query's id", "do 1", INSERT],
       ["the account", "do 1", INSERT],
-    ])(
-      "a commit whose wait for a replica is ended by KILL QUERY (given as %s) does not report success: %s, %s",
-      async (way, before, sql) => {
-        const [victim, killer] = [await connect(), await connect()];
-        expect(await rig.move()).toEqual(MOVED);
-        await victim.query(before);
-        const ended = once(victim, "error");
-        const written = outcome(way === "a parameter" ? victim.execute(sql) : victim.query(sql));
-        await untilState(WAITING);
-        await WAYS[way]?.(killer, victim);
-        expect(await written).toMatchObject({ errno: 1_927, sqlState: "08007", message: UNKNOWN });
-        await ended;
-        await expect(victim.query("select 1")).rejects.toThrow(/closed|ECONNRESET|EPIPE/);
-      },
-    );
-
-    test("a killed query whose function has written gets an error, and its session stays usable", async () => {
+    ])("a commit goes on waiting for a replica after KILL QUERY (given as %s): %s, %s", async (way, before, sql) => {
       const [victim, killer] = [await connect(), await connect()];
-      const written = outcome(victim.query("select noted()"));
+      expect(await rig.move()).toEqual(MOVED);
+      await victim.query(before);
+      const written = outcome(way === "a parameter" ? victim.execute(sql) : victim.query(sql));
       await untilState(WAITING);
-      await WAYS["a number"]?.(killer, victim);
-      expect(await written).toMatchObject({ errno: 1_317, message: UNKNOWN });
-      expect(await rows(victim, "select 1 as n")).toEqual([{ n: 1 }]);
+      await WAYS[way]?.(killer, victim);
+      expect(await Promise.race([written, pause(200, "no response")])).toBe("no response");
+      expect(await rows(admin, inState(WAITING))).toMatchObject([{ COMMAND: "Killed" }]);
     });
 
     test("without semi-synchronous replication, a statement that succeeds despite KILL QUERY is reported to the client as successful", async () => {

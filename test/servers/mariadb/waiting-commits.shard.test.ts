@@ -95,6 +95,46 @@ test("a retry of a waiting commit gets no success, and the primary is not taken 
   await until("equal rows", SOON, async () => (await rowsOn(cluster, primary === "db1" ? "db2" : "db1")).length === 20);
 });
 
+// Spec: COMMIT-3
+test(
+  "20 commits that drivers cancel through a plain connector succeed only when the replica has them",
+  TIMEOUT,
+  async () => {
+    const cluster = await startPair("block");
+    const busy = connect(cluster.connectorPort);
+    const warmUp = async (count: number) => {
+      for (let sent = 0; sent < count; sent += 1) await busy.query("DO 1");
+    };
+    // The carrier thread takes over this session.
+    await warmUp(10_000);
+    const victims = IDS.map(() => connect(cluster.connectorPort));
+    await Promise.all(victims.map((victim) => victim.connect()));
+    const sleeper = connect(cluster.connectorPort);
+    await sleeper.connect();
+    const slept = sleeper.query("SELECT 1 FROM app.seq_1_to_2 WHERE SLEEP(600)", 120_000).catch(String);
+    await cluster.host("db2").crash();
+    const succeeded: number[] = [];
+    const written = victims.map(async (victim, index) => {
+      await victim.query(`INSERT INTO app.kept VALUES (${index + 1})`, 120_000);
+      succeeded.push(index + 1);
+    });
+    await untilProblem(cluster, "commits-wait");
+    for (const { id } of [...victims, sleeper]) {
+      await connect(cluster.connectorPort).query(`KILL QUERY ${id}`);
+      await warmUp(50);
+      await busy.query(`/* pool */ kill hard query ${id}`);
+    }
+    expect(await slept).toContain("interrupted");
+    await pause(1_000);
+    expect([succeeded, await rowsOn(cluster, "db1")]).toEqual([[], []]);
+
+    await cluster.host("db2").start();
+    await Promise.all(written);
+    await until("equal rows", SOON, async () => (await rowsOn(cluster, "db2")).length === 20);
+    expect(await alarms(cluster)).toEqual([]);
+  },
+);
+
 test("a prepared XA transaction survives the primary's host", TIMEOUT, async () => {
   const cluster = await startPair("degrade");
   const { epoch } = await cluster.status();

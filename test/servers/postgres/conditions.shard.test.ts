@@ -140,6 +140,7 @@ test.each([
   await type(primary, statements);
   const trouble = await problemReport(primary, PRIMARY, code);
   expect(trouble).toMatchObject({ detail: expect.stringContaining(words), breaks: expect.arrayContaining(["G2"]) });
+  expect(trouble?.names?.includes("server") === true).toBe(words.includes("for the server"));
   expect((await primary.engine.check()).find((line) => line.code === code)).toMatchObject({ remedy: trouble?.remedy });
   await type(primary, trouble?.remedy ?? "");
   await untilWell(primary, PRIMARY);

@@ -79,13 +79,16 @@ export class MysqlActivity {
     const isMidway = this.#isInTransaction || this.#awaitsTransaction || this.#awaitsFoundRows || this.#isSendingFile;
     return (
       !isMidway &&
-      !this.#options.kills.hasEnded &&
       !this.#isCut &&
       !this.#openRequest &&
       !this.#isReplica &&
       this.#requests.isAtPacketBoundary &&
       this.#responses.isAtPacketBoundary
     );
+  }
+
+  get isRunning(): boolean {
+    return this.#openRequest !== null;
   }
 
   get transaction(): Keeper["transaction"] {
@@ -98,8 +101,7 @@ export class MysqlActivity {
    * with one.
    */
   get mayInterrupt(): boolean {
-    const isOver = this.#wasInterrupted || this.#options.kills.hasEnded;
-    return !isOver && !this.#openRequest && !this.#isReplica && this.#responses.isAtPacketBoundary;
+    return !this.#wasInterrupted && !this.#openRequest && !this.#isReplica && this.#responses.isAtPacketBoundary;
   }
 
   get isHolding(): boolean {
@@ -130,10 +132,7 @@ export class MysqlActivity {
     [this.#hasMoved, this.hasFailed] = [true, false];
   }
 
-  #fromServer(head: PacketHead): PacketAction {
-    const { payload, length } = head;
-    const { kills } = this.#options;
-    if (kills.hasEnded) return "drop";
+  #fromServer({ payload, length }: PacketHead): PacketAction {
     const open = this.#openRequest;
     if (!open) {
       this.#wasInterrupted = true;
@@ -144,8 +143,8 @@ export class MysqlActivity {
     const part = response.feed(payload, length);
     if (part === "file") this.#isSendingFile = true;
     if (part === "prepared" && preparation) this.statements.add(preparation, payload);
-    const verdict = kills.packet(head, response, part);
-    if (!response.isOver) return verdict;
+    if (part === "prepared") this.#options.kills.recordPrepared(payload);
+    if (!response.isOver) return "pass";
     this.#openRequest = null;
     if (response.status !== null) {
       this.#isInTransaction = (response.status & STATUS.inTransaction) !== 0;
@@ -154,7 +153,7 @@ export class MysqlActivity {
     if (response.status !== null || response.error !== null) this.hasFailed = response.error !== null;
     if (this.#isInTransaction) this.#awaitsTransaction = false;
     open.onEnd(response);
-    return verdict;
+    return "pass";
   }
 
   #fromClient(head: PacketHead): PacketAction {

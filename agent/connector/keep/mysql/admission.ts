@@ -5,7 +5,7 @@
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { WANTS_TLS_OR_COMPRESSION, fallbackRefusal, OPAQUE_CAPABILITIES } from "../../protocol/mysql-read-only.ts";
-import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
+import type { SessionFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import { HeldSecrets } from "../held-secrets.ts";
 import { PasswordPrompter } from "./password-prompter.ts";
 import { ChangeOfUser, type ChangeOfUserOptions } from "./change-of-user.ts";
@@ -50,7 +50,7 @@ export interface AdmittedMysqlClient {
   passthroughReason: CutReason | null;
   credentials: SessionCredentials;
   /** Wraps the session's filter in a `ChangeOfUser` if the packets of a COM_CHANGE_USER would need translation. */
-  wrapFilter: (inner: ReadOnlyFilter | null, ends: SessionEnds) => ReadOnlyFilter | null;
+  wrapFilter: (inner: SessionFilter | null, ends: SessionEnds) => SessionFilter | null;
 }
 
 /** Each connector has one instance. */

@@ -8,7 +8,7 @@
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
-import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
+import type { SessionFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import type { PasswordPrompter } from "./password-prompter.ts";
 import { CACHING_SHA2, NATIVE_PASSWORD, SHA256 } from "./handshake.ts";
 import { MAX_LOGIN_BYTES, type AuthMethod, parseAuthSwitch, sendPassword, PERFORM_FULL_AUTH } from "./login.ts";
@@ -20,7 +20,7 @@ const BAD_HANDSHAKE = { code: 1_043, sqlState: "08S01", text: "the connector cou
 
 export interface ChangeOfUserOptions {
   /** The session's other filter. It sees the exchange as the server does. */
-  inner: ReadOnlyFilter | null;
+  inner: SessionFilter | null;
   ends: SessionEnds;
   /** Writes directly to the client, for packets that are not triggered by data from the server. */
   writeToClient: (bytes: Buffer) => void;
@@ -33,7 +33,7 @@ export interface ChangeOfUserOptions {
   certificateProofFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
 }
 
-export class ChangeOfUser implements ReadOnlyFilter {
+export class ChangeOfUser implements SessionFilter {
   readonly #options: ChangeOfUserOptions;
   /** Set from the COM_CHANGE_USER until the server's OK or ERR packet. */
   #change: { user: Buffer; method: AuthMethod | null } | null = null;

@@ -2,6 +2,7 @@
  * Parses and builds the server's greeting (Handshake V10) and the client's HandshakeResponse41, which the code calls
  * `hello`. It also computes the auth response, or `proof`, with which a client shows that it knows a password.
  */
+import { isMariadbGreeting } from "../../protocol/mysql-packets.ts";
 import { createHash, timingSafeEqual } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";
 import { type ProtocolDialect, findStringEnd, readInt, readLengthEncoded } from "./packets.ts";
@@ -81,7 +82,7 @@ export function parseGreeting(payload: Buffer): Greeting | null {
   if (payload[0] !== PROTOCOL_VERSION || payload.length < at + 43) return null;
   return {
     payload,
-    isMariadb: payload.subarray(0, at).includes("MariaDB") || (readInt(payload, at + 13, 1) & 1) === 0,
+    isMariadb: isMariadbGreeting(payload),
     connectionId: readInt(payload, at, 4),
     flags: readInt(payload, at + 13, 2) | (readInt(payload, at + 18, 2) << 16),
     extendedFlags: readInt(payload, at + 27, 4),

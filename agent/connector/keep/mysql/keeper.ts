@@ -3,7 +3,8 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, buildPacket } from "../../protocol/mysql-packets.ts";
 import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
-import type { ReadOnlyFilter } from "../../protocol/wire-protocol.ts";
+import { SoftKills } from "../../protocol/soft-kills.ts";
+import type { SessionFilter } from "../../protocol/wire-protocol.ts";
 import { SERVER_LEFT } from "../../session.ts";
 import type { Channel } from "../channel.ts";
 import {
@@ -48,13 +49,12 @@ interface TrackedMysqlSession {
   credentials: SessionCredentials;
   dialect: ProtocolDialect;
   idEntry: SessionIdEntry;
-  kills: Kills;
   activity: MysqlActivity;
   /**
    * The filter that all traffic passes through: `activity`, wrapped if necessary in the translation of
    * COM_CHANGE_USER's password exchange.
    */
-  filter: ReadOnlyFilter;
+  filter: SessionFilter;
 }
 
 export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor">): KeepingProtocol {
@@ -76,7 +76,7 @@ export function mysqlKeeping({ passwordFor }: Pick<KeepingOptions, "passwordFor"
 }
 
 class MysqlKeeper implements Keeper {
-  filter: ReadOnlyFilter | null = null;
+  filter: SessionFilter | null = null;
   readonly #shared: SharedMysqlState;
   readonly #ends: KeptEnds;
   /** Set only during the login, when an error needs the client's current sequence id. */
@@ -119,18 +119,19 @@ class MysqlKeeper implements Keeper {
     const { hello, passthroughReason, credentials, wrapFilter } = admitted;
     idEntry.user = hello.user.toString("latin1");
     if (passthroughReason !== null) {
-      const readOnly = serverChannel.isFallback ? new MysqlReadOnly(this.#ends, hello.flags & greeting.flags) : null;
-      this.filter = wrapFilter(readOnly, this.#ends);
+      const agreed = hello.flags & greeting.flags;
+      const guard = greeting.isMariadb ? new SoftKills(agreed) : null;
+      this.filter = wrapFilter(serverChannel.isFallback ? new MysqlReadOnly(this.#ends, agreed) : guard, this.#ends);
       return passthroughReason;
     }
     const dialect = negotiateDialect(greeting, hello);
-    const kills = new Kills({ ids, idEntry, dialect, ends: this.#ends });
+    const kills = new Kills({ ids, idEntry, dialect, wakeClient: this.#ends.wakeClient });
     const cut = (why: string): void => {
       this.#ends.onCutLater?.("hidden-state", why);
       this.#ends.refuse(this.buildCutError(why));
     };
     const activity = new MysqlActivity({ dialect, kills, wakeClient: this.#ends.wakeClient, cut });
-    const activityFilter: ReadOnlyFilter = {
+    const activityFilter: SessionFilter = {
       toServer: (chunk) => activity.toServer(chunk),
       toClient: (chunk) => activity.toClient(chunk),
       isHolding: () => activity.isHolding,
@@ -143,7 +144,6 @@ class MysqlKeeper implements Keeper {
       filter: wrapFilter(activityFilter, this.#ends) ?? activityFilter,
       dialect,
       idEntry,
-      kills,
       activity,
     };
     this.#client = null;
@@ -293,8 +293,7 @@ class MysqlKeeper implements Keeper {
   close(): void {
     this.#isClosed = true;
     this.#session?.credentials.release();
-    this.#session?.kills.close();
-    if (this.#idEntry) this.#shared.ids.remove(this.#idEntry, this.#session?.kills.isRunning === true);
+    if (this.#idEntry) this.#shared.ids.remove(this.#idEntry, this.#session?.activity.isRunning === true);
   }
 }
 

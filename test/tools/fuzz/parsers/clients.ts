@@ -16,7 +16,7 @@ import { SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
 import { buildPacket } from "../../../../agent/connector/protocol/mysql-packets.ts";
 import { MYSQL_PROTOCOL } from "../../../../agent/connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../../../../agent/connector/protocol/postgres.ts";
-import type { ReadOnlyFilter } from "../../../../agent/connector/protocol/wire-protocol.ts";
+import type { SessionFilter } from "../../../../agent/connector/protocol/wire-protocol.ts";
 import { readClientAddress, proxyHeader, readProxyHeader } from "../../../../agent/connector/proxy-protocol.ts";
 import { GREETING, helloOf, MYSQL_OK } from "../../../unit/agent/connector/streams.ts";
 import type { Random } from "../../../sim/simulator/random.ts";
@@ -35,7 +35,10 @@ const POSTGRES_SQL = [
   "SELECT pg_cancel_backend( 57 ) /* a */, pg_terminate_backend($1::int), setseed (1)",
   "PREPARE p AS UPDATE t SET a = null, b = '{1,null}', c = '10:00 cet' WHERE d = 'now'; COMMIT",
 ];
-const MYSQL_WORDS = sources("mysql", "sql-effects sql-text kill-parser parameter-types session-history losses");
+const MYSQL_WORDS = sources(
+  "mysql",
+  "sql-effects sql-text ../../protocol/kill-parser parameter-types session-history losses",
+);
 const MYSQL_SQL = [
   "KILL QUERY 57; KILL HARD QUERY USER 'a'@'b'; SELECT CONNECTION_ID()",
   "SET @a := 1, @`b c` = 'it\\'s', @@session.sql_mode = \"x\" /*!50000 , NAMES utf8 */ # why\n",
@@ -77,7 +80,7 @@ function seated() {
 }
 
 /** As a flow does: nothing is read while the filter holds bytes back. */
-function converse(filter: ReadOnlyFilter, input: string, answerTo: (sent: Buffer) => string): void {
+function converse(filter: SessionFilter, input: string, answerTo: (sent: Buffer) => string): void {
   const bytes = bytesOf(input);
   for (let at = 0, idle = 0; (at < bytes.length || filter.isHolding?.()) && idle < 3;) {
     const chunk = bytes.subarray(at, (at += filter.isHolding?.() ? 0 : CHUNK_BYTES));
@@ -91,7 +94,7 @@ function postgresSession(input: string): void {
   const [guard, activity] = [new CommitGuard(seated()), new PostgresActivity()];
   // More is read after a move.
   activity.traces.queriedNames = new Set();
-  const filter: ReadOnlyFilter = {
+  const filter: SessionFilter = {
     toServer: (chunk) => (activity.fromClient(guard.toServer(chunk)), chunk),
     toClient: (chunk) => (activity.fromServer(chunk), guard.toClient(chunk)),
   };
@@ -100,8 +103,13 @@ function postgresSession(input: string): void {
 
 function mysqlSession(input: string): void {
   const dialect = { isMariadb: true, hasEof: false, hasAttributes: false };
-  const activity = new MysqlActivity({ dialect, kills: new Kills({ ...seated(), dialect }), ...ends, cut: () => {} });
-  const filter: ReadOnlyFilter = {
+  const activity = new MysqlActivity({
+    dialect,
+    kills: new Kills({ ...seated(), ...ends, dialect }),
+    ...ends,
+    cut: () => {},
+  });
+  const filter: SessionFilter = {
     toServer: (chunk) => activity.toServer(chunk),
     toClient: (chunk) => activity.toClient(chunk),
     isHolding: () => activity.isHolding,

@@ -1,10 +1,10 @@
 /** Cancels and ids of kept sessions, in orders of events that real servers do not show on demand. */
 import { describe, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
-import { parseKills, classifyStatement } from "../../../../agent/connector/keep/mysql/kill-parser.ts";
 import { CommitGuard } from "../../../../agent/connector/keep/postgres/commit-guard.ts";
 import { int16, int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import { type SessionIdEntry, SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
+import { parseKills } from "../../../../agent/connector/protocol/kill-parser.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 import { damage, damaged, feed, RUNS, sizes, WHOLE } from "./streams.ts";
 
@@ -244,12 +244,4 @@ test.each([
   ["kill query ?", ["?"]],
 ])("the session ids that KILL statements name are parsed from %j", (sql, ids) => {
   expect(parseKills(sql).kills.map(({ named }) => named?.id)).toEqual(ids);
-});
-
-test.each([
-  ["/* commit */ (SELECT 1)", "read"],
-  ["/*! commit */ select", "other"],
-  ["set autocommit = 1", "other"],
-])("the statement %j is classified as %s", (sql, kind) => {
-  expect(classifyStatement(sql)).toBe(kind);
 });

@@ -31,7 +31,7 @@ function follow(): MysqlActivity {
   const dialect = { isMariadb: true, hasEof: true, hasAttributes: false };
   const ids = new SessionIds();
   const idEntry = ids.add({ shownId: 1, user: "app", isReader: false, at: { member: "db1", id: 1 } });
-  const kills = new Kills({ ids, idEntry, dialect, ends: { wakeClient: () => {}, refuse: () => {} } });
+  const kills = new Kills({ ids, idEntry, dialect, wakeClient: () => {} });
   return new MysqlActivity({ dialect, kills, wakeClient: () => {}, cut: () => {} });
 }
 
