@@ -51,7 +51,7 @@
     - name: Install it, and PostgreSQL
       ansible.builtin.command: >-
         apt-get install -y {{ copied.results[-1].dest }}
-        {{ 'postgresql nftables' if 'members' in group_names else 'postgresql-client' }}
+        {{ 'postgresql' if 'members' in group_names else 'postgresql-client' }}
       register: apt
       changed_when: "'0 upgraded, 0 newly installed' not in apt.stdout"
       environment: { DEBIAN_FRONTEND: noninteractive, LC_ALL: C }

@@ -37,28 +37,30 @@ export async function findFirewall(
   server: ServerConfig,
   { lease, log }: { lease: HeldLease | null; log: Logger },
 ): Promise<FoundFirewall> {
-  const { firewall, why, canWork } = await inspectFirewall(config, server);
+  const { firewall, obstacle, bypass, canWork } = await inspectFirewall(config, server);
+  const why = obstacle ?? bypass;
   const isRequired = server.kernel_door === "require";
   if (why !== null && isRequired)
     throw new ConfigError([`server.kernel_door = "require": ${why.found}: ${why.remedy}`]);
   if (why !== null && server.kernel_door === "auto")
-    log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
-  const isEnabled = why === null && server.kernel_door !== "off";
+    log.warn(
+      { why: `${why.found}: ${why.remedy}` },
+      obstacle ? "no lease firewall: continuing without" : "the lease firewall covers only TCP",
+    );
+  const isEnabled = obstacle === null && server.kernel_door !== "off";
   if (isEnabled) firewall.keepReady();
+  const found = { ...NO_LEASE_FIREWALL, isEnabled, isRequired, canBeBypassed: isEnabled && bypass !== null };
   // Agents of the first release wrote no `FirewallRecord` file. For them, the stored lease is the only sign that rules
   // were installed.
   const hadFirewall = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
   if (openRecord(config, server).mayBeInstalled ?? hadFirewall) {
     if (!canWork) log.error({ table: getTableName(config, server) }, LEFT_BEHIND);
-    return {
-      port: firewall,
-      asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested: null, installed: null },
-    };
+    return { port: firewall, asFound: { ...found, requested: null, installed: null } };
   }
   // `requested: null` makes the agent set the rules anew. So if nft works, any leftover rules are removed, even though
   // no record mentions them.
   const requested = canWork ? null : NO_LEASE_FIREWALL.requested;
-  return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested } };
+  return { port: firewall, asFound: { ...found, requested } };
 }
 
 const LEFT_BEHIND =
@@ -74,11 +76,13 @@ export const FIREWALL: Requirement<AgentConfig> = {
 export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<CheckFinding> {
   const table = `table inet ${getTableName(config, server)}`;
   if (server.kernel_door === "off") return passing("switched off by server.kernel_door");
-  const { why, ports } = await inspectFirewall(config, server);
+  const { obstacle, bypass, ports } = await inspectFirewall(config, server);
+  const why = obstacle ?? bypass;
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
   if (why === null) return passing(`${table} closes the server's ${closed} when the lease ends`);
   const without = "so a failover from a silent host waits for the fence (fence_ms)";
-  return (server.kernel_door === "auto" ? warning : failing)(`none, ${without}: ${why.found}`, why.remedy);
+  const found = `${obstacle ? "none" : "only for TCP"}, ${without}: ${why.found}`;
+  return (server.kernel_door === "auto" ? warning : failing)(found, why.remedy);
 }
 
 function openRecord(config: AgentConfig, server: ServerConfig): FirewallRecord {
@@ -89,29 +93,36 @@ function getTableName(config: AgentConfig, { port }: ServerConfig): string {
   return firewallTable({ ...config, port });
 }
 
-/**
- * Checks whether a lease firewall would be reliable for this server. `why` is the reason why not, or null. `canWork` is
- * whether rules can be installed at all. Spec: KERNEL-5
- */
-async function inspectFirewall(
-  config: AgentConfig,
-  server: ServerConfig,
-): Promise<{ firewall: LeaseFirewall; ports: number[]; why: ProblemWithRemedy | null; canWork: boolean }> {
+interface Inspection {
+  firewall: LeaseFirewall;
+  ports: number[];
+  /** Whether rules can be installed at all. */
+  canWork: boolean;
+  /** Why rules would have no effect, or do harm. */
+  obstacle: ProblemWithRemedy | null;
+  /** How clients can reach the server without TCP. */
+  bypass: ProblemWithRemedy | null;
+}
+
+/** Checks how far a lease firewall would protect this server. Spec: KERNEL-5 */
+async function inspectFirewall(config: AgentConfig, server: ServerConfig): Promise<Inspection> {
   const target = { table: getTableName(config, server), port: server.port };
   const otherPorts = new OtherPorts(server.port, server.data_directory);
   const firewall = new LeaseFirewall(target, readClocks, openRecord(config, server), otherPorts);
   const ports = [server.port];
   const outcome = await firewall.probe();
-  if (!outcome.ok) return { firewall, ports, why: whyRefused(outcome), canWork: false };
-  let why = whySocketOpen(server) ?? whyOtherNamespace(server);
+  if (!outcome.ok) return { firewall, ports, obstacle: whyRefused(outcome), bypass: null, canWork: false };
+  let obstacle = whyOtherNamespace(server);
+  let bypass = whySocketOpen(server);
   try {
     ports.push(...otherPorts.current());
-    why ??= whyOtherSocket(server);
+    bypass ??= whyOtherSocket(server);
   } catch (error) {
-    why ??= { found: `what the server listens on cannot be seen (${String(error)})`, remedy: "run the agent as root" };
+    const found = `what the server listens on cannot be seen (${String(error)})`;
+    obstacle ??= { found, remedy: "run the agent as root" };
   }
-  for (const port of ports) why ??= whyShared(config, server, port);
-  return { firewall, ports, why, canWork: true };
+  for (const port of ports) obstacle ??= whyShared(config, server, port);
+  return { firewall, ports, obstacle, bypass, canWork: true };
 }
 
 function whyRefused({ code, detail }: { code: string; detail: string }): ProblemWithRemedy {

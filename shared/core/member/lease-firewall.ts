@@ -28,9 +28,15 @@ import { fence, type StepContext } from "./context.ts";
  * if the configuration requires one, or if old rules may keep clients out. Spec: KERNEL-1
  */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
-  const { isEnabled, isRequired } = live.leaseFirewall;
+  const { isRequired } = live.leaseFirewall;
   const isLongEnough = lease.ttlMs >= MIN_LEASE_MS;
-  return lease.hasLeaseDoor ? isEnabled && isLongEnough : !isRequired && !mayHaveStaleRules(live.leaseFirewall);
+  if (lease.hasLeaseDoor) return isReliable(live.leaseFirewall) && isLongEnough;
+  return !isRequired && !mayHaveStaleRules(live.leaseFirewall);
+}
+
+/** Whether this host's firewall keeps every client out, so that nobody need wait for a fence. Spec: KERNEL-5 */
+export function isReliable({ isEnabled, canBeBypassed }: FirewallState): boolean {
+  return isEnabled && !canBeBypassed;
 }
 
 /** Whether the last nftables request failed, so that old rules may still block the server's port. Spec: KERNEL-3 */
@@ -43,7 +49,8 @@ function mayHaveStaleRules({ requested, requestId, installed }: FirewallState): 
  * earlier one.
  */
 export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
-  return lease.hasLeaseDoor || live.leaseFirewall.installed?.kind !== "none";
+  const { isEnabled, installed } = live.leaseFirewall;
+  return isEnabled || lease.hasLeaseDoor || installed?.kind !== "none";
 }
 
 /**
@@ -64,8 +71,8 @@ export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["
  * writers. Spec: KERNEL-4
  */
 export function declaresFirewall({ phase, durable, live }: MemberState): boolean {
-  const { isEnabled, installed, isPresumed } = live.leaseFirewall;
-  if (!isEnabled) return false;
+  const { installed, isPresumed } = live.leaseFirewall;
+  if (!isReliable(live.leaseFirewall)) return false;
   // A member that is not the primary yet can safely report a firewall. Its promotion will wait for the firewall, and
   // fail without it.
   if (phase.kind !== "open") return true;

@@ -20,7 +20,7 @@ import { DEFAULT_SETTINGS, expiryWaitMs } from "../../domain/settings.ts";
 import { parseStoredVoucher } from "../../domain/voucher.ts";
 import { beginOpening } from "./commands.ts";
 import { hasNoUsableData, isExcluded, mayBeCopy, setDurable, wasLastPrimary, type StepContext } from "./context.ts";
-import { mayOpenWith } from "./lease-firewall.ts";
+import { isReliable, mayOpenWith } from "./lease-firewall.ts";
 import { leaseRemainingMs } from "./lease.ts";
 import { requestPromises } from "./promises.ts";
 import type { MemberEvent, MemberState, PromiseRound } from "./state.ts";
@@ -134,7 +134,7 @@ export function openLocalEpoch(ctx: StepContext, round: PromiseRound): boolean {
   const { bootId, leaseFirewall, view } = ctx.live;
   const { ttlMs, promoteMs } = DEFAULT_SETTINGS;
   // The lease counts from sending the requests, so that it expires before any of the promises does.
-  const lease = { epoch, ttlMs, base: since, bootId, hasLeaseDoor: leaseFirewall.isEnabled };
+  const lease = { epoch, ttlMs, base: since, bootId, hasLeaseDoor: isReliable(leaseFirewall) };
   if (!view.position || leaseRemainingMs(lease, bootId, ctx.clocks) <= 0 || !mayOpenWith(ctx, lease)) return false;
   const isCompared = listUncompared(ctx, round).length === 0;
   const localReigns = withNextReign(ctx, view.position, isCompared);

@@ -66,8 +66,10 @@ export type FirewallRule =
 
 /** The lease firewall as this process knows it. */
 export interface FirewallState {
-  /** Whether this agent installs a firewall before it makes its server writable, and reports that in its polls. */
+  /** Whether this agent installs a firewall before it makes its server writable. */
   isEnabled: boolean;
+  /** Whether clients can reach the server by a Unix socket. The firewall then still closes TCP, but polls report none. */
+  canBeBypassed: boolean;
   /** Whether the configuration forbids making the server writable without a firewall. */
   isRequired: boolean;
   /** The rule requested last; null if it must be requested again. */
@@ -619,6 +621,7 @@ export const UNOBSERVED_SERVER: ServerView = {
 /** The firewall state of a host that has no firewall rules, and cannot install any. */
 export const NO_LEASE_FIREWALL: FirewallState = {
   isEnabled: false,
+  canBeBypassed: false,
   isRequired: false,
   requested: { kind: "none" },
   requestId: 0,

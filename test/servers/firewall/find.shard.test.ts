@@ -29,6 +29,7 @@ const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
 const NOBODY = 65_534;
 /** Nothing listens there. */
 const UNUSED_PORT = 1;
+const ONLY_TCP = { isEnabled: true, isRequired: false, canBeBypassed: true };
 const LOG = pino({ level: "silent" });
 
 // Spec: KERNEL-5
@@ -82,7 +83,8 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
     const { config, its } = configured(leaseFirewall);
     try {
       const found = await findFirewall(config, its, { lease: null, log: LOG });
-      return { isEnabled: found.asFound.isEnabled, isRequired: found.asFound.isRequired };
+      const { isEnabled, isRequired, canBeBypassed } = found.asFound;
+      return { isEnabled, isRequired, ...(canBeBypassed && { canBeBypassed }) };
     } catch (error) {
       if (error instanceof ConfigError) return error.lines.join();
       throw error;
@@ -115,9 +117,9 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
       "mode 700",
     ],
     ["whose socket's directory is not there", () => rmSync(join(directory, "run"), { recursive: true }), "ENOENT"],
-  ])("does not rely on the firewall of a server %s", async (_, spoil, why) => {
+  ])("closes only TCP, and does not rely on that, for a server %s", async (_, spoil, why) => {
     spoil();
-    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
+    expect(await begun("auto")).toEqual(ONLY_TCP);
     expect(await checked("auto")).toEqual({ ok: true, detail: expect.stringContaining(why) as string });
     expect(await begun("require")).toContain(why);
     expect(await checked("require")).toMatchObject({ ok: false });
@@ -125,7 +127,7 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
 
   test("trusts the firewall only under the setting `require` if other users can reach the server's Unix socket", async () => {
     writeFileSync(join(directory, "data/postgresql.conf"), `unix_socket_directories = '${tmpdir()}'\n`);
-    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
+    expect(await begun("auto")).toEqual(ONLY_TCP);
     const why = expect.stringContaining(`${tmpdir()} can be entered by others`) as string;
     expect(await checked("auto")).toEqual({ ok: true, detail: why });
     expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
@@ -158,6 +160,9 @@ describe.skipIf(!trial.ok)(`an agent's check of its lease firewall${whyNot}`, ()
     ({ port } = other.address() as AddressInfo);
     expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
+    chmodSync(join(directory, "run"), 0o755);
+    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
+    chmodSync(join(directory, "run"), 0o700);
     other.close();
     await once(other, "close");
     expect(await begun("auto")).toEqual({ isEnabled: true, isRequired: false });

@@ -42,6 +42,7 @@ import {
 /** On a host where an earlier agent may have left a firewall. */
 const ABLE: FirewallState = {
   isEnabled: true,
+  canBeBypassed: false,
   isRequired: false,
   requested: null,
   requestId: 0,
@@ -124,6 +125,29 @@ function says(member: Member): boolean {
 function extended(member: Member): MemberStep {
   return give(member, replyWith(member, { lease: firewallLease(SEEN.epoch + 1) }));
 }
+
+// Spec: KERNEL-5
+describe("a lease firewall that a Unix socket bypasses", () => {
+  test("is installed before the promotion and extended, but never reported", () => {
+    const member = closedMember({ canBeBypassed: true });
+    answered(member);
+    expect(says(member)).toBe(false);
+    const lease = firewallLease(SEEN.epoch + 1, { hasLeaseDoor: false });
+    const step = promoted(member, lease);
+    expect(ruleOf(step)).toMatchObject({ kind: "lease" });
+    expect(step.effects).toContainEqual({ kind: "run", task: expect.objectContaining({ needsFirewall: true }) });
+    answered(member);
+    give(member, observed(member, WRITABLE));
+    give(member, finished(member, true));
+    expect([member.state.phase.kind, says(member)]).toEqual(["open", false]);
+    member.atMs += 1_000;
+    expect(ruleOf(give(member, replyWith(member, { lease })))).toMatchObject({ kind: "lease" });
+  });
+
+  test("opens no server under a lease that relies on it", () => {
+    expect(promoted(closedMember({ canBeBypassed: true })).events).toContainEqual(NO_DOOR);
+  });
+});
 
 // Spec: KERNEL-3
 describe("a member's lease firewall", () => {
