@@ -41,17 +41,6 @@ export function needlessLosses(history: readonly Entry[], lost: readonly Write[]
     );
 }
 
-/** With `degrade` a commit may be lost only if the page has shown it as unprotected, and its server's host has then failed. */
-export function isUnprotectedLoss(history: readonly Entry[], { server, atMs }: Write): boolean {
-  const shown = entriesOf(history, "headline").findLast((headline) => headline.atMs <= atMs);
-  const endMs = entriesOf(history, "well").find((well) => well.atMs > atMs)?.atMs ?? Infinity;
-  const isAway = listEpisodeFaults(history, atMs, endMs).some(
-    ({ fault, host, role, toMs }) =>
-      role === "primary" && [host, UNKNOWN_SERVER].includes(server) && toMs > atMs && !OF_SERVERS_ONLY.has(fault),
-  );
-  return isAway && shown !== undefined && isDegraded(shown);
-}
-
 /** A replica that replicates protects the commits, also while it cannot reach the coordinator itself. */
 export function needlessDegrades(history: readonly Entry[]): string[] {
   return entriesOf(history, "headline")

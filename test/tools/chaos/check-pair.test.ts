@@ -181,12 +181,41 @@ describe("given a recorded run with no writes from second 50 to 70, the chaos ch
   const degraded = page(49, "good", "", ["sync-degraded: "]);
 
   test.each<Case>([
-    ["while degraded, with its host", PASSES, [degraded, fault("power-off", "primary", 50, 90)]],
+    ["while degraded, with its host", /1 acknowledged rows/, [degraded, fault("power-off", "primary", 50, 90)]],
     ["while degraded, with its disk intact", /1 acknowledged rows/, [degraded, fault("slow-crash", "primary", 50, 60)]],
     ["while protected", /1 acknowledged rows/, [page(49, "good"), fault("power-off", "primary", 50, 90)]],
   ])("a row written under synchronous durability is lost %s", (_, verdict, parts) => {
     expect(judge("lost-write", [...OUTAGE, ...parts], [49_500], false)).toMatch(verdict);
   });
+});
+
+// Spec: SYNC-15
+describe("the primary's host is away from second 50 to 120, and the chaos checker gives the right verdict on a refused failover if", () => {
+  const copy = (at: number, isWhole = true): Entry => ({ kind: "copy", atMs: at * 1_000, server: "db2", isWhole });
+  const AWAY = [fault("power-off", "primary", 50, 120), writes("db1", 130, END, "b")];
+  const [cut, waited] = [fault("cut-replication", "replica", 44, 58), writes("db1", 0, 44)];
+  const NEEDLESS = /db2 had every row at 1:00, and nobody could write by 1:44/;
+
+  test.each<Case>([
+    ["the replica had no fault", NEEDLESS, [BEFORE, copy(60)]],
+    ["commits still waited for the replica", NEEDLESS, [waited, cut, copy(55), copy(60)]],
+    ["the replica takes over after all", PASSES, [waited, cut, copy(60), writes("db2", 100, 125)]],
+    ["the replica lacks rows", PASSES, [waited, cut, copy(60, false)]],
+    ["commits went on, and the replica has them by chance", PASSES, [BEFORE, cut, copy(60)]],
+    [
+      "commits were about to go on",
+      PASSES,
+      [writes("db1", 0, 38), fault("cut-replication", "replica", 38, 58), copy(60)],
+    ],
+    ["the replica is back too late", PASSES, [waited, fault("isolate", "replica", 44, 95), copy(60), copy(96)]],
+    ["the coordinator is away", PASSES, [BEFORE, fault("absent", "coordinator", 51, 55), copy(60)]],
+  ])("%s", (_, verdict, parts) => expect(judge("needless-refusal", [...parts, ...AWAY], [], false)).toMatch(verdict));
+});
+
+test("the chaos checker reports a read that misses a row which was lost while the pair was degraded", () => {
+  const miss: Entry = { kind: "miss", session: "fresh", server: "db2", id: 49_500, sentMs: 71_000, atMs: 71_005 };
+  const parts = [BEFORE, page(49, "good", "", ["sync-degraded: "]), fault("power-off", "primary", 50, 90), miss];
+  expect(judge("stale-read", parts, [49_500], false)).toMatch(/missed row 49500/);
 });
 
 test.each([

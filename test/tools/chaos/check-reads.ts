@@ -1,5 +1,4 @@
 /** Judges the reads through the connector's writers' port. */
-import { isUnprotectedLoss } from "./check-durability.ts";
 import { clockOf, entriesOf, type Entry, type Miss, type Write } from "./history.ts";
 
 interface StaleRead {
@@ -21,12 +20,11 @@ export function staleReads(history: readonly Entry[]): StaleRead[] {
   return entriesOf(history, "miss").flatMap((miss) => {
     const write = writes.get(miss.id);
     if (!write || write.atMs > miss.sentMs) return [];
-    return (mayLose || isUnprotectedLoss(history, write)) && !survivors.has(miss.id) ? [] : { miss, write };
+    return mayLose && !survivors.has(miss.id) ? [] : { miss, write };
   });
 }
 
 export function forbiddenReads(history: readonly Entry[]): string[] {
-  if (entriesOf(history, "start")[0]?.mayReadStale) return [];
   const stale = staleReads(history);
   return stale
     .slice(0, 1)

@@ -101,13 +101,6 @@ describe("for the chaos checker, a read that misses a row", () => {
     ],
     ["that was lost under asynchronous durability is not stale", ASYNC, miss("db2", 1, 6_000), [7], [0, []]],
     ["of an asynchronous successor is stale", ASYNC, miss("db1", 7, 8_000), [7], [1, ["stale-read"]]],
-    [
-      "is counted but is no violation with a fast timing",
-      { mayReadStale: true },
-      miss("db1", 7, 8_000),
-      [1, 7],
-      [1, []],
-    ],
   ])("%s", (_, start, entry, ids, expected) => {
     expect(judged(start, entry, ids)).toEqual(expected);
   });

@@ -3,11 +3,12 @@ import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { missedResumptions } from "./check-alone.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
-import { isUnprotectedLoss, longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
+import { longCommitWaits, needlessDegrades, needlessLosses } from "./check-durability.ts";
 import { wrongForecasts } from "./check-forecasts.ts";
 import { wrongReports } from "./check-incidents.ts";
 import { falseAlarms, wrongHeadlines } from "./check-page.ts";
 import { forbiddenReads } from "./check-reads.ts";
+import { needlessRefusals } from "./check-refusals.ts";
 import { costlyStates } from "./check-requests.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import { clockOf, entriesOf, type Entry, UNKNOWN_SERVER, type Write } from "./history.ts";
@@ -16,8 +17,10 @@ import { listAbsences } from "./spans.ts";
 /**
  * When each check fails:
  *
- * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2). A row that was asynchronous or
- *   degraded may be lost only if its disk was away
+ * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2). Only asynchronous replication may lose
+ *   one, and only with a disk that was away
+ * - `needless-refusal`: the primary's host is lost, and nobody takes over, although no commit was acknowledged without a
+ *   replica and one has every row (SYNC-15)
  * - `two-writers`: a server acknowledges a write that was sent after its successor had acknowledged one (G1)
  * - `stale-read`: a read through the writers' port misses a row that was acknowledged before it was sent, unless
  *   asynchronous replication has lost that row (G9)
@@ -46,6 +49,7 @@ import { listAbsences } from "./spans.ts";
  */
 export type Check =
   | "lost-write"
+  | "needless-refusal"
   | "two-writers"
   | "stale-read"
   | "outage"
@@ -85,9 +89,8 @@ const LONGEST_DELAY_MS = 60_000;
 export function violationsOf(history: readonly Entry[]): Violation[] {
   const as = (check: Check, details: string[]) => details.map((detail) => ({ check, detail }));
   const lost = lostWrites(history);
-  const forbidden = entriesOf(history, "start")[0]?.mayLose
-    ? []
-    : lost.filter((write) => !isUnprotectedLoss(history, write));
+  const forbidden = entriesOf(history, "start")[0]?.mayLose ? [] : lost;
+  const getHeldBackMs = (atMs: number): number => heldBackMs(history, atMs);
   const first = forbidden.slice(0, 1).map(({ id, server, atMs }) => `row ${id}, by ${server} at ${clockOf(atMs)}`);
   return [
     ...as(
@@ -95,6 +98,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
       first.map((row) => `${forbidden.length} acknowledged rows are missing; the first is ${row}`),
     ),
     ...as("lost-write", entriesOf(history, "start")[0]?.mayLose ? needlessLosses(history, lost) : []),
+    ...as("needless-refusal", needlessRefusals(history, getHeldBackMs)),
     ...as("two-writers", twoWriters(history)),
     ...as("stale-read", forbiddenReads(history)),
     ...as("outage", longOutages(history)),
@@ -109,10 +113,7 @@ export function violationsOf(history: readonly Entry[]): Violation[] {
     ...as("refused-login", refusedLogins(history)),
     ...as("changed-session", changedSessions(history)),
     ...as("wrong-report", wrongReports(history, lost)),
-    ...as(
-      "wrong-forecast",
-      wrongForecasts(history, (atMs) => heldBackMs(history, atMs)),
-    ),
+    ...as("wrong-forecast", wrongForecasts(history, getHeldBackMs)),
     ...as("wrong-headline", wrongHeadlines(history)),
     ...as("false-alarm", falseAlarms(history)),
     ...as("request-rate", costlyStates(history)),

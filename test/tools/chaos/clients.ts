@@ -1,5 +1,6 @@
 /**
- * The clients, a process in the network of app1: three write through its connector, and one tries each server directly.
+ * The clients, a process in the network of app1: six write through its connector, and one tries each server directly.
+ * Three of the six retry a slow write, and two of these cancel it first.
  * Two read through the connector. Others log in again and again, and read their settings.
  * With a pair they use the members' connectors in turn. It prints their history. Each line of its input is a `ClientNews`.
  * At the end of its input it reads every server's rows, and exits.
@@ -12,7 +13,7 @@ import { contentsOf } from "./contents.ts";
 import { awkwardWrite } from "./database.ts";
 import { type Contents, monotonicMs, type Entry, type Miss, type SessionSettings, UNKNOWN_SERVER } from "./history.ts";
 import { SETTINGS } from "./settings.ts";
-import { type Address, identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
+import { type Address, type Cancel, identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
 
 export interface ClientOptions {
   engine: EngineName;
@@ -24,8 +25,10 @@ export interface ClientOptions {
   isLight: boolean;
   /** The addresses of these, and of a host that may become one. */
   servers: Record<string, string>;
-  /** The connectors are on the members, at this port, and keep sessions. */
+  /** The connectors are on the members, at this port, and may keep sessions. */
   memberPort?: number | undefined;
+  /** Whether TLS ends in the connectors. They cannot guard against a `KILL` that is encrypted up to the server. */
+  isTlsEnded: boolean;
 }
 
 export interface ClientNews {
@@ -34,13 +37,20 @@ export interface ClientNews {
   requestsPerSecond?: number;
 }
 
-const { engine, originMs, restarts, members, servers, isLight, memberPort } = JSON.parse(
+const { engine, originMs, restarts, members, servers, isLight, memberPort, isTlsEnded } = JSON.parse(
   process.argv[2] ?? "",
 ) as ClientOptions;
 const IDS_PER_START = 10_000_000;
 const WRITE_EVERY_MS = 200;
 const CATCH_UP_TIMEOUT_MS = 60_000;
 const READ_ONLY = new Set(["25006", "ER_OPTION_PREVENTS_STATEMENT"]);
+
+/** It doubles with each retry, because the server may keep the session of every attempt. */
+const PATIENCE_MS = 1_000;
+const IF_MISSING = engine === "postgres" ? "ON CONFLICT DO NOTHING" : "ON DUPLICATE KEY UPDATE id = id";
+/** After so long without an acknowledgement, the members are asked for the newest rows. */
+const COMPARE_AFTER_MS = 3_000;
+const NEWEST_ROWS = 20;
 
 const READ_EVERY_MS = { kept: 100, fresh: 500 };
 const READS_PER_ENTRY = 50;
@@ -67,10 +77,10 @@ const codeOf = (error: unknown) => String((error as { code?: string }).code);
 const now = () => monotonicMs() - originMs;
 const note = (entry: Entry) => process.stdout.write(`${JSON.stringify(entry)}\n`);
 let lastId = restarts * IDS_PER_START;
-/** The row of the table `t` whose acknowledgement has arrived last, from any server. */
-let newestId: number | null = null;
+/** The rows of the table `t` whose acknowledgements have arrived last, from any server. The newest is the first. */
+let newest: { id: number; atMs: number }[] = [];
 
-/** The member whose server has acknowledged that row. */
+/** The member whose server has acknowledged the newest row. */
 let newestServer = "";
 let requestsPerSecond = 0;
 
@@ -135,8 +145,8 @@ async function read(session: Miss["session"], turn = 0): Promise<void> {
     count = 0;
   };
   const readOnce = async (query: Query): Promise<void> => {
-    const [id, sentMs] = [newestId, now()];
-    if (id === null) return;
+    const [id, sentMs] = [newest[0]?.id, now()];
+    if (id === undefined) return;
     const [row = {}] = await query(`SELECT ${whoAnswers} AS server, count(*) AS hits FROM t WHERE id = ${id}`);
     if (Number(row["hits"]) !== 1) {
       const server = Object.keys(servers).find((name) => servers[name] === row["server"]) ?? String(row["server"]);
@@ -156,23 +166,83 @@ async function read(session: Miss["session"], turn = 0): Promise<void> {
   noteCount();
 }
 
-/** `statementsOf` gets the id of a write, and how many this client has tried before. */
-async function write(
-  via: string,
-  turn: number,
-  statementsOf: (id: number, count: number) => string[],
-  onAcknowledged?: (id: number) => void,
-): Promise<void> {
+/** Shows whether a failover to this member would lose a row. */
+async function compareCopy(server: string): Promise<void> {
+  const compare = async (query: Query): Promise<void> => {
+    const ids = newest.map(({ id }) => id);
+    const rows = await query(`SELECT id FROM t WHERE id IN (${ids.join()})`);
+    note({ kind: "copy", atMs: now(), server, isWhole: rows.length === ids.length });
+  };
+  for (; process.stdin.readable; await pause(LOGIN_EVERY_MS)) {
+    const isOutage = newest[0] !== undefined && now() - newest[0].atMs > COMPARE_AFTER_MS;
+    if (isOutage) await withSession(engine, addressOf(server), compare).catch(() => {});
+  }
+}
+
+interface Attempt {
+  id: number;
+  sentMs: number;
+  retries: number;
+}
+
+interface Writer {
+  via: string;
+  turn: number;
+  hasTls: boolean;
+  /** Whether a write that fails is sent again, until it is acknowledged. */
+  doesRetry?: boolean;
+  send: (attempt: Attempt, query: Query, cancel: Cancel) => Promise<void>;
+}
+
+async function insertRow({ id }: Attempt, query: Query, clause = ""): Promise<void> {
+  await query(`INSERT INTO t VALUES (${id}) ${clause}`);
+  newest = [{ id, atMs: now() }, ...newest].slice(0, NEWEST_ROWS);
+}
+
+function plainWriter(via: string, turn = 0): Writer {
+  return { via, turn, hasTls: true, send: (attempt, query) => insertRow(attempt, query) };
+}
+
+function awkwardWriter(): Writer {
   let count = 0;
+  const send: Writer["send"] = async ({ id }, query) => {
+    for (const sql of awkwardWrite(engine, id, (count += 1))) await query(sql);
+  };
+  return { ...plainWriter("connector"), send };
+}
+
+/**
+ * When its timeout expires, it closes the connection or cancels the statement. Every success is an acknowledgement, also that of
+ * a cancelled statement, or of a retry that has found the row.
+ */
+function impatientWriter(turn: number, hasTls: boolean, onTimeout: "close" | "cancel"): Writer {
+  const send: Writer["send"] = async (attempt, query, cancel) => {
+    const { id, retries } = attempt;
+    if (retries > 0) note({ kind: "impatience", atMs: now(), act: "retry", id });
+    const inserted = insertRow(attempt, query, IF_MISSING);
+    const timeout = pause(PATIENCE_MS * 2 ** Math.min(retries, 4), "late", { ref: false });
+    if ((await Promise.race([inserted, timeout])) !== "late") return;
+    if (onTimeout === "close") throw new Error("no answer in time");
+    note({ kind: "impatience", atMs: now(), act: "cancel", id });
+    cancel().catch(() => {});
+    await inserted;
+  };
+  return { via: "connector", turn, hasTls, doesRetry: true, send };
+}
+
+async function write({ via, turn, hasTls, doesRetry, send }: Writer): Promise<void> {
   const errors = errorsOf(via);
-  const session = async (query: Query): Promise<void> => {
+  let retry: Attempt | null = null;
+  const session = async (query: Query, cancel: Cancel): Promise<void> => {
     const whoHasAnswered = await followServer(via, query);
     for (; process.stdin.readable; await pause(WRITE_EVERY_MS)) {
-      const [id, sentMs] = [(lastId += 1), now()];
+      const attempt = retry ?? { id: (lastId += 1), sentMs: now(), retries: 0 };
+      const { id, sentMs, retries } = attempt;
+      if (doesRetry) retry = { id, sentMs, retries: retries + 1 };
       try {
-        for (const sql of statementsOf(id, (count += 1))) await query(sql);
+        await send(attempt, query, cancel);
+        retry = null;
         const acknowledged = { kind: "write", via, id, sentMs, atMs: now(), wallMs: Date.now() } as const;
-        onAcknowledged?.(id);
         let identity = UNKNOWN;
         try {
           identity = await whoHasAnswered();
@@ -188,7 +258,7 @@ async function write(
     }
   };
   for (; process.stdin.readable; await pause(WRITE_EVERY_MS))
-    await withSession(engine, addressOf(via, turn, true), session).catch(errors.add);
+    await withSession(engine, addressOf(via, turn, hasTls), session).catch(errors.add);
 }
 
 /** The application runs beside the primary, and waits for no request before it sends the next. */
@@ -220,19 +290,17 @@ createInterface({ input: process.stdin }).on("line", (line) => {
   Object.assign(servers, news.servers);
   requestsPerSecond = news.requestsPerSecond ?? requestsPerSecond;
 });
-const plain = (via: string, turn = 0) =>
-  write(
-    via,
-    turn,
-    (id) => [`INSERT INTO t VALUES (${id})`],
-    (id) => (newestId = id),
-  );
-if (isLight) await plain("connector");
+if (isLight) await write(plainWriter("connector"));
 else
   await Promise.all([
     ...["connector", ...members].map(logIn),
-    ...["connector", "connector", ...Object.keys(servers)].map(plain),
-    write("connector", 0, (id, count) => awkwardWrite(engine, id, count)),
+    ...["connector", "connector", ...Object.keys(servers)].map(plainWriter).map(write),
+    write(awkwardWriter()),
+    write(impatientWriter(0, false, "close")),
+    // The pair's primary changes, so each of these uses its connector at times, and the replica's at others.
+    write(impatientWriter(0, isTlsEnded || engine === "postgres", "cancel")),
+    write(impatientWriter(1, false, "cancel")),
+    ...members.map(compareCopy),
     read("kept"),
     ...(memberPort === undefined ? [] : [read("kept", 1), sendRequests()]),
     read("fresh"),

@@ -84,6 +84,8 @@ export interface Layout {
   timing?: "fast" | "medium" | "default" | "economy";
   durability: Durability;
   firewall: boolean;
+  /** Only the pair's connectors can keep sessions. */
+  keepSessions: boolean;
 }
 
 export function shapeOf({ members, sites }: Layout): Shape {
@@ -105,7 +107,6 @@ export class Dataservice extends Installation {
   readonly coordinators = this.isPair ? [this.at.mon1] : [this.at.mon1, this.at.mon2];
   /** The hosts whose agent has only a connector. */
   readonly routers = this.isPair ? [] : [this.at.app1];
-  readonly setupLine = `rex agent setup --join ${this.isPair ? PAIR_SETUP : ""} --apply`;
   /** What is typed on a member once it has joined. It may be typed again. */
   readonly afterJoinLines = `${this.isPair ? OPEN_CONNECTOR : ""}\n${backupLines()}`;
   /** As of the last `look`. */
@@ -119,6 +120,11 @@ export class Dataservice extends Installation {
     super(new Hosts({ ...hosts, hasDisks: true }));
     this.engine = engine;
     this.layout = layout;
+  }
+
+  get setupLine(): string {
+    const ofPair = `${PAIR_SETUP} ${this.layout.keepSessions ? "--keep-sessions" : ""}`;
+    return `rex agent setup --join ${this.isPair ? ofPair : ""} --apply`;
   }
 
   get mayLose(): boolean {
@@ -203,13 +209,12 @@ export class Dataservice extends Installation {
     if (this.layout.disturbances) {
       await mon2.type("rex coordinator setup --standby - --apply", await this.rex("coordinator backup - 2>/dev/null"));
       await this.rex("set auto_rejoin true");
-      if (this.layout.durability === "sync") await this.rex("set durability sync 1");
     } else {
       // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
       await makeProductionReady(this, { standby: "mon2", except: ["alerts", "sessions"] });
       for (const host of this.members) await host.type(backupLines());
-      if (this.mayLose) await this.rex("set durability async");
     }
+    if (this.layout.durability === "async") await this.rex("set durability async");
     if (this.layout.timing) await this.rex(`set timing ${this.layout.timing}`);
     this.#hasStandby = true;
     await this.#untilWell();

@@ -117,6 +117,8 @@ export const FAULTS = {
     return () => disk!.setStalled(false);
   },
   switch: (_, { service: { at } }) => command(at.mon1, "rex switch"),
+  /** It accepts no loss, so it must be refused if it would cause one. */
+  failover: (_, { service: { at } }) => command(at.mon1, "rex --yes failover"),
   backup: (_, { service: { at } }) => command(at.mon1, "rex backup"),
   verify: (_, { service: { at } }) => command(at.mon1, "rex backup verify"),
   /** Only the member that has made a MySQL backup has its keys. */

@@ -11,6 +11,7 @@ export interface Write {
   /** The server to which the client has connected directly, or `connector`. */
   via: string;
   id: number;
+  /** That of the first attempt. */
   sentMs: number;
   atMs: number;
   /** The same moment as `atMs`, by the clock that the servers have. */
@@ -124,8 +125,6 @@ export type Entry =
       boundMs: number;
       /** Rows may be lost, if that is reported. */
       mayLose?: boolean;
-      /** The timing gives up the guarantee for reads, so stale reads are only counted. */
-      mayReadStale?: boolean;
       budget?: Budget;
       settings?: SessionSettings;
       /** Only for the pair: how often its agents poll at rest, and after how long a silent one is given up. */
@@ -136,6 +135,10 @@ export type Entry =
   | Miss
   /** One client has had `count` more reads answered, including its misses. The other reads get no entry of their own. */
   | { kind: "reads"; atMs: number; count: number }
+  /** A client has cancelled the slow write of the row `id`, or sends it again. */
+  | { kind: "impatience"; atMs: number; act: "cancel" | "retry"; id: number }
+  /** While nobody can write: whether a member shows the newest acknowledged rows. */
+  | { kind: "copy"; atMs: number; server: string; isWhole: boolean }
   /** `rex config` was typed to give `changing` this value, or has reported success. */
   | { kind: "change"; atMs: number; value: string; isDone: boolean }
   /** A client's error, unless it repeats the last. The write may have been committed all the same. */

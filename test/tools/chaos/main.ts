@@ -10,7 +10,7 @@ import { ROOT } from "../../support/harness/hosts/page.ts";
 import { provide } from "../../support/harness/provide.ts";
 import type { Check } from "./check.ts";
 import { Dataservice, isQuickTiming, type Layout, shapeOf, whyNoChaos } from "./dataservice.ts";
-import { entriesOf, readHistory, type Entry } from "./history.ts";
+import { readHistory, type Entry } from "./history.ts";
 import { listEpisodes, type Shape } from "./plan.ts";
 import { PLANTED, PLANTED_SEED, plantedCopy } from "./planted.ts";
 import { reportOf, textOf } from "./report.ts";
@@ -24,7 +24,6 @@ interface Options extends Layout {
   out?: string;
   check?: string;
   plant?: Check;
-  strictReads?: true;
   json?: true;
   sources?: string;
 }
@@ -79,7 +78,10 @@ const options = new Command("npm run chaos --")
     ).conflicts("sites"),
   )
   .addOption(
-    new Option("--durability <mode>", "async may lose rows, if `incidents` says so")
+    new Option(
+      "--durability <mode>",
+      "sync is that of `create` with no option. async may lose rows, if `incidents` says so",
+    )
       .choices(["sync", "async"])
       .default("sync"),
   )
@@ -90,7 +92,7 @@ const options = new Command("npm run chaos --")
       "as `set timing`; fast and medium not with --disturbances (default: economy for the pair)",
     ).choices(["fast", "medium", "default", "economy"]),
   )
-  .option("--strict-reads", "a stale read fails even with sync and the timing fast or medium, which allow it")
+  .option("--no-keep-sessions", "the pair's connectors do not read the sessions, like the router of three members")
   .option("--sources <checkout>", "make the packages of another version, after `npm ci` there", typedPath)
   .option("--out <directory>", "an empty one, for history and evidence (default: a new one in /var/tmp)", typedPath)
   .option("--check <history>", "run nothing, and check the history.jsonl of an earlier run", typedPath)
@@ -108,7 +110,6 @@ try {
   if (options.plant) Object.assign(options, { members: "3", seed: PLANTED_SEED }, PLANTED[options.plant]);
   if (options.members === "2") options.timing ??= "economy";
   const history = options.check === undefined ? await chaos(options) : readHistory(options.check);
-  if (options.strictReads) for (const start of entriesOf(history, "start")) start.mayReadStale = false;
   const report = reportOf(history);
   process.stdout.write(`${options.json ? JSON.stringify(report) : textOf(report)}\n`);
   process.exitCode = report.violations.length === 0 ? 0 : 1;

@@ -8,7 +8,7 @@ import { typeSql } from "./habits.ts";
 import { command, type Strike } from "./strike.ts";
 
 export const CONNECTOR_PORT = 6432;
-export const PAIR_SETUP = `--backups ${STORAGE} --connector-port ${CONNECTOR_PORT} --keep-sessions`;
+export const PAIR_SETUP = `--backups ${STORAGE} --connector-port ${CONNECTOR_PORT}`;
 /** The clients run on a third host, so that they outlive each member. They have the addresses of both. */
 export const OPEN_CONNECTOR = String.raw`sed -i '/^\[connector\]/,/^\[/ s/^host = .*/host = "0.0.0.0"/' /etc/interrex/agent.toml`;
 

@@ -26,6 +26,8 @@ export interface Step {
   mustWork?: boolean;
   /** Its host is well again by the next step, which may strike it too. */
   isOverBeforeNext?: boolean;
+  /** It is repaired early, once clients write again. */
+  endsWithOutage?: boolean;
 }
 
 export interface Episode {
@@ -245,6 +247,44 @@ function pairEpisodesOf(random: Random): Record<string, Step[]> {
   };
 }
 
+/** Commits wait for a replica with one of these, because its server does not say that it has stopped. */
+const OF_SILENT_REPLICAS = [
+  "cut-replication",
+  "isolate",
+  "freeze-server",
+  "freeze-host",
+  "stalled-disk",
+  "power-off",
+] as const;
+const OF_REPLICAS = [...OF_SILENT_REPLICAS, "kill-server", "slow-crash", "stop-receiver", "full-disk"] as const;
+/** Long enough to show that a failover is refused. */
+const HOST_LOST_MS = 65_000;
+
+/**
+ * Every replica has a fault, and then the primary's host is lost. In `waiting:` the commits still wait, so a replica must take
+ * over. In `behind:` the pair's have gone on alone, and the fault may just have ended. Spec: SYNC-15
+ */
+function overlapEpisodesOf(random: Random, shape: Shape): Episode[] {
+  const at = (fault: FaultName, role: Role, afterMs: number, lastsMs: number): Step => {
+    return { fault, role, afterMs, lastsMs, isBeyondL1: role === "primary" || shape !== "pair" };
+  };
+  const overlap = (fault: FaultName, lastsMs: number, lostAfterMs: number): Step[] => [
+    ...Array.from({ length: shape === "pair" ? 1 : 2 }, () => at(fault, "replica", 0, lastsMs)),
+    { ...at("power-off", "primary", lostAfterMs, HOST_LOST_MS), endsWithOutage: true },
+  ];
+  const waiting = OF_SILENT_REPLICAS.map((fault) => ({
+    name: `waiting:${fault}`,
+    steps: overlap(fault, 15_000, random.whole(4_000, 8_000)),
+  }));
+  const behind = OF_REPLICAS.map((fault) => {
+    const lostAfterMs = fault === "kill-server" ? random.whole(0, 10_000) : random.whole(16_000, 22_000);
+    const steps = overlap(fault, Math.max(0, lostAfterMs + random.pick([-2_000, 3_000, 10_000])), lostAfterMs);
+    if (shape === "pair" && random.chance(0.5)) steps.push(at("failover", "coordinator", lostAfterMs + 45_000, 0));
+    return { name: `behind:${fault}`, steps };
+  });
+  return [...waiting, ...behind];
+}
+
 function episodesOf(random: Random, shape: Shape): Episode[] {
   const step = stepsBy(random, shape);
   const singles = (role: Role, faults: readonly FaultName[]) =>
@@ -301,7 +341,8 @@ function episodesOf(random: Random, shape: Shape): Episode[] {
   if (shape === "pair") {
     const { "coordinator-then-primary": _needsStandby, ...shared } = overlapping;
     const all = { ...shared, ...pairEpisodesOf(random), upgrade: [step("upgrade", "coordinator")] };
-    return [...ofMembers, ...Object.entries(all).map(([name, steps]) => ({ name, steps }))];
+    const named = Object.entries(all).map(([name, steps]) => ({ name, steps }));
+    return [...ofMembers, ...named, ...overlapEpisodesOf(random, shape)];
   }
   return [
     ...ofMembers,
@@ -330,6 +371,7 @@ function episodesOf(random: Random, shape: Shape): Episode[] {
     },
     { name: "alone:isolated", steps: listRestartsAlone("isolate-coordinators") },
     { name: "upgrade", steps: [step("upgrade", "coordinator")] },
+    ...overlapEpisodesOf(random, shape),
   ];
 }
 

@@ -135,6 +135,12 @@ const NOBODY_RESUMES = {
   replace: "members.length > 9",
 };
 
+const EVERY_SET_IS_DOUBTED = {
+  file: "shared/core/cluster/durability/missing-commits.ts",
+  search: "if (k > 0 && version > 0) return [];",
+  replace: "if (version < 0) return [];",
+};
+
 const onPair = (patch: Omit<Patch, "id">, episode: string): Planted => ({
   patches: [patch],
   members: "2",
@@ -161,6 +167,7 @@ export const PLANTED: Record<Check, Planted> = {
     minutes: 0,
   },
   "lost-write": SPLIT_BRAIN,
+  "needless-refusal": onPair(EVERY_SET_IS_DOUBTED, "waiting:cut-replication"),
   "two-writers": SPLIT_BRAIN,
   "stale-read": { patches: [LEASE_LASTS_TOO_LONG], only: ["primary:isolate-with-connector"], minutes: 0 },
   outage: { patches: [HANGING_PRIMARY_STAYS], only: ["primary:freeze-server"], minutes: 0 },

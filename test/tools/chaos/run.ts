@@ -43,6 +43,7 @@ const RECOVER_EVERY_MS = 240_000;
 const FINAL_RECOVERIES = 3;
 const RECEIVER = { host: "10.77.0.1", port: 8080 };
 const OWN_HEADER = "chaos-observer";
+const ACCEPTS_LOSS = /--accept-loss|--force|\bwelcome\b/;
 
 /** Notes what a disturbance has done, when all is well again. */
 type Judge = () => Promise<void>;
@@ -87,7 +88,6 @@ export class Run {
       time: new Date().toISOString(),
       members: members.map(({ name }) => name),
       mayLose: service.mayLose,
-      mayReadStale: layout.durability === "sync" && isQuickTiming(layout),
       boundMs: outageBoundMs(layout),
       budget: { failovers: DEFAULT_SETTINGS.budget, windowMs: DEFAULT_SETTINGS.budgetWindowMs },
       settings: SETTINGS[engine].tuned,
@@ -147,6 +147,7 @@ export class Run {
       isLight: this.#isLight,
       servers: this.#service.addresses,
       memberPort: this.#memberPort,
+      isTlsEnded: this.#service.layout.keepSessions,
     };
     this.#clientStarts += 1;
     return this.#start("clients.ts", at.app1.namespace, told);
@@ -298,7 +299,7 @@ export class Run {
         this.#say(`  ${error.message}`);
       });
       if (repair) {
-        await this.#pause(lastsMs);
+        await (step.endsWithOutage ? this.#awaitWrite(lastsMs) : this.#pause(lastsMs));
         if (lastsMs > MAX_BRIEF_MS + slownessMs(shapeOf(this.#service.layout)) && !isBeyondL1) await this.#awaitWrite();
         this.#note({ kind: "repair", atMs: this.#now, fault, host: where });
         this.#say(`  end of ${fault} ${where}`);
@@ -335,10 +336,9 @@ export class Run {
   }
 
   /** A repair within the bound must not end an outage in Interrex's place. */
-  async #awaitWrite(): Promise<void> {
+  async #awaitWrite(boundMs = outageBoundMs(this.#service.layout)): Promise<void> {
     const sinceMs = this.#now;
-    const dueMs =
-      sinceMs + outageBoundMs(this.#service.layout) + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
+    const dueMs = sinceMs + boundMs + heldBackMs(this.history, this.#lastWrite?.atMs ?? sinceMs);
     while (!this.#hasWritten(sinceMs) && this.#now < dueMs) await this.#pause(100);
   }
 
@@ -382,6 +382,7 @@ export class Run {
       this.#status?.datasources.filter(({ state }) => state !== "online").map(({ member }) => member) ?? [];
     const type = async (commands: string[]): Promise<void> => {
       for (const words of new Set(commands)) {
+        if (!this.#service.mayLose && ACCEPTS_LOSS.test(words)) continue;
         const { output } = await this.#service.at.mon1.run(`rex ${words}`);
         this.#say(`  typed ${words}: ${output.trim().split("\n").at(-1)}`);
       }
