@@ -2,13 +2,13 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../refusal.ts";
 import { readAccountOptions } from "../binlog/connection/option-file.ts";
-import { quoteString, type ServerConnection, columnText } from "../binlog/connection/connection.ts";
+import { type QueryFn, quoteString, type ServerConnection, columnText } from "../binlog/connection/connection.ts";
 import { selectTlsOptions } from "../binlog/connection/tls.ts";
 import { tlsClause } from "../binlog/replication/tls-clause.ts";
 import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
 import type { PromotionContext } from "../binlog/dialect.ts";
 import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
-import { buildServiceStatements, findServiceFault } from "../binlog/service-table.ts";
+import { buildServiceStatements, findServiceFault, readServiceRows } from "../binlog/service-table.ts";
 import { SERVICE_TABLE_SQL } from "./conditions.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
 import { chooseCredentials, type Login } from "../binlog/replication/login.ts";
@@ -27,6 +27,7 @@ import { applyAtOnce, applyReceived } from "./relay-log.ts";
 /** How soon a replica reconnects to its upstream, and the interval of heartbeats on an idle connection. */
 const RETRY_S = 1;
 const HEARTBEAT_S = 1;
+const WRITING_SESSION_SQL = "SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0";
 
 /** Makes a read-only server stream from `upstream`, including after its agent restarts it. Fails with `not-applied`. */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
@@ -120,7 +121,7 @@ async function beginReign({ deadline, options }: Control, opener: ServerConnecti
   const query = (sql: string) => opener.query(sql, deadline.remainingMs);
   // `read_only` stays on, so only administrators can write.
   await query("SET GLOBAL super_read_only = 0");
-  await query("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
+  await query(WRITING_SESSION_SQL);
   const { systemId } = readMetadata(options.dataDirectory);
   // Setup restores the table only on a primary, so a promotion cannot leave that to it. The marker must be the reign's
   // first transaction, so the statements are logged only after it. Spec: FOUND-15
@@ -146,6 +147,24 @@ async function beginReign({ deadline, options }: Control, opener: ServerConnecti
 export async function adopt(control: Control): Promise<void> {
   await adoptPrimary(control);
   await preparePrimary((sql) => runQuery(control, sql));
+  await control.withExtraConnection((connection) =>
+    claimReign((sql) => connection.query(sql, control.deadline.remainingMs)),
+  );
+}
+
+/**
+ * Another manager may have promoted this server since setup wrote `interrex.service`. All that it writes would then
+ * count as errant, and no replica would ever be known to have it.
+ */
+async function claimReign(query: QueryFn): Promise<void> {
+  const [[row], [own = {}]] = [
+    await readServiceRows(query),
+    await query("SELECT @@server_uuid AS uuid, @@global.gtid_executed AS executed"),
+  ];
+  const [uuid, executed] = [columnText(own["uuid"]), columnText(own["executed"])];
+  if (!row || columnText(row["server"]) === uuid) return;
+  await query(WRITING_SESSION_SQL);
+  await query(`UPDATE interrex.service SET server = ${quoteString(uuid)}, written = ${quoteString(executed)}`);
 }
 
 /**
