@@ -14,7 +14,7 @@ export interface Case {
   k: number;
   /** MariaDB and MySQL: a commit waits for ever, or continues without a replica after a second. */
   isEndless: boolean;
-  /** What the operator chooses when asked: synchronous commits, or not. */
+  /** What the operator chooses when asked: to keep `k`, or the default. */
   keepsDurability: boolean;
   /** db3 applies late. */
   isDelayed: boolean;

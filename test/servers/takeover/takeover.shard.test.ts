@@ -89,19 +89,19 @@ async function takeOver(engine: EngineName, seed: number): Promise<void> {
     stopWriting = keepWriting(() => commit(db1));
     const { founding } = await operator.until("a verdict", (now) => !now.founding || now.founding.obstacle !== null);
     if (founding) await operator.obey(founding.detail);
-    // Names of members on PostgreSQL stay in force on that server, and setup warns.
-    else if (drawn.waiting.length > 0) await operator.obey([...operator.printed.values()].join(""));
   }
 
-  const k = drawn.waiting.length > 0 && drawn.keepsDurability ? drawn.k : 0;
+  // The default waits for one replica, so only a server that waits for more leaves a choice.
+  const isAsked = drawn.waiting.includes("db1") && drawn.k > 1;
+  const k = isAsked && drawn.keepsDurability ? drawn.k : 1;
   await operator.untilPrimary("db1");
   await operator.until(
     "the durability",
-    ({ durability }) => k === 0 || (durability.mode === "sync" && durability.settled && durability.members.length > 0),
+    ({ durability }) => durability.mode === "sync" && durability.settled && durability.members.length > 0,
   );
   await stopWriting();
   expect(await commit(db1)).toBe(k);
-  expect(operator.typedK).toBe(drawn.waiting.length > 0 ? k : null);
+  expect(operator.typedK).toBe(isAsked ? Number(drawn.keepsDurability) * k : null);
   if (drawn.engine === "postgres") await checkSlots(operator, servers, drawn);
   else
     await operator.until("no restart", ({ problems = [] }) => problems.every(({ code }) => code !== "restart-pending"));

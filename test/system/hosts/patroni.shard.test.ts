@@ -94,9 +94,8 @@ async function takeOver(): Promise<void> {
   await db1.type(`${PATRONICTL} edit-config --force -q -s synchronous_mode=true`);
   await company.shows(db1, `${PATRONICTL} list`, /db2 .*Sync Standby/);
   const advice = (await mon1.run("rex validate")).output;
-  expect(advice).toContain("rex set durability sync 1");
-  expect(advice).not.toContain("SET synchronous_standby_names");
-  await company.rex("set durability sync 1");
+  // The default durability keeps commits synchronous, so there is nothing to choose.
+  expect(advice).not.toMatch(/set durability|SET synchronous_standby_names/);
   await refusedForTag();
   const session = await company.session();
   expect(await company.follow(PAGE, "2.", { oneByOne: true })).toContain("SUCCESSFUL");

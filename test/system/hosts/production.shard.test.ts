@@ -27,9 +27,7 @@ onHosts(
       await company.shows(mon1, "rex validate", /is ready for a failover/);
       const before = await mon1.run("rex validate --production");
       expect(before.status).toBe(1);
-      expect(before.output).toContain(
-        "lacks: durability, sessions, rebuilds, backups, alerts, standby, coordinator-backup.",
-      );
+      expect(before.output).toContain("lacks: sessions, rebuilds, backups, alerts, standby, coordinator-backup.");
       expect((await db1.run("rex agent setup --backups /mnt/none --apply")).output).toContain("no such directory");
       process.stdout.write(before.output);
 
