@@ -1,7 +1,7 @@
 /** The errors that an operator sees. Each has a stable code, says what happened, and says what to do about it. */
 import type { ShownLoss } from "#shared/domain/commands.ts";
 import type { ContinueRefusal } from "#shared/domain/continuing.ts";
-import type { RecoveryCode } from "#shared/domain/recovery.ts";
+import { RECOVERY_CODES, type RecoveryCode } from "#shared/domain/recovery.ts";
 import type { ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The failures that the console itself detects. */
@@ -201,3 +201,10 @@ const OPERATION_REMEDIES: Record<string, string> = {
   cancelled: "an operator has cancelled it",
   "not-in-time": "recover it again; `rex events` shows which step took too long",
 };
+
+/** Returns the failure for an error of the agent's recovery module, or null if that error is unexpected. */
+export function toRecoveryFailure(error: unknown) {
+  const { code, found, remedy = "" } = error as { code?: unknown; found?: string; remedy?: string };
+  const known = RECOVERY_CODES.find((each) => each === code);
+  return known && found !== undefined ? failure(known, found, remedy) : null;
+}

@@ -13,6 +13,7 @@ export const SETUP_DETAILS = [
   "remove  shows how setup is undone, and undoes it with --apply: the server continues, and its package controls it again.",
   "status  shows what this host's agent knows, and what to type. It needs no coordinator.",
   "continue lets the primary write while the coordinator and a member are both gone: `help agent continue`.",
+  "inspect opens a data directory that a rebuild of MariaDB or MySQL has kept, read-only, in the database's own client.",
   "rehearse-upgrade runs pg_upgrade on a copy of the schema, to a VERSION such as 18 or the directory of its programs.",
   "        The server continues. It names what would fail, and the logical slots that would vanish.",
   "service is what the server's own unit runs for `systemctl start`, `stop` and `reload`: use those commands.",
@@ -83,6 +84,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
 export type SetupAction = "setup" | "remove";
 
 const USAGE = {
+  inspect: "agent inspect DIRECTORY [--config FILE]",
   "rehearse-upgrade": "agent rehearse-upgrade {VERSION | BIN_DIRECTORY} [--cluster NAME | --data-directory DIR]",
   setup:
     "agent setup --join [--apply], or --dataservice NAME --host NAME --coordinator URL --token-file FILE [--apply]; `rex help agent` has more",
@@ -189,6 +191,15 @@ function parseOwnSettings(text: string, isJoining: boolean): string[] {
     "--own-settings takes names, and no values",
     "give names such as shared_buffers,work_mem, or all",
   );
+}
+
+/** Returns the directory of `inspect DIRECTORY`. */
+export function parseInspect(call: CommandCall): string {
+  const [, directory, ...extra] = call.operands;
+  if (directory === undefined || extra.length > 0)
+    throw usageFailure("'agent inspect' wants one directory", USAGE.inspect);
+  rejectUnknownOptions(call, "inspect", ["config"]);
+  return resolve(directory);
 }
 
 /** Parses `rehearse-upgrade VERSION`. Returns null for any other subcommand. */

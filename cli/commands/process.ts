@@ -8,13 +8,14 @@ import type { Diagnose } from "#shared/domain/diag.ts";
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import type { CoordinatorSeed } from "#shared/net/seed.ts";
 import { waitForStandby } from "../copies/standby.ts";
-import { failure, usageFailure } from "../failure.ts";
+import { failure, toRecoveryFailure, usageFailure } from "../failure.ts";
 import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
 import { CONTINUE_HELP, type ContinueMain, parseContinue, runContinue, WITHOUT_OPTION } from "./agent-continue.ts";
 import { parseStatus, runStatus, STATUS_HELP, type StatusMain } from "./agent-status.ts";
 import {
   parseContainerCall,
+  parseInspect,
   parseSetupAction,
   listActionOptions,
   parseRemove,
@@ -53,6 +54,7 @@ type AgentMain = (argv: { config: string; json: boolean }) => Promise<number>;
 type SetupMain = (options: object, mode: { apply: boolean; json: boolean }) => Promise<number>;
 type ContainerMain = (options: object, command: string[]) => Promise<number>;
 type RehearseMain = (options: object, json: boolean) => Promise<number>;
+type InspectMain = (config: string, directory: string) => Promise<number>;
 type ServiceMain = (verb: string) => Promise<number>;
 type RemoveCoordinatorMain = (
   options: { isForced: boolean; reporting: () => Promise<string[]> },
@@ -97,12 +99,13 @@ const AGENT_RUN: CommandSpec = {
 /** Sets up, runs or removes this host's agent. */
 export const AGENT: CommandSpec = {
   ...AGENT_RUN,
-  operands: "[setup | remove | status | continue | rehearse-upgrade VERSION]",
+  operands: "[setup | remove | status | continue | inspect DIRECTORY | rehearse-upgrade VERSION]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
   example: "rex agent setup --join --apply",
   options: [...AGENT_RUN.options, ...SETUP_OPTIONS, WITHOUT_OPTION],
-  complete: (before) => (before.length === 0 ? ["setup", "remove", "status", "continue", "rehearse-upgrade"] : []),
+  complete: (before) =>
+    before.length === 0 ? ["setup", "remove", "status", "continue", "inspect", "rehearse-upgrade"] : [],
   findSubcommand: (word) => {
     if (word === "status") return { ...AGENT, ...STATUS_HELP };
     if (word === "continue") return { ...AGENT, ...CONTINUE_HELP };
@@ -113,6 +116,7 @@ export const AGENT: CommandSpec = {
   run: (call, session) => {
     if (call.operands[0] === "status") return runStatusCommand(call, session);
     if (call.operands[0] === "continue") return runContinueCommand(call, session);
+    if (call.operands[0] === "inspect") return runInspectCommand(call);
     const verb = parseServiceVerb(call);
     // Ignoring the option could stop another server than the one that was meant.
     if (verb !== null && (call.options["config"] ?? DEFAULT_CONFIG) !== DEFAULT_CONFIG)
@@ -148,6 +152,14 @@ async function runContinueCommand(call: CommandCall, session: Session): Promise<
   const [without, config] = [parseContinue(call), resolveConfigPath(call)];
   const main = await load<ContinueMain>(AGENT_MODULE, "continueMain");
   return runContinue(session, () => main(config, without));
+}
+
+async function runInspectCommand(call: CommandCall): Promise<number> {
+  const [directory, config] = [parseInspect(call), resolveConfigPath(call)];
+  const main = await load<InspectMain>(RECOVERY_MODULE, "inspectMain");
+  return main(config, directory).catch((error: unknown) => {
+    throw toRecoveryFailure(error) ?? error;
+  });
 }
 
 async function setUpOrRemove(action: SetupAction, call: CommandCall, session: Session): Promise<number> {

@@ -4,13 +4,12 @@ import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import {
   formatRecoveryTime,
-  RECOVERY_CODES,
   RECOVERY_STEPS,
   type RecoveryFlags,
   type RecoveryTarget,
   type RecoveryTask,
 } from "#shared/domain/recovery.ts";
-import { failure, usageFailure } from "../failure.ts";
+import { failure, usageFailure, toRecoveryFailure } from "../failure.ts";
 import { startProgress } from "../progress.ts";
 import { renderChosen, renderRestored, renderVerified } from "../render/recovery.ts";
 import { sanitize } from "../render/text.ts";
@@ -185,9 +184,8 @@ async function runWithProgress<T>(
   try {
     return await work({ signal, onProgress, onChosen: (backup) => note(renderChosen(backup)) });
   } catch (error) {
-    const { code, found, remedy = "" } = error as { code?: unknown; found?: string; remedy?: string };
-    const known = RECOVERY_CODES.find((each) => each === code);
-    if (known && found !== undefined) throw failure(known, found, remedy);
+    const known = toRecoveryFailure(error);
+    if (known) throw known;
     if (signal.aborted) throw failure("interrupted", "the recovery was interrupted", "no server and no files are left");
     throw error;
   } finally {

@@ -70,4 +70,5 @@ export type RebuildBlocker =
   | "unacknowledged"
   | "primary-unwell"
   | "another-copy"
+  | "own-rows"
   | "last-copy";

@@ -18,6 +18,8 @@ export interface Loss {
   epoch?: Epoch;
   /** Why even the member's own log may be missing some of the writes. Comparing logs can never disprove such a loss. */
   cause?: string;
+  /** The evidence that the data differed from the primary's, although the logs need not show it. Spec: REBUILD-9 */
+  conflict?: string;
   /** The operation that found the loss. */
   op?: number;
   /** The agent's report at the end of the rebuild: what it saved, and where. */

@@ -40,7 +40,7 @@ export function describeLoss(record: IncidentRecord): LossReport {
 }
 
 function describeLostCommits(record: IncidentRecord): LossReport {
-  const { member, successor, fencedWallMs, lateWrites, filteredOn, hadOwnWrite, cancelledUntil } = record;
+  const { member, successor, fencedWallMs, lateWrites, filteredOn, hadOwnWrite, cancelledUntil, conflict } = record;
   if (successor === null)
     return { verdict: "unknown", window: null, text: "Whether anything is lost is not known yet." };
   if (fencedWallMs === null) return nothingLost(`${member} stayed the primary`);
@@ -50,6 +50,7 @@ function describeLostCommits(record: IncidentRecord): LossReport {
     cancelledUntil &&
       `A commit on ${member} was cancelled or terminated while it waited for a replica. Its client may have got a success, although ${successor} lacks it.`,
     filteredOn && `What the replication filters of ${filteredOn} have left out is missing on ${successor}.`,
+    conflict && !filteredOn && `${conflict.member} may have had rows that ${successor} lacks: ${conflict.evidence}.`,
     hadOwnWrite && `${successor} had a write of its own, for which it may have skipped a transaction of ${member}.`,
   ];
   for (const text of differences.filter((each) => typeof each === "string"))

@@ -77,6 +77,8 @@ export interface IncidentRecord {
   doubts: Doubt[];
   /** The old or the new primary, if it has replication filters. */
   filteredOn?: string;
+  /** The first member whose data was found to differ from the primary's afterwards. */
+  conflict?: { member: string; evidence: string };
   /** The old primary's, at its last report. */
   unloggedTables?: UnloggedTables;
   /** The old primary's `cancelledUntil`, unless its successor has the log up to there. */

@@ -5,6 +5,7 @@
  * Incidents cannot be computed from events afterwards. Events do not say when writes stopped or how current each
  * replica was, and they expire sooner.
  */
+import { findConflict } from "#shared/core/cluster/operations/conflicts.ts";
 import { hasReported, lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { isRestoring } from "#shared/core/cluster/voucher.ts";
@@ -217,6 +218,10 @@ export class IncidentRecorder {
         this.#update(memberIncident, (record) => recordEvidence(record, step));
       if (state.live.hosts[member]?.poll.server?.health.errant)
         this.#update(memberIncident, (record) => recordLateWrites(record, member, state));
+      const evidence = findConflict(before, member) === undefined ? findConflict(state, member) : undefined;
+      if (evidence !== undefined)
+        for (const each of listSuspects(records, member))
+          this.#update(each, (record) => (record.conflict ??= { member, evidence }));
       // An election can also record lost writes on an earlier winner whose promotion failed. So during an election,
       // losses go to the incident in progress.
       const isElection = events.some(({ kind }) => kind === "candidate-chosen");
@@ -289,6 +294,17 @@ export class IncidentRecorder {
     change(record);
     if (JSON.stringify(record) !== before) this.#table.save(record);
   }
+}
+
+/**
+ * The incidents that may have left rows behind on a member whose data differs from the primary's: the last change of
+ * the primary, and the last one that replaced this member. Spec: REBUILD-9
+ */
+function listSuspects(records: IncidentRecord[], name: string): (IncidentRecord | undefined)[] {
+  const changes = records.filter(
+    ({ fencedWallMs, member, successor }) => fencedWallMs !== null && successor !== member,
+  );
+  return [changes[0], changes.find(({ member }) => member === name)];
 }
 
 function isGap({ durable }: ClusterState, ms: number): boolean {

@@ -65,7 +65,7 @@ function normalizeGtids(gtids: string): string {
   return parseGtids(gtids).map(formatGtid).toSorted().join();
 }
 
-export const mariadbRecovery = binlogRecovery({
+export const MARIADB_RECOVERY: RecoveryDialect = {
   engine: "mariadb",
   programs: { server: "mariadbd", client: "mariadb", dump: "mariadb-dump" },
   precisionMs: 1_000,
@@ -95,4 +95,6 @@ export const mariadbRecovery = binlogRecovery({
   // Without `--dump-history`, a system-versioned table would lose its history.
   dumpOptions: "--dump-history --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity: "SET GLOBAL gtid_slave_pos = ''; UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1",
-});
+};
+
+export const mariadbRecovery = binlogRecovery(MARIADB_RECOVERY);

@@ -12,7 +12,7 @@ const isSame: RecoveryDialect["isSame"] = (gtids, others) => {
   return difference(a, b).size === 0 && difference(b, a).size === 0;
 };
 
-export const mysqlRecovery = binlogRecovery({
+export const MYSQL_RECOVERY: RecoveryDialect = {
   engine: "mysql",
   programs: { server: "mysqld", client: "mysql", dump: "mysqldump" },
   precisionMs: 0,
@@ -61,4 +61,6 @@ export const mysqlRecovery = binlogRecovery({
   dumpOptions: "--set-gtid-purged=OFF --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity:
     "UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1, server = @@server_uuid, written = @@gtid_executed",
-});
+};
+
+export const mysqlRecovery = binlogRecovery(MYSQL_RECOVERY);

@@ -1,8 +1,10 @@
-/** Implements `rex backup restore` and `rex backup verify --here`. The console prints what they report. */
+/** Implements `rex backup restore`, `rex backup verify --here` and `rex agent inspect`. The console prints what they report. */
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import { scratchDirectory } from "../verify.ts";
 import { restoreTo, recoverAndVerify } from "./recover.ts";
 import { findSource } from "./source.ts";
+
+export { inspectOldData as inspectMain } from "./inspect.ts";
 
 export const restoreMain: LocalRestore<AbortSignal> = async (flags, task) => {
   const { to: target, into: directory, backup, timeline } = flags;

@@ -26,6 +26,13 @@ export function buildMemberSource(member: ServerConfig, runAs = member.run_as): 
   };
 }
 
+/** Describes the server in the agent's configuration file `path`. */
+export function findMemberSource(path: string): RecoverySource {
+  const member = readNeighbour(path);
+  if (member === null) throw invalidConfiguration(`${path} names no server`, "run this on the member's host");
+  return buildMemberSource(member);
+}
+
 export async function findSource(
   flags: RecoveryFlags,
   signal: AbortSignal,

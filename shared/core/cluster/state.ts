@@ -515,6 +515,8 @@ export interface MemberRecord {
    * Writes of this member that the primary lacks. They are listed until an operator acknowledges the loss. Spec: LOSS-1
    */
   lostWrites?: Loss[];
+  /** The first sign that the data directory `incarnation` may have rows that the primary lacks. Spec: REBUILD-9 */
+  conflict?: { incarnation: string; evidence: string };
   /** The epoch in which an operator acknowledged a definite loss of writes in its current data directory. */
   lossAcknowledgedIn?: Epoch;
   /**

@@ -56,6 +56,8 @@ const REBUILD_BLOCKERS: Readonly<Record<RebuildBlocker, string>> = {
   unacknowledged: `its last ${MAX_HELD_LOSSES} losses of writes are not acknowledged`,
   "primary-unwell": "the primary is not seen to accept writes",
   "another-copy": "another member is being rebuilt",
+  "own-rows":
+    "pg_rewind would overwrite rows that may exist nowhere else. To keep them, first copy its data directory, or use `provision`",
   "last-copy": "pg_rewind would overwrite the only intact copy besides the primary's",
 };
 
@@ -316,12 +318,16 @@ const LOSS_EXAMPLE = {
   losses: ["568 bytes, found at 2026-03-14T02:10:07Z"] as readonly string[],
   /** Why the member's log may be missing some of the writes. */
   causes: [] as readonly string[],
+  /** The evidence that its data differed from the primary's. */
+  conflicts: [] as readonly string[],
   /** The agent's report of each rebuild. */
   reports: [
     "pg_rewind; the WAL beyond 0/17A0BA8 (2 commits at 2026-03-14 02:09:58 UTC, with changes to shop.public.orders) is kept in ...",
   ] as readonly string[],
   /** The paths of the saved data, as the agent reports them. */
   saved: [] as readonly string[],
+  /** The old data directories that `rex agent inspect` can open, because no log shows their writes. */
+  directories: [] as readonly string[],
   isCertain: true as boolean,
   /** An automatic rebuild found the loss, so the host keeps the saved data until an operator acknowledges the loss. */
   isHeld: false as boolean,
@@ -344,8 +350,12 @@ function listReadCommands(reports: readonly string[]): string[] {
   });
 }
 
+function quoteWord(word: string): string {
+  return /^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`;
+}
+
 function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
-  const { member, causes, saved, reports, isHeld, isRebuilt, isRetrievable } = facts;
+  const { member, causes, saved, directories, reports, isHeld, isRebuilt, isRetrievable } = facts;
   const commands = listReadCommands(reports);
   const isUnlisted = causes.length > 0 || (!isRebuilt && !isRetrievable);
   const isMissing = isHeld && isRebuilt && saved.length + reports.length === 0;
@@ -356,6 +366,8 @@ function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
       "No log lists them all: compare the primary's data with your applications' own records, for the time that `incidents` states.",
     saved.length > 0 && `On its host they are saved in ${joinWithAnd(saved)}.`,
     commands.length > 0 && `To read them, run ${joinWithAnd(commands)} on that host, as root.`,
+    directories.length > 0 &&
+      `To query the old data, run ${joinWithAnd(directories.map((path) => `\`rex agent inspect ${quoteWord(path)}\``))} on that host, as root. Compare its rows with the primary's, and enter there what is missing.`,
     isMissing &&
       "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted.",
     isRetrievable &&
@@ -509,18 +521,20 @@ export const MEMBER_PROBLEMS = {
     note: "The member is not repaired.",
   }),
   "writes-lost": defineRows(LOSS_EXAMPLE)({
-    detail: ({ writers, windows, losses, causes, reports, isCertain }) => {
+    detail: ({ writers, windows, losses, causes, conflicts, reports, isCertain }) => {
       const when = windows.length > 0 ? [`Check the writes ${joinWithAnd(windows)}.`] : [];
       const lost = `${joinWithAnd(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${joinWithAnd(losses)}.`;
       const why = causes.length > 0 ? [`Its log may not hold them, because ${joinWithAnd(causes)}.`] : [];
+      const differs =
+        conflicts.length > 0 ? [`Its data differed, and may be the right copy: ${joinWithAnd(conflicts)}.`] : [];
       // The remedy has the command.
       const rebuilds = reports.map((report) => withFullStop(`Rebuilt by ${report.replace(READ_COMMAND, "")}`));
-      return [...when, lost, ...why, ...rebuilds].join(" ");
+      return [...when, lost, ...why, ...differs, ...rebuilds].join(" ");
     },
     remedy: (facts) =>
       advise`${describeRetrieval(facts)} When you have the data you need, run ${rex(`datasource ${facts.member} acknowledge`)}.`,
     severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
-    note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. `incidents` says from when to when writes are in doubt. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks, unless its log may lack commits.",
+    note: "After a failover or a rebuild, also of a member whose replication had stopped at a conflict. It lasts until you acknowledge it, and until then the saved data is not deleted. `incidents` says from when to when writes are in doubt. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks, unless its log may lack commits.",
   }),
   "connector-offline": defineRows({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it refuses new clients.`,

@@ -279,6 +279,10 @@ export class Dataservice extends Installation {
     try {
       const status = await this.status();
       this.passiveSite = status.sites?.find(({ isActive }) => !isActive)?.name;
+      // The fault `stop-applier` makes a conflict on purpose, and its rebuild leaves a report for the operator.
+      for (const { code, detail, member } of status.operation ? [] : (status.problems ?? []))
+        if (code === "writes-lost" && detail.includes("on table app.drift"))
+          await this.rex(`datasource ${member} acknowledge`);
       const wrong = [
         ...status.datasources
           .filter(({ state }) => state !== "online")

@@ -90,7 +90,10 @@ async function verifyWrites(testbed: Testbed, primary: string, { mayLose = false
   if (lost && !report) throw new Finding(`${lost} acknowledged writes are lost, and ls does not say so`);
   if (lost && shape.durability === "sync" && !mayLose)
     throw new Finding(`${lost} acknowledged writes are lost in spite of synchronous durability`);
-  if (report && !lost && !undone && !mayLose) throw new Finding(`no write is lost, but ls says: ${report.detail}`);
+  // A conflict is reported although the members' rows differ only in other tables.
+  const isConflict = report?.detail.includes("may be the right copy") === true;
+  if (report && !lost && !undone && !mayLose && !isConflict)
+    throw new Finding(`no write is lost, but ls says: ${report.detail}`);
   await verifyIncidents(testbed, present);
 }
 

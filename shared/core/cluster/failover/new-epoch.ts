@@ -1,4 +1,5 @@
 /** The point of no return: starts an epoch for one member, given a proof that the previous epoch is over. */
+import { recordFilteredWinner } from "../operations/conflicts.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { withoutLocalWrites } from "../../../domain/position.ts";
 import { type ProofKind, nextTimeline } from "../../../domain/reign.ts";
@@ -44,6 +45,7 @@ export function startEpoch(ctx: StepContext, next: NewEpoch): void {
   };
   ctx.durable = { ...ctx.durable, epoch, reigns: [...ctx.durable.reigns, reignEntry] };
   recordOpeningSet(ctx, { epoch, member: next.member });
+  if (how !== "adopt") recordFilteredWinner(ctx, next.member);
   emit(ctx, { kind: "epoch-minted", epoch, member: next.member, parent, proof, op }, op);
   setPhase(ctx, {
     kind: "reigning",

@@ -10,7 +10,7 @@ import { isLogReset } from "../identity/lost-log.ts";
 import { isReplayRebuildable, isPrimaryServing, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
 import { findRunningCopy } from "./copies.ts";
-import { heldLosses } from "./lost-writes.ts";
+import { heldLosses, mayHoldOnlyCopy } from "./lost-writes.ts";
 
 /** Whether the recovery under way is automatic, and is allowed to rebuild. */
 export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
@@ -57,6 +57,7 @@ export function findRebuildBlocker(
     (other) => other !== name && other !== primary && isReporting(state, other),
   );
   if (others.some((other) => findRunningCopy(state, other) !== null)) return "another-copy";
+  if (host.method === "rewind" && mayHoldOnlyCopy(state, name)) return "own-rows";
   // A clone keeps the old data until the copy is complete. pg_rewind overwrites it, so it needs a third member with
   // intact data.
   return host.method === "rewind" && !hasThirdCopy(state, name) ? "last-copy" : null;

@@ -21,14 +21,15 @@ import { hasDiverged, hasEmptyDataDirectory, isReporting, activePrimary, lastRea
 import { findErrantTransactions } from "../errant.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
 import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
-import type { MemberRecord } from "../state.ts";
+import type { ClusterState, MemberRecord } from "../state.ts";
+import { findConflict, recordConflict } from "./conflicts.ts";
 import { findOwnEpoch } from "../voucher.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The
  * member's old data directory keeps that part. Spec: G5
  */
-export function divergedLog(ctx: StepContext, name: MemberName, primary: MemberName) {
+export function divergedLog(ctx: ClusterState, name: MemberName, primary: MemberName) {
   const own = hasEmptyDataDirectory(ctx, name) ? null : ctx.live.hosts[name]?.poll.server?.position;
   const primaryEnd = ctx.live.hosts[primary]?.poll.server?.position;
   const fork =
@@ -74,10 +75,37 @@ export function recordLateLoss(ctx: StepContext): void {
  * `amount` is null if that log cannot be compared with the primary's.
  */
 export function recordLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
-  if (!mayHoldCommits(ctx, name) || (amount?.bytes === 0 && isMeasurable(ctx, name))) return;
-  const isAutomatic = ctx.durable.operation?.requestedBy === "automatic";
-  if (isAutomatic) addLoss(ctx, name, createLoss(ctx, name, amount));
-  else if (!isAcknowledged(ctx, name)) addLoss(ctx, name, { ...createLoss(ctx, name, amount), foundBy: "operator" });
+  recordConflict(ctx, name);
+  const conflict = hasEmptyDataDirectory(ctx, name) ? undefined : findConflict(ctx, name);
+  const isInLog = mayLoseCommits(ctx, name, amount);
+  const loss = { ...createLoss(ctx, name, isInLog ? amount : null), ...(conflict !== undefined && { conflict }) };
+  if (ctx.durable.operation?.requestedBy === "automatic") {
+    if (isInLog || conflict !== undefined || hasUnloggedLoss(ctx, name)) addLoss(ctx, name, loss);
+  } else if (conflict !== undefined || (isInLog && !isAcknowledged(ctx, name)))
+    addLoss(ctx, name, { ...loss, foundBy: "operator" });
+}
+
+/** Whether giving up `amount` of the member's log may give up acknowledged commits. */
+function mayLoseCommits(state: ClusterState, name: MemberName, amount: LogAmount | null): boolean {
+  return mayHoldCommits(state, name) && !(amount?.bytes === 0 && isMeasurable(state, name));
+}
+
+/** Whether a loss of the member's present data stands whose commits may be in its tables, but not in its log. Spec: LOSS-3 */
+function hasUnloggedLoss(ctx: StepContext, name: MemberName): boolean {
+  const { incarnation } = identity(ctx, name);
+  const { lostWrites = [] } = member(ctx, name);
+  return lostWrites.some((loss) => loss.incarnation === incarnation && loss.cause !== undefined);
+}
+
+/**
+ * Whether overwriting the member's data could destroy the only copy of an acknowledged row, although no operator has
+ * chosen `async` for it or acknowledged its loss. Spec: REBUILD-2
+ */
+export function mayHoldOnlyCopy(state: ClusterState, name: MemberName): boolean {
+  const primary = activePrimary(state);
+  const own = primary === null ? null : divergedLog(state, name, primary);
+  if (!mayLoseCommits(state, name, own) || isAcknowledged(state, name)) return false;
+  return state.durable.durability === "sync" || hasWrittenOutsideReign(state, name);
 }
 
 /**
@@ -85,7 +113,7 @@ export function recordLostWrites(ctx: StepContext, name: MemberName, amount: Log
  * commit, or changed no data. PostgreSQL's amount is in bytes of WAL, so only a rebuild finds that out. On MariaDB and
  * MySQL, a busy agent can finish reading the transactions only after the loss was recorded. Spec: LOSS-1
  */
-export function recordRebuildReport(ctx: StepContext, name: MemberName, report: string): void {
+export function recordRebuildReport(ctx: StepContext, name: MemberName, report: string, incarnation = ""): void {
   const { lostWrites = [] } = member(ctx, name);
   const last = lostWrites.at(-1);
   const isFromThisRebuild =
@@ -94,7 +122,10 @@ export function recordRebuildReport(ctx: StepContext, name: MemberName, report: 
   // If the amount is unknown, the saved WAL may not be all that the member had, so finding no commit in it proves
   // nothing.
   const hasFoundNothing = report.includes(`(${NO_COMMIT})`) || report.startsWith(ONLY_GTIDS_RESET);
-  const isEmpty = hasFoundNothing && last.amount !== null && last.cause === undefined;
+  const isEmpty = hasFoundNothing && (last.amount ?? last.conflict) !== undefined && last.cause === undefined;
+  // A reset of the GTIDs leaves the same rows in place, under a new incarnation. Spec: REBUILD-9
+  const evidence = report.startsWith(ONLY_GTIDS_RESET) ? (last.conflict ?? last.cause) : undefined;
+  if (evidence !== undefined) setMember(ctx, name, { conflict: { incarnation, evidence } });
   setLosses(ctx, name, [...lostWrites.slice(0, -1), ...(isEmpty ? [] : [{ ...last, report }])]);
   if (isEmpty) releaseSavedData(ctx, name, [last]);
 }
@@ -129,6 +160,7 @@ export function reviewLosses(ctx: StepContext): void {
   const primary = activePrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
     recordHeldLosses(ctx, name);
+    recordConflict(ctx, name);
     if (primary === null || !isReporting(ctx, primary) || !isReporting(ctx, name)) continue;
     if (member(ctx, name).lostWrites) withdrawDisproved(ctx, name, primary);
     if (name !== primary && member(ctx, name).role === "primary") measureLoss(ctx, name, primary);
@@ -181,16 +213,16 @@ function measureLoss(ctx: StepContext, name: MemberName, primary: MemberName): v
 }
 
 /** Whether an operator has acknowledged a loss of known amount since the member was last the primary. */
-function isAcknowledged(ctx: StepContext, name: MemberName): boolean {
-  const { role, lossAcknowledgedIn = 0 } = member(ctx, name);
+function isAcknowledged(ctx: ClusterState, name: MemberName): boolean {
+  const { role, lossAcknowledgedIn = 0 } = ctx.durable.members[name] ?? {};
   return role === "primary" && lossAcknowledgedIn > findOwnEpoch(ctx, name);
 }
 
 /** Whether the member's position accounts for all of its writes, so that it can be compared with the primary's. */
-function isMeasurable(ctx: StepContext, name: MemberName): boolean {
+function isMeasurable(ctx: ClusterState, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server?.position || !isEndKnown(server) || server.isDamaged) return false;
-  return !server.wroteOutsideReign && !identity(ctx, name).isStray && server.position.own === undefined;
+  return !hasWrittenOutsideReign(ctx, name);
 }
 
 /**
@@ -226,6 +258,7 @@ function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
   const isHeld = foundBy === undefined || (known !== undefined && known.foundBy === undefined);
   const loss: Loss = {
     ...(known?.cause !== undefined && { cause: known.cause }),
+    ...(known?.conflict !== undefined && { conflict: known.conflict }),
     ...rest,
     amount: found.amount ?? known?.amount ?? null,
     wallMs: known?.wallMs ?? found.wallMs,
@@ -242,28 +275,32 @@ function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
  */
 const MAX_LOSSES = 4 * MAX_REBUILD_REPORT.losses;
 
+function hasWrittenOutsideReign({ durable, live }: ClusterState, name: MemberName): boolean {
+  const { wroteOutsideReign, position } = live.hosts[name]?.poll.server ?? {};
+  return wroteOutsideReign === true || durable.identities[name]?.isStray === true || position?.own !== undefined;
+}
+
 /**
  * Whether the member may have acknowledged commits that the primary lacks. If every reign that it has missed began
  * without loss, no client was told that its extra log was committed.
  */
-function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
+function mayHoldCommits(ctx: ClusterState, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   if (!server || findErrantTransactions(ctx, name)?.isRepairable === true) return false;
-  const { position, wroteOutsideReign, isDamaged } = server;
-  if (wroteOutsideReign || identity(ctx, name).isStray || position?.own !== undefined) return true;
+  const { position, isDamaged } = server;
+  if (hasWrittenOutsideReign(ctx, name)) return true;
   const lineage = listAncestry(ctx.durable.reigns, ctx.durable.epoch);
   const mayHaveMissed = lineage.some(({ epoch, isLossless }) => epoch > findOwnEpoch(ctx, name) && !isLossless);
+  const wasPrimary = ctx.durable.members[name]?.role === "primary";
   // No replica receives what a primary writes after a reset of its log.
-  if (position && isLogReset(ctx, name))
-    return member(ctx, name).role === "primary" && (mayHaveMissed || positionNumber(position) > 0);
+  if (position && isLogReset(ctx, name)) return wasPrimary && (mayHaveMissed || positionNumber(position) > 0);
   if (position && hasDiverged(ctx, name)) {
     const shared = lineage.findIndex(({ timeline }) => includesTimeline(position, timeline));
     return shared <= 0 || lineage.slice(0, shared).some(({ isLossless }) => !isLossless);
   }
   // The only case left is an old primary whose log cannot be read to its end. A damaged member (its rebuild is
   // unfinished) was already checked before its first rebuild.
-  if (member(ctx, name).role !== "primary" || isEndKnown(lastReadReport(ctx, name) ?? server) || isDamaged)
-    return false;
+  if (!wasPrimary || isEndKnown(lastReadReport(ctx, name) ?? server) || isDamaged) return false;
   return mayHaveMissed;
 }
 

@@ -54,7 +54,7 @@ import {
   findRebuildBlocker,
   hasThirdCopy,
 } from "./auto-rebuild.ts";
-import { recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
+import { mayHoldOnlyCopy, recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
 import { AGENT_TOO_OLD, isOldAgent, findRunningCopy } from "./copies.ts";
 import { beginSwitchTo, bestTarget, hasCommandEnded, findCommandResult } from "./switchover.ts";
 import {
@@ -399,11 +399,14 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   });
 }
 
-/** A clone that does not fit gives way to a rewind, unless that would overwrite the last other copy. Spec: RECOVER-6 */
+/**
+ * A clone that does not fit gives way to a rewind, unless that would overwrite the last other copy of the data, or the
+ * only copy of a row. Spec: RECOVER-6
+ */
 function allowRewind(ctx: StepContext, { member: name, isInPlace }: RecoverPlan): { inPlace?: InPlace } {
   if (!canRewind(ctx, name)) return {};
   if (isInPlace) return { inPlace: "always" };
-  return hasThirdCopy(ctx, name) ? { inPlace: "if-no-room" } : {};
+  return hasThirdCopy(ctx, name) && !mayHoldOnlyCopy(ctx, name) ? { inPlace: "if-no-room" } : {};
 }
 
 function canRewind(ctx: StepContext, name: MemberName): boolean {
@@ -506,7 +509,7 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = findCommandResult(ctx, name, { kind: "provision", op });
   if (!hasCommandEnded(result)) return failIfAgentSilent(ctx, plan, waited);
   if (result.outcome === "done") {
-    recordRebuildReport(ctx, name, result.detail);
+    recordRebuildReport(ctx, name, result.detail, result.value);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, cloned: name, step: { kind: "verifying", isRebuilt: true } });
   }
@@ -571,7 +574,7 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const result = findCommandResult(ctx, name, { kind: "rebuild", op });
   if (!hasCommandEnded(result)) return failIfAgentSilent(ctx, plan, waited);
   if (result.outcome === "done") {
-    recordRebuildReport(ctx, name, result.detail);
+    recordRebuildReport(ctx, name, result.detail, result.value);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }

@@ -250,12 +250,16 @@ export function lostWritesProblem(
   if (!lostWrites) return null;
   const held = live.hosts[member]?.poll.rebuild?.losses ?? [];
   const savedPaths = (incarnation: string) => held.find((loss) => loss.incarnation === incarnation)?.paths ?? [];
+  const isPostgres = live.hosts[member]?.poll.server?.engine === "postgres";
+  const directories = lostWrites.flatMap((loss) => (isPostgres ? [] : listOldData(loss, savedPaths(loss.incarnation))));
   return buildProblem(MEMBER_PROBLEMS, "writes-lost", {
     member,
     writers: [...new Set(lostWrites.map(({ of }) => of ?? member))],
     windows,
     losses: lostWrites.map(describeLoss),
     causes: [...new Set(lostWrites.flatMap(({ cause }) => cause ?? []))],
+    conflicts: [...new Set(lostWrites.flatMap(({ conflict }) => conflict ?? []))],
+    directories: [...new Set(directories)],
     reports: lostWrites.flatMap(({ report }) => report ?? []),
     saved: lostWrites.flatMap(({ incarnation }) => savedPaths(incarnation)),
     isCertain: lostWrites.some(({ amount }) => (amount?.bytes ?? 0) > 0),
@@ -268,6 +272,13 @@ export function lostWritesProblem(
         (loss) => loss.foundBy === "failover" && loss.incarnation === durable.identities[member]?.incarnation,
       ),
   });
+}
+
+/** The data directories that rebuilds have kept of a loss, unless its binary log shows all of it. */
+function listOldData({ amount, conflict, cause, report = "" }: Loss, saved: readonly string[]): string[] {
+  if (amount !== null && (conflict ?? cause) === undefined) return [];
+  const [, named] = /the data directory before it is (\/.*?-\d{8}T\d{9}Z)/.exec(report) ?? [];
+  return named === undefined ? saved.filter((path) => /\.(?:diverged|replaced)-\w+$/.test(path)) : [named];
 }
 
 function describeLoss({ amount, wallMs, foundBy, cause }: Loss): string {
