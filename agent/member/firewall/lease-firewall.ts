@@ -2,9 +2,8 @@
  * Controls the lease firewall of one server for its agent. Its nftables table outlives the agent. The kernel closes the
  * port by itself when the lease ends, whatever has happened to the agent, its guardian and the server.
  *
- * If an administrator flushes the table, the next lease extension restores it. Until then only the agent and the
- * guardian enforce the lease. That is a risk, because the coordinator relies on the firewall, and allows them no time
- * to stop the server. A host where the table is flushed regularly should have `kernel_door = "off"`. Spec: KERNEL-1
+ * If somebody deletes the table, the agent restores it at once, because the coordinator relies on the firewall, and
+ * allows no time to stop the server. Spec: KERNEL-1
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
@@ -12,6 +11,7 @@ import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../../engine/engine.ts";
+import { DeletionWatch } from "./deletions.ts";
 import { type OtherPorts, countOrphans } from "./listeners.ts";
 import { nft, SpareNft } from "./nft.ts";
 import { NftSession } from "./nft-session.ts";
@@ -66,6 +66,7 @@ export class LeaseFirewall implements FirewallPort {
   /** The name under which this process registers as the firewall's owner. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
   readonly #extensions = new NftSession();
+  readonly #deletions: DeletionWatch;
   #hasClaimed = false;
   #spare: SpareNft | null = null;
   /** The rule that the kernel enforces, as far as this process knows. */
@@ -83,6 +84,9 @@ export class LeaseFirewall implements FirewallPort {
     this.#otherPorts = otherPorts;
     this.#now = now;
     this.#record = record;
+    this.#deletions = new DeletionWatch(target.table, () => {
+      this.#tail = this.#tail.then(() => this.#restore()).catch(() => {});
+    });
   }
 
   /**
@@ -195,6 +199,19 @@ export class LeaseFirewall implements FirewallPort {
     return this.#install(() => this.#computeWindow(rule));
   }
 
+  /**
+   * Reinstalls the rules of a lease if their table was deleted, or replaced by a saved copy. After the lease they close
+   * the port. The agent's own installation also deletes the table, and then this changes nothing.
+   */
+  async #restore(): Promise<void> {
+    const rule = this.#installed;
+    if (rule?.kind !== "lease") return;
+    const openWindow = this.#computeWindow(rule);
+    const check = openWindow ? refreshScript(this.#target, openWindow) : `list set inet ${this.#target.table} lease\n`;
+    const outcome = await nft(check, { deadlineMs: DEADLINE_MS });
+    if (!outcome.ok && outcome.code === "nft-refused") await this.#install(() => this.#computeWindow(rule) ?? CLOSED);
+  }
+
   #coversAllPorts(): boolean {
     return (this.#otherPorts?.current() ?? []).every((port) => this.#target.otherPorts?.includes(port));
   }
@@ -230,6 +247,7 @@ export class LeaseFirewall implements FirewallPort {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });
+    if (outcome.ok) this.#deletions.start();
     // An nftables update that timed out may still have been applied. After any other failure it was not.
     if (outcome.ok || outcome.code === "nft-late") this.#target = target;
     if (!isRecorded && !outcome.ok && outcome.code !== "nft-late") this.#record?.clear();
@@ -250,6 +268,7 @@ export class LeaseFirewall implements FirewallPort {
     await until({ everyMs: ORPHANS_POLL_MS }, () => isSuperseded() || !areOrphansLeft());
     if (isSuperseded()) return OVERTAKEN;
     this.#extensions.end();
+    this.#deletions.stop();
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
     if (removed.ok) {
       this.#record?.clear();
@@ -266,6 +285,7 @@ export class LeaseFirewall implements FirewallPort {
   }
 }
 
+const CLOSED: OpenWindow = { kind: "timed", forMs: 0, untilWallMs: 0 };
 const OVERTAKEN: EngineOutcome = { ok: false, code: "overtaken", detail: "a newer rule came" };
 const LEASE_OVER: EngineOutcome = {
   ok: false,

@@ -445,6 +445,24 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     await isKeptIn(line);
   });
 
+  test.for([
+    ["during the lease", false],
+    ["after the lease", true],
+  ] as const)("are restored without a renewal if somebody flushes them %s", async ([, isOver]) => {
+    const line = await converse();
+    const lease = leaseOf(2 * LEASE_MS);
+    await firewall.set({ kind: "lease", lease });
+    await until("the watch", POLL_LIMITS, () => childrenCalled("nft monitor").length > 0);
+    await untilOver(isOver ? lease : { ...lease, ttlMs: LEASE_MS / 3 });
+    // Like `nft flush ruleset`, this also deletes the table that names the owner.
+    await removeFirewall(table);
+    await until("the table", POLL_LIMITS, async () => (await listFirewalls()).includes(table));
+    if (!isOver) await isPassing(line).then(() => untilOver(lease));
+    await isKeptIn(line);
+    expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });
+    await until("the end of the watch", POLL_LIMITS, () => childrenCalled("nft monitor").length === 0);
+  });
+
   test("do not expire in MAINTENANCE, and expire again after it", async () => {
     const line = await converse();
     await firewall.set({ kind: "lease", lease: leaseOf(LEASE_MS) });

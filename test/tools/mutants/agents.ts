@@ -643,6 +643,16 @@ export const AGENT_FAULTS: readonly Fault[] = [
     ...BY_LEASE_FIREWALL,
   },
   {
+    id: "flushed-firewall-stays-away",
+    rule: "KERNEL-1",
+    what: "a firewall that somebody has flushed is missing until the lease is extended",
+    file: LEASE_FIREWALL,
+    search: "this.#tail.then(() => this.#restore())",
+    replace: "this.#tail.then(() => this.#restore)",
+    ...BY_KERNEL,
+    titles: "flushes them",
+  },
+  {
     id: "refresh-adds",
     rule: "KERNEL-1",
     what: "a refresh adds to what stands, which leaves its timeout",
