@@ -41,7 +41,7 @@ describe.skipIf(!hasBrowser)("the status page", () => {
       Operations: ": failover",
       Backups: "There is no backup yet",
       Configuration: "Nothing is set",
-      Production: "rex set durability sync 1",
+      Production: "rex set durability default",
       Status: "Lag of the replicas",
     })) {
       await page.getByRole("navigation").getByRole("link", { name }).click();
