@@ -266,7 +266,7 @@ const HOST_LOST_MS = 65_000;
  */
 function overlapEpisodesOf(random: Random, shape: Shape): Episode[] {
   const at = (fault: FaultName, role: Role, afterMs: number, lastsMs: number): Step => {
-    return { fault, role, afterMs, lastsMs, isBeyondL1: role === "primary" || shape !== "pair" };
+    return { fault, role, afterMs, lastsMs, isBeyondL1: role !== "replica" || shape !== "pair" };
   };
   const overlap = (fault: FaultName, lastsMs: number, lostAfterMs: number): Step[] => [
     ...Array.from({ length: shape === "pair" ? 1 : 2 }, () => at(fault, "replica", 0, lastsMs)),
