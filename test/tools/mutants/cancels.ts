@@ -49,8 +49,7 @@ export const CANCEL_FAULTS: readonly Fault[] = [
     file: "agent/connector/cancel-signs.ts",
     search: " || mayKill(bytes, at + 4, size)",
     replace: "",
-    tests: ["test/servers/mariadb/waiting-commits.shard.test.ts"],
-    titles: "that drivers cancel",
+    tests: ["test/unit/agent/connector/soft-kills.test.ts"],
   },
   {
     id: "subscription-left-off",
