@@ -8,7 +8,7 @@ import { RETENTION_MS } from "./backups.ts";
 import { contentsOf } from "./contents.ts";
 import { DATABASES, insert } from "./database.ts";
 import type { Dataservice } from "./dataservice.ts";
-import type { Entry, Span, Write } from "./history.ts";
+import { type Entry, FIRST_ID_AT_REST, type Span, type Write } from "./history.ts";
 import { identify, type Query, withSession } from "../../support/harness/hosts/session.ts";
 
 interface Means {
@@ -19,8 +19,6 @@ interface Means {
 }
 
 const INTO = "/var/tmp/recovered";
-/** Above those of the clients. */
-const FIRST_ID = 2_000_000_000;
 /** `archive_timeout`, and the agent's next look. */
 const ARCHIVE_LAG_MS = 80_000;
 const ARCHIVE_NOW = 'runuser -u postgres -- psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
@@ -28,7 +26,7 @@ const ARCHIVE_NOW = 'runuser -u postgres -- psql -c "SELECT pg_current_xact_id()
 export class Auditor {
   readonly #service: Dataservice;
   readonly #means: Means;
-  #lastId = FIRST_ID;
+  #lastId = FIRST_ID_AT_REST;
 
   constructor(service: Dataservice, means: Means) {
     [this.#service, this.#means] = [service, means];

@@ -1,7 +1,7 @@
 /** The checks that only the pair has, on histories that are written by hand. Times are in seconds. */
 import { describe, expect, test } from "vitest";
 import { type Check, violationsOf } from "./check.ts";
-import { type Entry, type Reported, type Span, UNKNOWN_SERVER, type Write } from "./history.ts";
+import { type Entry, FIRST_ID_AT_REST, type Reported, type Span, UNKNOWN_SERVER, type Write } from "./history.ts";
 
 const MEMBERS = ["db1", "db2"];
 const END = 200;
@@ -291,6 +291,7 @@ test("the chaos checker does not report two writers for a write whose server is 
 describe("the chaos checker gives the right verdict on the agents' rate of requests to the coordinator if the requests", () => {
   const sent = (from: number, to: number, count: number): Entry[] =>
     range(from, to).map((at) => ({ kind: "requests", atMs: at * 1_000, count }));
+  const atRest = (at: number): Write[] => [{ ...writes("db1", at, at)[0]!, id: FIRST_ID_AT_REST + 1 }];
   const change = (at: number): Entry => ({ kind: "change", atMs: at * 1_000, value: "1", isDone: false });
 
   test.each<Case>([
@@ -298,6 +299,8 @@ describe("the chaos checker gives the right verdict on the agents' rate of reque
     ["come in a burst", PASSES, [sent(1, 30, 30), sent(31, END, 0)]],
     ["come in bursts, one for each fault", PASSES, [sent(1, 90, 30), fault("reboot", "replica", 45)]],
     ["come in bursts, one for each change of the configuration", PASSES, [sent(1, 90, 30), [change(45)]]],
+    ["come in a second burst after a write between episodes", PASSES, [sent(1, 90, 30), atRest(45)]],
+    ["stay frequent after such a write", /172800 a day/, [sent(1, END, 2), atRest(45)]],
     ["stay frequent during one change of the configuration", /172800 a day/, [[change(20)], sent(1, END, 2)]],
     ["stay frequent", /after backlog of db2.* 172800 a day/, [fault("backlog", "replica", 20, 120), sent(1, END, 2)]],
   ])("%s", (_, verdict, parts) => expect(judge("request-rate", [writes("db1", 0), ...parts])).toMatch(verdict));

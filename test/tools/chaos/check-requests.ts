@@ -1,5 +1,5 @@
 /** Judges how many requests the agents send to the coordinator, as the relay has counted them. */
-import { clockOf, entriesOf, type Entry } from "./history.ts";
+import { clockOf, entriesOf, type Entry, FIRST_ID_AT_REST } from "./history.ts";
 import { listFaultSpans } from "./spans.ts";
 
 /** Cloudflare's free plan. */
@@ -8,12 +8,17 @@ const DAY_MS = 86_400_000;
 /** A burst is too short to exceed the rate in each of so many slices in a row. */
 const [SLICES, SLICE_MS] = [6, 10_000];
 
-/** Each fault, repair and change of the configuration may set off a burst, so only the times between them are judged. */
+/**
+ * Each fault, repair and change of the configuration may set off a burst, so only the times between them are judged. So may a
+ * write between episodes: a replica that has restarted needs a recovery when it first opens a MEMORY table.
+ */
 export function costlyStates(history: readonly Entry[]): string[] {
   const counts = entriesOf(history, "requests");
   const spans = listFaultSpans(history);
   const configured = entriesOf(history, "change").flatMap(({ atMs, isDone }) => (isDone ? [] : atMs));
-  const changes = [0, ...configured, ...spans.flatMap(({ fromMs, toMs }) => [fromMs, toMs])].toSorted((a, b) => a - b);
+  const atRest = entriesOf(history, "write").flatMap(({ id, sentMs }) => (id >= FIRST_ID_AT_REST ? sentMs : []));
+  const faults = spans.flatMap(({ fromMs, toMs }) => [fromMs, toMs]);
+  const changes = [0, ...configured, ...atRest, ...faults].toSorted((a, b) => a - b);
   const countADay = (fromMs: number, ms: number): number => {
     const within = counts.filter(({ atMs }) => fromMs < atMs && atMs <= fromMs + ms);
     return Math.round((within.reduce((sum, { count }) => sum + count, 0) * DAY_MS) / ms);

@@ -5,6 +5,9 @@ import type { UnavoidableCost, SessionsReport } from "../../support/harness/host
 /** For the `server` of a write whose client does not know it. */
 export const UNKNOWN_SERVER = "";
 
+/** The ids of the writes between episodes begin here, above those of the clients. */
+export const FIRST_ID_AT_REST = 2_000_000_000;
+
 /** A write that was acknowledged. `life` tells the starts of a server apart. */
 export interface Write {
   kind: "write";
