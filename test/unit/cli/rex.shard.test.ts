@@ -556,7 +556,7 @@ describe("create", () => {
     expect(status).toBe(0);
     expect(out).toContain("  db1  rex_agent_beta_db1_s3cret\n  db2  rex_agent_beta_db2_s3cret\n");
     expect(api.requests).toEqual([
-      'POST /v1/dataservices {"name":"beta","members":[{"name":"db1"},{"name":"db2"}],"primary":"db1","routers":["app1"]}',
+      'POST /v1/dataservices {"name":"beta","members":[{"name":"db1"},{"name":"db2"}],"primary":"db1","routers":["app1"],"durability":"default"}',
     ]);
     expect(JSON.parse((await run([...args, "--json"])).out)).toMatchObject({ name: "beta" });
     await run([...args, "--auto-rejoin"]);
