@@ -20,6 +20,7 @@ import {
   whyIneligible,
   describeIneligible,
   filterReachable,
+  toShownReason,
 } from "./failover/candidates.ts";
 import { findLossObstacle } from "./failover/no-primary.ts";
 import { whyPolicyForbidsElection } from "./failover/policy.ts";
@@ -286,8 +287,7 @@ function excludedOutlook(
   const cannot = `${name} cannot take over`;
   if (why === null && isReporting(state, name))
     return { ...base, code: "behind", detail: `${cannot}: others have more.`, remedy: "" };
-  // The last report of a lost primary shows a writable server.
-  const code = why === null || (why === "server-writable" && !isReporting(state, name)) ? "silent" : why;
+  const code = why === null ? "silent" : toShownReason(state, name, why);
   const { phase } = state.durable;
   const lacksPrimary = phase.kind === "vacant" && phase.deposed !== name;
   const usesElectionReason = why === null || why === "never-primary" || problem === undefined;

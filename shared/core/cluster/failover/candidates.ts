@@ -72,6 +72,11 @@ export function freezeMode(phase: Collecting): "natural" | "explicit" {
   return phase.proof === "released" ? "natural" : "explicit";
 }
 
+/** The reason to show. The last report of a lost primary has a writable server, and is no longer true. */
+export function toShownReason(state: ClusterState, name: MemberName, why: Ineligible): Ineligible {
+  return why === "server-writable" && !isReporting(state, name) ? "silent" : why;
+}
+
 /**
  * Returns why a member cannot be elected, or null if it can. `whyNotFinal` then says whether its position can be
  * compared yet. Spec: ID-10, ID-14, CHOOSE-1

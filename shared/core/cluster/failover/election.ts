@@ -22,6 +22,7 @@ import {
   whyIneligible,
   whyNotFinal,
   winnerInSite,
+  toShownReason,
 } from "./candidates.ts";
 import { budgetDelayMs } from "./budget.ts";
 import { isReporting, isStoppedByHost } from "../datasources.ts";
@@ -309,6 +310,11 @@ export function emitCandidates(ctx: StepContext): void {
   const candidates = verdicts.filter(({ why }) => why === null).map(({ name }) => name);
   emit(ctx, { kind: "positions-collecting", op: phase.op, mode: freezeMode(phase), candidates }, phase.op);
   for (const { name, why } of verdicts) {
-    if (why !== null) emit(ctx, { kind: "candidate-passed-over", op: phase.op, member: name, why }, phase.op);
+    if (why !== null)
+      emit(
+        ctx,
+        { kind: "candidate-passed-over", op: phase.op, member: name, why: toShownReason(ctx, name, why) },
+        phase.op,
+      );
   }
 }

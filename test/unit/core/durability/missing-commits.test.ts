@@ -266,3 +266,12 @@ test("a primary that has committed alone is not deposed while its disk hangs", (
 test("`why` says beforehand that the loss of the primary's host would stop the failover", () => {
   expect(computeOutlook(degraded().state, [])).toMatchObject({ successor: null, code: "commits-missing" });
 });
+
+test("a lost primary is not called writable if its lease ends before it counts as silent", () => {
+  const cluster = degraded();
+  setDurable(cluster, { settings: { ...cluster.state.durable.settings, silentMs: 60_000 } });
+  const { events } = listen(cluster);
+  loseHost(cluster);
+  const passedOver = events.filter((event) => event.kind === "candidate-passed-over" && event.member === "db1");
+  expect(passedOver).toMatchObject([{ why: "silent" }]);
+});
