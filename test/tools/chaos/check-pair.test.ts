@@ -209,6 +209,12 @@ describe("the primary's host is away from second 50 to 120, and the chaos checke
     ],
     ["the replica is back too late", PASSES, [waited, fault("isolate", "replica", 44, 95), copy(60), copy(96)]],
     ["the coordinator is away", PASSES, [BEFORE, fault("absent", "coordinator", 51, 55), copy(60)]],
+    ["the replica's host had just been lost", NEEDLESS, [waited, fault("power-off", "replica", 44, 58), copy(60)]],
+    [
+      "the primary knew that nobody could replace it",
+      PASSES,
+      [writes("db1", 0, 40.5), fault("power-off", "replica", 38, 58), copy(60)],
+    ],
   ])("%s", (_, verdict, parts) => expect(judge("needless-refusal", [...parts, ...AWAY], [], false)).toMatch(verdict));
 });
 

@@ -10,6 +10,8 @@ const TAKEOVER_MS = 32_000;
 const EFFECT_MS = 3_000;
 /** A pause of the clients shows that commits wait if it is this long, and still well below `degradeMs`. */
 const WAITING = { minMs: 2_000, maxMs: 10_000 };
+/** With these faults a member's agent is not heard. No timing gives it up sooner than after `afterMs`. */
+const SILENCE = { faults: ["power-off", "freeze-host", "isolate"], afterMs: 12_000 };
 
 export function needlessRefusals(history: readonly Entry[], heldBackMs: (atMs: number) => number): string[] {
   const [start] = entriesOf(history, "start");
@@ -22,6 +24,7 @@ export function needlessRefusals(history: readonly Entry[], heldBackMs: (atMs: n
     // Without the coordinator nobody is promoted.
     if (others.some((span) => !start.members.includes(span.host))) return [];
     if (start.pair && mayHaveDegraded(history, others, fromMs)) return [];
+    if (start.members.every((name) => name === host || wasSilent(others, name, fromMs))) return [];
     const calmMs = Math.max(fromMs, ...others.map((span) => span.toMs));
     const whole = entriesOf(history, "copy").find(
       ({ server, atMs, isWhole }) => isWhole && server !== host && calmMs < atMs && atMs < toMs,
@@ -32,6 +35,17 @@ export function needlessRefusals(history: readonly Entry[], heldBackMs: (atMs: n
     if (toMs <= dueMs || hasWritten) return [];
     return `${host} was lost at ${clockOf(fromMs)}, ${whole.server} had every row at ${clockOf(whole.atMs)}, and nobody could write by ${clockOf(dueMs)}`;
   });
+}
+
+/**
+ * Whether a member had been silent for so long that the primary may have learned of it. A primary that nobody could
+ * replace continues without a lease, so its own silence does not prove that it has stopped. Spec: ALONE-6
+ */
+function wasSilent(faults: readonly FaultSpan[], member: string, failureMs: number): boolean {
+  return faults.some(
+    ({ host, fault, fromMs, toMs }) =>
+      host === member && SILENCE.faults.includes(fault) && fromMs + SILENCE.afterMs <= failureMs && failureMs < toMs,
+  );
 }
 
 /**
