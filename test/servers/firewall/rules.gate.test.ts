@@ -191,8 +191,9 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     firewall = new LeaseFirewall({ table, port }, () => ({ ...readClocks(), bootMs: readClocks().bootMs + sleptMs }));
     const { client, host } = await converse();
     await firewall.set({ kind: "lease", lease: leaseOf(60_000) });
-    await wake(0);
+    // The clock moves first, or the agent would take these rules for an outdated copy, and restore its valid lease.
     sleptMs = 60_000;
+    await wake(0);
     host.write("acknowledged");
     host.destroy();
     const heard = heardBy(client);
