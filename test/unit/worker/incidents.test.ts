@@ -70,8 +70,9 @@ it("with a long poll interval, the incident list warns that short pauses in writ
 it("the incident of a silent primary starts at its last poll, and its last writes count as possibly lost", async ({
   service,
 }) => {
-  await rest(service, 3);
+  // workerd may evict the object while the test talks to the receiver, and the object then forgets the last poll.
   const webhook = await subscribe({ events: ["failover-completed"] });
+  await rest(service, 3);
   const lostMs = Date.now();
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
