@@ -180,6 +180,8 @@ test("a waiting statement on accounts does not keep a replica out of the sync se
   await follow(engines[2]);
   await sync(engines[0], ["db3"]);
   expect(await (await write()).end).toBe("acknowledged");
+  // db2 may have changed to its own account, which is dropped by now. A coordinator would have it follow again.
+  await follow(engines[1]);
 });
 
 // Spec: SYNC-11
