@@ -1,4 +1,5 @@
 /** Recognises signs of a cancel in traffic that is not parsed. The carrier thread does this for every chunk. Spec: COMMIT-2, COMMIT-3 */
+import { COM } from "./protocol/mysql-packets.ts";
 
 /**
  * Two fields of PostgreSQL's warning that a commit's wait was cancelled. They are never translated, and the end of a
@@ -13,13 +14,12 @@ export function mayWarnOfCancel(bytes: Buffer, length = bytes.length): boolean {
 
 /** A `KILL` in a longer command is not recognised. */
 export const MAX_KILL_BYTES = 4_096;
-const [COM_QUERY, COM_PROCESS_KILL, COM_STMT_PREPARE] = [0x03, 0x0c, 0x16];
 
 /** Whether the MariaDB command of `length` bytes that begins at `start` may be a `KILL`. */
 export function mayKill(bytes: Buffer, start: number, length: number): boolean {
   const command = bytes[start];
-  if (command === COM_PROCESS_KILL) return length === 5;
-  const isText = (command === COM_QUERY || command === COM_STMT_PREPARE) && length <= MAX_KILL_BYTES;
+  if (command === COM.kill) return length === 5;
+  const isText = (command === COM.query || command === COM.prepare) && length <= MAX_KILL_BYTES;
   return isText && /(?<![a-z_])kill\b/i.test(bytes.toString("latin1", start, start + length));
 }
 

@@ -2,7 +2,7 @@
 import { connect, isIP } from "node:net";
 import type { Endpoint, Upstream } from "#shared/domain/messages.ts";
 import type { ReachFinding } from "#shared/domain/reach.ts";
-import { shellQuote } from "../os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import type { Engine } from "./engine.ts";
 
 /** `unresolved`: the DNS lookup failed or timed out. */

@@ -79,7 +79,3 @@ export function combineCancels(callbacks: (CancelDone | undefined)[]): CancelDon
 export function completeCancelLater(done: CancelDone): void {
   setTimeout(() => done(), ASSUME_DONE_AFTER_MS).unref();
 }
-
-/** The error text that a client gets instead of a success when its commit may not have reached any replica. */
-export const CANCELLED_COMMIT = "a cancel may have ended the commit's wait for a replica";
-export const UNKNOWN_OUTCOME = "The outcome is unknown: the transaction may or may not have committed.";

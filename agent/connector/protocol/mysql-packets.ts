@@ -6,6 +6,28 @@ export const ERROR_PACKET = 0xff;
 /** A payload of this length is continued by the next packet. */
 export const FULL_PAYLOAD = 0xff_ff_ff;
 
+export const COM = {
+  quit: 0x01,
+  initDb: 0x02,
+  query: 0x03,
+  fieldList: 0x04,
+  statistics: 0x09,
+  kill: 0x0c,
+  ping: 0x0e,
+  changeUser: 0x11,
+  binlogDump: 0x12,
+  prepare: 0x16,
+  execute: 0x17,
+  longData: 0x18,
+  close: 0x19,
+  resetStatement: 0x1a,
+  setOption: 0x1b,
+  fetch: 0x1c,
+  binlogDumpGtid: 0x1e,
+  resetConnection: 0x1f,
+  bulkExecute: 0xfa,
+} as const;
+
 export function buildPacket(sequence: number, payload: Buffer): Buffer {
   const header = Buffer.from([0, 0, 0, sequence % 256]);
   header.writeUIntLE(payload.length, 0, 3);

@@ -10,6 +10,7 @@
 import { randomBytes } from "node:crypto";
 import { NOTHING } from "../bytes.ts";
 import {
+  COM,
   ERROR_PACKET,
   errorPacket,
   type PacketHead,
@@ -30,11 +31,6 @@ export const WANTS_TLS_OR_COMPRESSION = "the client asks for TLS or compression"
 const HEAD_BYTES = 1_024;
 const OK_PACKET = 0x00;
 const GREETING = 0x0a;
-const COM_QUIT = 0x01;
-const COM_QUERY = 0x03;
-const COM_CHANGE_USER = 0x11;
-const COM_STMT_PREPARE = 0x16;
-const COM_RESET_CONNECTION = 0x1f;
 /** The query attributes prefix of COM_QUERY: zero parameters, one parameter set. */
 const NO_ATTRIBUTES = "\u0000\u0001";
 /** The bytes before the message in an ERR packet: the marker, the error code and the SQLSTATE. */
@@ -104,15 +100,14 @@ export class MysqlReadOnly implements SessionFilter {
     if (packet.sequence !== 0 || packet.isWrapped) return "pass";
     if (phase !== "writable" && phase !== "read-only") return "hold";
     const [command] = packet.payload;
-    if (command === COM_QUIT) return "pass";
-    if (command === COM_RESET_CONNECTION || command === COM_CHANGE_USER) {
+    if (command === COM.quit) return "pass";
+    if (command === COM.resetConnection || command === COM.changeUser) {
       if (phase === "read-only") return this.#injectQuery(this.#marker, "draining");
       this.#phase = "resetting";
       return "pass";
     }
     if (phase === "writable") return this.#injectQuery("SET SESSION TRANSACTION READ ONLY", "setting");
-    if (packet.length <= HEAD_BYTES && (command === COM_QUERY || command === COM_STMT_PREPARE))
-      keepReadOnly(packet.payload);
+    if (packet.length <= HEAD_BYTES && (command === COM.query || command === COM.prepare)) keepReadOnly(packet.payload);
     return "pass";
   }
 
@@ -154,7 +149,7 @@ export class MysqlReadOnly implements SessionFilter {
     const attributes = ((this.#agreed ?? 0) & CLIENT_QUERY_ATTRIBUTES) === 0 ? "" : NO_ATTRIBUTES;
     this.#injected = buildPacket(
       0,
-      Buffer.concat([Buffer.of(COM_QUERY), Buffer.from(attributes + statement, "latin1")]),
+      Buffer.concat([Buffer.of(COM.query), Buffer.from(attributes + statement, "latin1")]),
     );
     this.#phase = phase;
     return "hold";

@@ -6,18 +6,17 @@
 import { MAX_KILL_BYTES, mayKill } from "../cancel-signs.ts";
 import type { Cargo } from "../carrier/slots.ts";
 import { parseKills } from "./kill-parser.ts";
-import { HEADER_BYTES, type PacketHead, PacketRelay } from "./mysql-packets.ts";
+import { COM, HEADER_BYTES, type PacketHead, PacketRelay } from "./mysql-packets.ts";
 import { OPAQUE_CAPABILITIES } from "./mysql-read-only.ts";
 import type { SessionFilter } from "./wire-protocol.ts";
 
-const COM_PROCESS_KILL = 0x0c;
 /** After a backslash, only the session's settings tell where a string ends. After CREATE, a routine's body may follow. */
 const MAY_BE_DATA = /\\|\bcreate\b/i;
 
 /** Returns the payload that replaces a command, or null if the command kills nothing. */
 export function softenKills({ payload, length }: PacketHead): Buffer | null {
   if (!mayKill(payload, 0, length)) return null;
-  if (payload[0] === COM_PROCESS_KILL) return Buffer.from(`\u0003KILL SOFT ${payload.readUInt32LE(1)}`);
+  if (payload[0] === COM.kill) return Buffer.from(`\u0003KILL SOFT ${payload.readUInt32LE(1)}`);
   const given = payload.toString("latin1", 1);
   let text = given;
   for (const { verb } of parseKills(given).kills.toReversed())

@@ -157,10 +157,8 @@ export async function adopt(control: Control): Promise<void> {
  * count as errant, and no replica would ever be known to have it.
  */
 async function claimReign(query: QueryFn): Promise<void> {
-  const [[row], [own = {}]] = [
-    await readServiceRows(query),
-    await query("SELECT @@server_uuid AS uuid, @@global.gtid_executed AS executed"),
-  ];
+  const [row] = await readServiceRows(query);
+  const [own = {}] = await query("SELECT @@server_uuid AS uuid, @@global.gtid_executed AS executed");
   const [uuid, executed] = [columnText(own["uuid"]), columnText(own["executed"])];
   if (!row || columnText(row["server"]) === uuid) return;
   await query(WRITING_SESSION_SQL);

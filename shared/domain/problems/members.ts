@@ -2,6 +2,7 @@
  * Problems that explain why a member is not ONLINE, or why its agent is refused. The codes in `STATE_PROBLEMS` are also
  * the `cause` in `ls --json`.
  */
+import { shellQuote } from "../shell-words.ts";
 import { DATA_DELETED } from "../loss.ts";
 import { MAX_HELD_LOSSES, type RebuildBlocker } from "../auto-rebuild.ts";
 import { joinWithAnd, type Remedy, rex, defineRows, advise, withFullStop } from "./declare.ts";
@@ -350,10 +351,6 @@ function listReadCommands(reports: readonly string[]): string[] {
   });
 }
 
-function quoteWord(word: string): string {
-  return /^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`;
-}
-
 function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
   const { member, causes, saved, directories, reports, isHeld, isRebuilt, isRetrievable } = facts;
   const commands = listReadCommands(reports);
@@ -367,7 +364,7 @@ function describeRetrieval(facts: typeof LOSS_EXAMPLE) {
     saved.length > 0 && `On its host they are saved in ${joinWithAnd(saved)}.`,
     commands.length > 0 && `To read them, run ${joinWithAnd(commands)} on that host, as root.`,
     directories.length > 0 &&
-      `To query the old data, run ${joinWithAnd(directories.map((path) => `\`rex agent inspect ${quoteWord(path)}\``))} on that host, as root. Compare its rows with the primary's, and enter there what is missing.`,
+      `To query the old data, run ${joinWithAnd(directories.map((path) => `\`rex agent inspect ${shellQuote(path)}\``))} on that host, as root. Compare its rows with the primary's, and enter there what is missing.`,
     isMissing &&
       "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted.",
     isRetrievable &&

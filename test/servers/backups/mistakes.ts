@@ -6,7 +6,7 @@
  */
 import { expect, test } from "vitest";
 import type { RestoreOutcome } from "#shared/domain/recovery.ts";
-import { shellQuote } from "../../../agent/os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
 import { seededRandom } from "../../sim/simulator/random.ts";
 import { type Tool, withSingle } from "./single.ts";

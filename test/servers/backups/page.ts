@@ -1,7 +1,7 @@
 /** Types the commands of the manual's page on point-in-time recovery. */
 import type { RestoreOutcome } from "#shared/domain/recovery.ts";
 import { makeJob } from "../../../agent/os/job.ts";
-import { shellQuote } from "../../../agent/os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import { example } from "../../support/harness/hosts/page.ts";
 import { demoAccount } from "../../support/harness/postgres.ts";
 import { QUICK_REX, runToEnd } from "../../support/harness/rex.ts";

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import type { RestoreAdvice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../os/job.ts";
-import { shellQuote } from "../../../os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import type { RecoverySource } from "../../recovery/driver.ts";
 import { getSocketPath } from "../../../engine/binlog/options.ts";
 import { hasEngineSql, ROWLESS_ENGINES } from "../../../engine/binlog/rebuild/tables.ts";

@@ -5,7 +5,7 @@
  */
 import { join } from "node:path";
 import { runScript, writePrivately } from "../../../os/job.ts";
-import { shellQuote } from "../../../os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import type { PostgresRecoveryServer } from "./server.ts";
 
 /** The working directory of the replay, inside the recovery's directory. It is removed when the replay has ended. */

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { formatRecoveryTime } from "#shared/domain/recovery.ts";
 import { runScript, type Job } from "../../../os/job.ts";
-import { shellQuote } from "../../../os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import {
   type RecoveryDriver,
   RecoveryFailure,

@@ -4,12 +4,12 @@
  * exactly one request.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { type PacketHead, PacketRelay, type PacketAction } from "../../protocol/mysql-packets.ts";
+import { COM, type PacketHead, PacketRelay, type PacketAction } from "../../protocol/mysql-packets.ts";
 import type { Keeper } from "../keeper.ts";
 import { ResponseTracker, RESPONSE_HEAD_BYTES, STATUS } from "./response-tracker.ts";
 import { forceAuthSwitch } from "./handshake.ts";
 import type { Kills } from "./kills.ts";
-import { COM, type ProtocolDialect } from "./packets.ts";
+import { type ProtocolDialect } from "./packets.ts";
 import { type PrepareRequest, PreparedStatements } from "./statements.ts";
 import { findEffects } from "./sql-effects.ts";
 import { SessionHistory } from "./session-history.ts";
@@ -96,10 +96,7 @@ export class MysqlActivity {
     return this.#openRequest ? "running" : "idle";
   }
 
-  /**
-   * Whether the connector may send the client an error: no request is open, and the session has not already been ended
-   * with one.
-   */
+  /** Whether the connector may send the client an error, because no request is open. */
   get mayInterrupt(): boolean {
     return !this.#wasInterrupted && !this.#openRequest && !this.#isReplica && this.#responses.isAtPacketBoundary;
   }

@@ -7,12 +7,12 @@
  * at the cost of one comparison.
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
-import { ERROR_PACKET, errorPacket, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
+import { COM, ERROR_PACKET, errorPacket, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
 import type { SessionFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import type { PasswordPrompter } from "./password-prompter.ts";
 import { CACHING_SHA2, NATIVE_PASSWORD, SHA256 } from "./handshake.ts";
 import { MAX_LOGIN_BYTES, type AuthMethod, parseAuthSwitch, sendPassword, PERFORM_FULL_AUTH } from "./login.ts";
-import { COM, findStringEnd, EOF, OK, type ByteStream, PacketStream } from "./packets.ts";
+import { findStringEnd, EOF, OK, type ByteStream, PacketStream } from "./packets.ts";
 import { withCertificateProof } from "./stored-hashes.ts";
 
 /** ER_HANDSHAKE_ERROR */

@@ -2,8 +2,8 @@
  * Saves and restores what a statement leaves for the next one: FOUND_ROWS(), ROW_COUNT() and the warnings.
  * Spec: KEEP-1, KEEP-3
  */
+import { COM } from "../../protocol/mysql-packets.ts";
 import type { Loss } from "./losses.ts";
-import { COM } from "./packets.ts";
 import { OWN_VARIABLE, type MysqlQueries } from "./queries.ts";
 
 /** To restore FOUND_ROWS(), the server has to generate that many rows, so larger values are given up. */

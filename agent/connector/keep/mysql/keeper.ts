@@ -1,7 +1,7 @@
 /** Implements `Keeper` for MariaDB and MySQL sessions. */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
-import { ERROR_PACKET, errorPacket, buildPacket } from "../../protocol/mysql-packets.ts";
+import { COM, ERROR_PACKET, errorPacket, buildPacket } from "../../protocol/mysql-packets.ts";
 import { MysqlReadOnly } from "../../protocol/mysql-read-only.ts";
 import { SoftKills } from "../../protocol/soft-kills.ts";
 import type { SessionFilter } from "../../protocol/wire-protocol.ts";
@@ -25,7 +25,7 @@ import { negotiateDialect, type Greeting, parseGreeting, type HandshakeResponse 
 import { Kills } from "./kills.ts";
 import type { SessionCredentials } from "./credentials.ts";
 import { logIn, readInitialPacket } from "./login.ts";
-import { COM, type ProtocolDialect, PacketStream } from "./packets.ts";
+import { type ProtocolDialect, PacketStream } from "./packets.ts";
 import { type MysqlSessionState, MysqlSnapshot } from "./snapshot.ts";
 import { findSnapshotObstacle, MysqlStateTransfer } from "./state.ts";
 import type { StoredCode } from "./stored-code.ts";

@@ -1,11 +1,11 @@
 /** Translates the connection ids in the `KILL` statements of a kept MariaDB or MySQL session. Spec: SIGNAL-1 */
 import { MAX_KILL_BYTES } from "../../cancel-signs.ts";
 import { parseKills } from "../../protocol/kill-parser.ts";
-import { type PacketHead, buildPacket, PacketRelay } from "../../protocol/mysql-packets.ts";
+import { COM, type PacketHead, buildPacket, PacketRelay } from "../../protocol/mysql-packets.ts";
 import { softenKills } from "../../protocol/soft-kills.ts";
 import { formatAmbiguousIdError, type SessionIdEntry, type SessionIds } from "../session-ids.ts";
 import { ResponseTracker, RESPONSE_HEAD_BYTES } from "./response-tracker.ts";
-import { COM, type ProtocolDialect, readInt, readLengthEncoded, buildComQuery } from "./packets.ts";
+import { type ProtocolDialect, readInt, readLengthEncoded, buildComQuery } from "./packets.ts";
 import { asBytes } from "./queries.ts";
 
 const KILL_OR_CONNECTION_ID = /kill|connection_id/i;

@@ -2,34 +2,12 @@
  * Constants and helpers for MariaDB and MySQL packets, and a stream that reads and writes them one at a time on a
  * channel.
  */
-import { HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
+import { COM, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
 import type { Channel } from "../channel.ts";
 import { AccountLimited, CannotMove, ServerUnavailable } from "../errors.ts";
 
 export const OK = 0x00;
 export const EOF = 0xfe;
-
-export const COM = {
-  quit: 0x01,
-  initDb: 0x02,
-  query: 0x03,
-  fieldList: 0x04,
-  statistics: 0x09,
-  kill: 0x0c,
-  ping: 0x0e,
-  changeUser: 0x11,
-  binlogDump: 0x12,
-  prepare: 0x16,
-  execute: 0x17,
-  longData: 0x18,
-  close: 0x19,
-  resetStatement: 0x1a,
-  setOption: 0x1b,
-  fetch: 0x1c,
-  binlogDumpGtid: 0x1e,
-  resetConnection: 0x1f,
-  bulkExecute: 0xfa,
-} as const;
 
 /** The protocol variant that client and server negotiated at the login. */
 export interface ProtocolDialect {

@@ -1,8 +1,7 @@
 /** Runs the connector's own queries inside a MariaDB or MySQL session. */
-import { buildPacket } from "../../protocol/mysql-packets.ts";
+import { COM, buildPacket } from "../../protocol/mysql-packets.ts";
 import { ResponseTracker } from "./response-tracker.ts";
 import {
-  COM,
   type ProtocolDialect,
   errPacketToError,
   readInt,

@@ -1,6 +1,6 @@
 /** Tracks the packets of the server's response to one command, to find where the response ends. */
-import { ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
-import { COM, type ProtocolDialect, EOF, readInt, readLengthEncoded, OK } from "./packets.ts";
+import { COM, ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
+import { type ProtocolDialect, EOF, readInt, readLengthEncoded, OK } from "./packets.ts";
 
 export const STATUS = {
   inTransaction: 0x01,

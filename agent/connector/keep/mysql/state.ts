@@ -2,6 +2,7 @@
  * Reads the state of an idle MariaDB or MySQL session, and restores it in a session on another server.
  * Spec: KEEP-1, KEEP-3
  */
+import { COM } from "../../protocol/mysql-packets.ts";
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MysqlSessionState, MysqlSnapshot } from "./snapshot.ts";
@@ -18,7 +19,7 @@ import {
   restoreDiagnostics,
 } from "./diagnostics.ts";
 import type { Loss } from "./losses.ts";
-import { COM, type ProtocolDialect, readInt, type PacketStream } from "./packets.ts";
+import { type ProtocolDialect, readInt, type PacketStream } from "./packets.ts";
 import { haveSamePrivileges, probePrivileges } from "./privileges.ts";
 import { asBytes, assignment, OWN_VARIABLE, MysqlQueries, quoteIdentifier } from "./queries.ts";
 import { stripCommentsAndStrings } from "./sql-text.ts";

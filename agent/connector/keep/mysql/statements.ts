@@ -3,8 +3,8 @@
  * which stay valid after a move. Spec: KEEP-1
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { FULL_PAYLOAD, type PacketHead } from "../../protocol/mysql-packets.ts";
-import { COM, type ProtocolDialect, readInt, readLengthEncoded } from "./packets.ts";
+import { COM, FULL_PAYLOAD, type PacketHead } from "../../protocol/mysql-packets.ts";
+import { type ProtocolDialect, readInt, readLengthEncoded } from "./packets.ts";
 import { ParameterTypes } from "./parameter-types.ts";
 import type { CounterKind } from "./tally.ts";
 import type { SqlEffects } from "./sql-effects.ts";

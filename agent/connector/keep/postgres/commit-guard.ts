@@ -15,13 +15,13 @@
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { encodeRefusal } from "../../refusal.ts";
-import { CANCELLED_COMMIT, UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { SessionIdEntry, SessionIds } from "../session-ids.ts";
 import { parseErrorResponse, HEADER_BYTES, int16, int32, message, readCString } from "./messages.ts";
 import { MessageRelay } from "./relay.ts";
 import { Signals } from "./signals.ts";
 
 const [RESOLUTION_UNKNOWN, QUERY_CANCELED, INSUFFICIENT_PRIVILEGE] = ["08007", "57014", "42501"];
+export const UNKNOWN_OUTCOME = "The outcome is unknown: the transaction may or may not have committed.";
 const MAX_HELD_BYTES = 1_048_576;
 const NOTICE = 0x4e;
 /** The warning's R (routine) field. Unlike the message text, it is never translated. */
@@ -346,7 +346,10 @@ export class CommitGuard {
     this.#responses.stop();
     // Close the connection only after the error has been forwarded.
     queueMicrotask(() => this.#ends.refuse(NOTHING));
-    const refusal = { message: `terminating connection: ${CANCELLED_COMMIT}`, hint: UNKNOWN_OUTCOME };
+    const refusal = {
+      message: "terminating connection: a cancel may have ended the commit's wait for a replica",
+      hint: UNKNOWN_OUTCOME,
+    };
     return encodeRefusal(refusal, RESOLUTION_UNKNOWN);
   }
 }

@@ -3,7 +3,6 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { NOTHING } from "../../bytes.ts";
 import { readFirstPacket } from "../../first-packet.ts";
 import { encodeRefusal } from "../../refusal.ts";
-import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
   type CatalogPurpose,
@@ -19,7 +18,7 @@ import {
 import { type SessionLocation, SessionIds } from "../session-ids.ts";
 import { PostgresActivity } from "./activity.ts";
 import { PostgresAdmission, type AdmittedPostgresClient } from "./admission.ts";
-import { CommitGuard } from "./commit-guard.ts";
+import { CommitGuard, UNKNOWN_OUTCOME } from "./commit-guard.ts";
 import { int32, type Message, message, readCString } from "./messages.ts";
 import { type PostgresSessionState, PostgresSnapshot } from "./snapshot.ts";
 import { PostgresStateTransfer, type SessionContext } from "./state.ts";

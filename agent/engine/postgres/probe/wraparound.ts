@@ -1,6 +1,6 @@
 /** Watches how many transaction ids and multixact ids a primary has left before it refuses writes to prevent a wraparound. */
 import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
-import { shellQuote } from "../../../os/shell-words.ts";
+import { shellQuote } from "#shared/domain/shell-words.ts";
 import { problemReport } from "../../engine.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
 
