@@ -3,7 +3,7 @@
  * These functions mutate the record.
  */
 import { getMemberEngine } from "#shared/core/cluster/engines.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { FailoverCause, LogEvent } from "#shared/core/cluster/events.ts";
 import { isLogReset } from "#shared/core/cluster/identity/lost-log.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
@@ -40,6 +40,7 @@ const TIMELINE_EVENT_KINDS: ReadonlySet<LogEvent["kind"]> = new Set([
   "coordinator-took-over",
   "primary-opened",
 ]);
+const UNINFORMATIVE_CAUSES: ReadonlySet<FailoverCause> = new Set(["retry", "switch-undone", "operator-asserted"]);
 const PROOF_TEXTS: Record<string, string> = {
   released: "its agent confirms that",
   expired: "its lease has expired",
@@ -128,15 +129,12 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
       if (event.epoch === record.epoch && event.cause === "found-in-recovery") record.found = "read-only";
       add(`${event.member} can no longer write: ${PROOF_TEXTS[event.proof] ?? event.proof}.`);
     }
-    // The cause that the state machine names replaces the incident's own, which was only derived from the first
-    // symptom.
-    const isCause = event.kind === "failover-started" || event.kind === "primary-fencing";
-    if (
-      isCause &&
-      event.epoch === record.epoch &&
-      !["retry", "switch-undone", "operator-asserted"].includes(event.cause)
-    )
-      record.cause = event.cause;
+    const cause = findNamedCause(event, state);
+    // It replaces the incident's own cause, which was only derived from the first symptom.
+    if (cause && "epoch" in event && event.epoch === record.epoch && !UNINFORMATIVE_CAUSES.has(cause)) {
+      if (record.cause === "commits-wait") add("Before this failure, commits had waited for a replica.");
+      record.cause = cause;
+    }
     if (event.kind === "upgrade-progress" && event.news === "converting") record.cause = "switch-of-upgrade";
     if (event.kind === "primary-fencing" && event.epoch === record.epoch) record.isFencedByOrder = true;
     if (event.kind === "epoch-minted") recordSuccessor(record, event, { state, events });
@@ -145,6 +143,14 @@ export function recordEvents(record: IncidentRecord, { state, events }: ClusterS
   if (state.live.hosts[record.member]?.poll.server?.health.noSpaceMs) record.wasDiskFull = true;
   const refusal = writeRefusal(state, record.member);
   if (refusal) record.refusal ??= refusal.detail;
+}
+
+/** Returns why the primary has failed, if the state machine says so with this event. */
+function findNamedCause(event: LogEvent, { durable: { phase } }: ClusterState): FailoverCause | null {
+  if (event.kind === "failover-started" || event.kind === "primary-fencing") return event.cause;
+  // No failover starts in these two cases.
+  if (event.kind === "reign-ended" && phase.kind === "vacant") return phase.cause;
+  return event.kind === "electorate-empty" ? "agent-silent" : null;
 }
 
 /**
@@ -224,6 +230,8 @@ export function recordEvidence(record: IncidentRecord, { state: { live }, events
   if (record.bootId !== null && (parseBootId(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
   const isNewAgent = events.some((event) => event.kind === "agent-started" && event.host === record.member);
   if (record.bootId !== null && isNewAgent) record.hasAgentRestarted = true;
+  // An agent that has been away finds its lease expired, but that was not the cause.
+  if (record.cause === "lease-lost" && (record.hasRebooted || record.hasAgentRestarted)) record.cause = "agent-silent";
   if (record.toWallMs !== null) record.bootId = null;
 }
 

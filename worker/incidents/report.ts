@@ -113,7 +113,8 @@ export function reportIncident(
   if (!record || (id !== undefined && record.id !== id)) return null;
   const line = toIncidentLine(record, wallMs);
   const isNewest = table.list(INCIDENTS_TRACKED).find(({ member }) => member === record.member)?.id === record.id;
-  const isInDoubt = (member: string | null) => record.doubts.some((doubt) => doubt.member === member && !doubt.end);
+  const isInDoubt = (member: string | null) =>
+    record.conflict?.member === member || record.doubts.some((doubt) => doubt.member === member && !doubt.end);
   const remaining = problems.filter(({ code, member }) =>
     code === "writes-lost" ? isInDoubt(member) : isNewest && (member === record.member || record.toWallMs === null),
   );

@@ -383,7 +383,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   "sync-degraded": [
     "durability",
     (e) =>
-      `Only ${e.available} of ${e.k} replicas can acknowledge commits.${e.onLoss === "block" ? " Commits wait." : ""}`,
+      `${e.available === 0 ? "No replica" : `Only ${e.available} of ${e.k} replicas`} can acknowledge commits.${e.onLoss === "block" ? " Commits wait." : ""}`,
   ],
   "condition-restored": [
     "durability",

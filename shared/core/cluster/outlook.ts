@@ -34,6 +34,7 @@ import type { ClusterState, PhaseOf } from "./state.ts";
 import { countUnlogged } from "./unlogged.ts";
 import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
 import { FAILOVER_FORECASTS, SHUN_DIVERGED_REMEDY } from "../../domain/problems/dataservice.ts";
+import { SEE_WHY } from "../../domain/problems/primary.ts";
 import { getMemberEngine } from "./engines.ts";
 import { mayWin, getSite } from "./sites.ts";
 
@@ -101,9 +102,8 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
   return {
     successor: isBlocked ? null : (best?.member ?? null),
     code: shown?.code ?? "",
-    detail:
-      shown?.detail ?? `If ${reign.deposed} fails now, ${best?.member} takes over${best ? describeDoubt(best) : ""}.`,
-    remedy: shown?.remedy ?? "",
+    detail: shown?.detail ?? describeTakeover(state, reign, best),
+    remedy: shown?.remedy.replace(SEE_WHY.text, "") ?? "",
     obstacle,
     members: Object.keys(members).map((name): MemberOutlook => {
       if (name === reign.deposed && !isOver) {
@@ -119,6 +119,11 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
       return isOver ? outlook : withStaleData(state, outlook, problems);
     }),
   };
+}
+
+function describeTakeover({ durable }: ClusterState, { deposed }: EndingReign, best: Candidate | null): string {
+  const risk = durable.durability === "async" ? ` With async, the newest commits can be lost with ${deposed}'s host.` : "";
+  return `If ${deposed} fails now, ${best?.member} takes over${best ? describeDoubt(best) : ""}.${risk}`;
 }
 
 /** Such a member is elected for want of a better one, and may not serve its clients. */

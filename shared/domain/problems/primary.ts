@@ -13,6 +13,8 @@ const FAILOVER = rex("failover");
 const FORCED_FAILOVER = rex("failover --force");
 const ACCEPT_LOSS = rex("failover --accept-loss");
 const RUN_FAILOVER = () => advise`Run ${FAILOVER}.`;
+/** `why` itself leaves this out. */
+export const SEE_WHY = advise`${rex("why")} shows the remedy for each. `;
 
 export function recoverCommand(member: string) {
   return rex(`datasource ${member} recover`);
@@ -205,7 +207,7 @@ export const OUTAGE_PROBLEMS = {
       const reopen = hasLostLog
         ? advise`If no other member can return, ${rex(`datasource ${deposed} welcome --force`)} makes ${deposed} the primary again with the data it has.`
         : advise`To make ${deposed} the primary again, run ${recoverCommand(deposed)}.`;
-      return advise`${rex("why")} shows the remedy for each. ${reopen} To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`;
+      return advise`${SEE_WHY}${reopen} To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`;
     },
     note: "Bringing back the last primary loses nothing. In AUTOMATIC, any member that can replace it also ends the outage. Use `welcome --force` only if all other members are gone for good.",
   }),
@@ -474,9 +476,10 @@ export const PRIMARY_PROBLEMS = {
   ),
   "commits-wait": defineRows(SYNC_EXAMPLE)({
     detail: ({ k, members, streaming }) => {
-      const seen = streaming.length === 0 ? "none of them" : `only ${joinWithAnd(streaming)}`;
-      const why = streaming.length < k ? `${seen} is seen to replicate` : "too few acknowledgements arrive";
-      return `Each commit waits for ${k} of ${joinWithAnd(members)}, and ${why}.`;
+      const none = members.length === 1 ? "it is not" : "none of them is";
+      const seen = streaming.length === 0 ? none : `only ${joinWithAnd(streaming)} is`;
+      const why = streaming.length < k ? `${seen} seen to replicate` : "too few acknowledgements arrive";
+      return `Each commit waits for ${members.length === 1 ? "" : `${k} of `}${joinWithAnd(members)}, and ${why}.`;
     },
     remedy: ({ k, wanted, members, streaming, missing, otherSyncSite, hanging, degradeMs, backlogged }) => {
       if (hanging)

@@ -76,6 +76,7 @@ test.for([MARIADB, MYSQL])(
     const report = await screenOf(cluster, "incidents", "last");
     expect(report).toContain("db1 may have had rows that db2 lacks: its replication stopped at error 1062");
     expect(report).not.toContain("Nothing was lost");
+    expect(report).toMatch(/Left to do[^]*acknowledge/);
 
     // A second conflict, of another kind, after restarts. Only one rebuild's data is kept unless it is held.
     await cluster.host("db1").endAgent();

@@ -99,7 +99,7 @@ describe("a failover", () => {
 
   test("is predicted in the readiness report together with the successor's serious defect, such as a full disk", () => {
     expect(evaluateReadiness(having(everyReplica({ troubles: [trouble("disk-full")] })).state).detail).toBe(
-      "If db1 fails now, db2 takes over, although it has a full disk.",
+      "If db1 fails now, db2 takes over, although it has a full disk. With async, the newest commits can be lost with db1's host.",
     );
   });
 

@@ -117,7 +117,7 @@ describe("in a failover, a replica that no other member can reach", () => {
 
   test("wins, as the readiness report predicted, if all other replicas are unreachable too", () => {
     const cluster = probed(allBut(...REPLICAS));
-    const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server.";
+    const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server. With async, the newest commits can be lost with db1's host.";
     expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
     expect(elect(cluster).winner).toBe("db2");
   });
@@ -231,7 +231,7 @@ describe("a database login that is refused on new connections", () => {
   test("does not prevent a failover on PostgreSQL, where the agent uses its open sessions", () => {
     const cluster = logIn(probed(allBut()), (from, to) => from === to && OWN, { engine: "postgres" });
     expect(evaluateReadiness(cluster.state).detail).toBe(
-      "If db1 fails now, db2 takes over, although it refuses its agent.",
+      "If db1 fails now, db2 takes over, although it refuses its agent. With async, the newest commits can be lost with db1's host.",
     );
   });
 

@@ -58,7 +58,7 @@ describe("in a healthy dataservice", () => {
       ready: true,
       findings: [],
       successor: "db3",
-      detail: "If db1 fails now, db3 takes over.",
+      detail: "If db1 fails now, db3 takes over. With async, the newest commits can be lost with db1's host.",
     });
     expect(verdicts(cluster)).toEqual({ db1: "primary", db2: "candidate", db3: "successor", db4: "candidate" });
     expect(aboutMember(cluster, "db2")?.detail).toContain("its priority is 200, that of db2 100");

@@ -254,3 +254,28 @@ it("production checks that depend on the members' reports are unknown while they
   await evictDurableObject(stub());
   expect(await lacks()).toMatchObject({ sessions: "unknown", backups: "unknown", alerts: "no-webhook" });
 });
+
+it("a primary whose host was away is reported as silent, although its agent then says that its lease had expired", async () => {
+  const pair = await foundPair();
+  pass(9_000);
+  reboot(pair.members.db1);
+  pair.members.db1.poll.releaseCause = "lease-lost";
+  await roundsUntil(pair, async () => (await status()).epoch === 2 && (await status()).primary !== null, {
+    apartMs: 500,
+  });
+  expect(await report(1)).toMatchObject({
+    cause: { text: "db1 fell silent" },
+    evidence: ["Its host was booted again before its agent returned."],
+  });
+});
+
+it("an incident that began with waiting commits names the loss of the primary's host, although no failover starts", async () => {
+  const pair = await foundPair({ durability: "sync", sync: { k: 1, onLoss: "block" } });
+  pair.members.db1.server.health = { ...UNKNOWN_HEALTH, ackWaitMs: 2_000 };
+  await rest(pair, 10, ["db2"]);
+  expect((await report(1)).cause.code).toBe("commits-wait");
+  await rest(pair, 6, ["db1"]);
+  const { cause, timeline } = await report(1);
+  expect(cause.code).toBe("agent-silent");
+  expect(timeline.map(({ text }) => text)).toContain("Before this failure, commits had waited for a replica.");
+});

@@ -96,7 +96,10 @@ export class MysqlActivity {
     return this.#openRequest ? "running" : "idle";
   }
 
-  /** Whether the connector may send the client an error, because no request is open. */
+  /**
+   * Whether the connector may send the client an error: no request is open, and the session has not already been ended
+   * with one.
+   */
   get mayInterrupt(): boolean {
     return !this.#wasInterrupted && !this.#openRequest && !this.#isReplica && this.#responses.isAtPacketBoundary;
   }

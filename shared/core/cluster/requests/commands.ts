@@ -241,11 +241,16 @@ function failover(
     }
     // Only a failover that is delayed after repeated failovers gets here. During any other election, `refuseBusy` has
     // refused the command.
-    case "collecting":
+    case "collecting": {
+      const isLossAccepted = force || acceptLoss === true;
+      // An old primary that reports may still supply its log, which the election finds out.
+      const lossy = !isLossAccepted && site === undefined && !isReporting(ctx, phase.deposed) && refuseLoss(ctx, phase);
+      if (lossy) return lossy;
       logRequest();
       ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
-      if (force || acceptLoss === true) acceptLossInElection(ctx);
+      if (isLossAccepted) acceptLossInElection(ctx);
       return restrictElection(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
+    }
     // This is unreachable, because `handleBeforeBootstrap` has handled that phase.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for it to finish");
@@ -253,13 +258,13 @@ function failover(
 }
 
 /** Refuses a `failover` that would give up acknowledged commits, and names the commands that do. Spec: SYNC-7, SYNC-15 */
-function refuseLoss(ctx: StepContext, phase: PhaseOf<"vacant">): ClusterResponse | null {
+function refuseLoss(ctx: StepContext, phase: PhaseOf<"vacant" | "collecting">): ClusterResponse | null {
   const present = presentCandidates(ctx, phase);
   const candidates = buildCandidates(ctx, present, null);
   const choice = chooseMostAdvanced(candidates);
   const unread = listMissingMembers(missingQuorums(ctx, present));
-  if (choice.kind !== "chosen" || (!choice.winner.missing && unread.length === 0) || canFetchTail(ctx, phase))
-    return null;
+  if (choice.kind !== "chosen" || (!choice.winner.missing && unread.length === 0)) return null;
+  if (phase.kind === "vacant" && canFetchTail(ctx, phase)) return null;
   const facts = buildLossFacts(ctx, phase, { best: choice.winner, candidates });
   const why = choice.winner.missing ? describeMissingCommits(facts) : describeMissingAcknowledgers(unread);
   const back = [...new Set([facts.holder, ...(choice.winner.missing ? [] : unread)])].join(" or ");

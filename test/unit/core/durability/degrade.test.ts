@@ -113,7 +113,7 @@ describe("with the policy `degrade`, when a synchronous replica does not acknowl
     block(cluster, 3);
     expect(durabilityProblem(cluster.state)).toMatchObject({
       code: "commits-wait",
-      detail: "Each commit waits for 1 of db2, and too few acknowledgements arrive.",
+      detail: "Each commit waits for db2, and too few acknowledgements arrive.",
       remedy: expect.stringContaining("Commits continue by themselves after 12 s."),
     });
     expect(durabilityProblem(cluster.state)?.remedy).not.toContain("set durability");

@@ -101,6 +101,14 @@ describe("after the host of a primary that has committed alone is lost,", () => 
     expect(refusal?.detail).toMatch(/`failover --accept-loss`.*`failover --force`.*welcome --force`/);
   });
 
+  test("a plain `failover` is also refused while the budget delays the election", () => {
+    const cluster = degraded();
+    setDurable(cluster, { failoversWallMs: Array.from({ length: 20 }, () => cluster.state.live.wallMs) });
+    liveUntil(cluster, () => phaseOf(cluster).kind === "collecting", HOST_LOST);
+    expect(refusalFor(cluster, FAILOVER)?.code).toBe("loss-not-accepted");
+    expect(refusalFor(cluster, { ...FAILOVER, acceptLoss: true })).toBeNull();
+  });
+
   test.each<[string, OperatorRequest[], boolean]>([
     ["failover --accept-loss", [{ ...FAILOVER, acceptLoss: true }], false],
     ["failover --force", [FAILOVER], true],
