@@ -20,7 +20,14 @@ export interface BinlogVersion {
 
 /** By their names. The others of an engine get its contract. */
 const FILES: Readonly<Record<string, string[]>> = {
-  "mariadb-11.8": ["engine-contract/mariadb", "mariadb/cluster", "mariadb/sync", "server-versions/mariadb-11"],
+  "mariadb-11.8": [
+    "engine-contract/mariadb",
+    "mariadb/cluster",
+    "mariadb/sync",
+    "mariadb/waiting-commits",
+    "mariadb/exemptions",
+    "server-versions/mariadb-11",
+  ],
   "mysql-8.0": ["engine-contract/mysql", "mysql/cluster", "mysql/sync"],
   "mysql-8.4": ["server-versions/mysql-upgrade"],
   "mysql-9.7": ["engine-contract/mysql", "mysql/cluster"],
