@@ -131,7 +131,7 @@ test("commits that were still waiting, or whose cancels a connector has dropped,
   expect(await commit.ended).not.toBe("success");
 });
 
-test.each(["role postgres", "database postgres", "system"])(
+test.each(["role postgres", "database postgres"])(
   "synchronous_commit = local for the %s blocks no failover, and is reported as a possible loss",
   async (scope) => {
     const { pair, loseHost } = await start();
@@ -144,3 +144,20 @@ test.each(["role postgres", "database postgres", "system"])(
     expect(await pair.query("select from t", "db2")).toEqual([]);
   },
 );
+
+// Spec: SYNC-15
+test("synchronous_commit = local for the whole server stops a failover, and its commits come back with its host", async () => {
+  const { pair, cluster } = await start();
+  await pair.query("alter system set synchronous_commit = local");
+  await pair.query("select pg_reload_conf()");
+  await pause(NOTICE_MS);
+  await pair.stallReplica();
+  await pair.query("insert into t values (1)");
+  await cluster.host("db1").crash();
+  await until("the refusal", PATIENCE, async () =>
+    (await cluster.status()).problems?.some(({ code }) => code === "commits-missing"),
+  );
+  await cluster.host("db1").start();
+  const { primary } = await cluster.untilPrimary({ afterEpoch: 1 });
+  expect(await pair.query("select from t", primary ?? "")).toHaveLength(1);
+});

@@ -299,6 +299,11 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
   test("return to their package's control after the agent's removal, keep running, and keep their roles at the next start", async () => {
     const primary = siteOf((await untilOnline()).primary ?? "");
     const replicas = sites.filter((site) => site !== primary);
+    await client.command("shop", { command: "set-durability", durability: "async" });
+    await until("asynchronous commits", PATIENCE, async () => {
+      const { durability, operation } = await client.status("shop");
+      return durability.mode === "async" && operation === null;
+    });
     await client.command("shop", { command: "set-policy", policy: "maintenance" });
     for (const site of [...replicas, primary]) {
       const { host, server } = site;
