@@ -179,6 +179,10 @@ test(
   LONG,
   async () => {
     const { cluster, run } = await clusterOf(MARIADB, 2);
+    // The lag of a new replica would be mistaken for that of the slow transaction.
+    await until("a replica without lag", POLL_LIMITS, async () =>
+      (await cluster.status()).datasources.some(({ member, latencyMs }) => member === "db2" && latencyMs === 0),
+    );
     // The statement sleeps on read-only servers, like a large change to a table without a key.
     await run("db1", ...slowTransaction(25_000));
     await until("a replica at work", POLL_LIMITS, async () => {

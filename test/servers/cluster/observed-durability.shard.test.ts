@@ -211,11 +211,11 @@ test("a rebooted replica returns to ONLINE even if a server copied from it has t
 });
 
 // Spec: WATCH-3, WATCH-4
-test("if a role has synchronous_commit = off, `ls` says that sync is not in effect, and a later failover warns of lost commits", async () => {
+test("if a role has synchronous_commit = off, `ls` says that not every commit waits, and a later failover warns of lost commits", async () => {
   await query(primary, "ALTER ROLE postgres SET synchronous_commit = off");
   await untilProblem(shared, "commits-do-not-wait");
   const { stderr } = await shared.rex(["ls"]);
-  expect(stderr).toContain("Durability: sync is not in effect");
+  expect(stderr).toContain("Durability: sync, but not for every commit");
   expect(stderr).not.toContain(CLAIM);
   await shared.host("db1").crash();
   await shared.untilPrimary({ afterEpoch: 1 });

@@ -75,7 +75,11 @@ describe.each([
   }
 
   test("a cancelled commit keeps waiting, and a long statement is cancelled meanwhile", async () => {
-    const resume = await pair.stallReplica();
+    // A receiver that runs would give up on a stalled sender within seconds, connect again, and acknowledge.
+    const [receiver] = await pair.query("select pid from pg_stat_wal_receiver", "db2");
+    const resume = (): void => void process.kill(Number(receiver?.["pid"]), "SIGCONT");
+    process.kill(Number(receiver?.["pid"]), "SIGSTOP");
+    onTestFinished(() => (pair.cluster.host("db2").servers.includes(Number(receiver?.["pid"])) ? resume() : undefined));
     const commit = await cancelIn("SyncRep", INSERT);
     const sleep = await cancelIn("PgSleep", "select pg_sleep(600)");
     await sleep.ended;

@@ -78,6 +78,6 @@ test(
     await rex("set policy automatic");
     await expectWhole(running, OLD.major);
     expect((await cluster.status()).problems?.map(({ code }) => code)).not.toContain("writes-lost");
-    expect(await rex("incidents")).toMatch(/\bnothing\b/);
+    expect(await rex("incidents last")).toMatch(/unlogged\s+tables[^]*Nothing\s+else\s+was\s+lost/);
   },
 );

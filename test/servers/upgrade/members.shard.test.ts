@@ -27,7 +27,9 @@ test(
     const { code, transcript } = await untilEnded(cluster, op);
     expect([code, transcript.filter((line) => /Cloning|FAILED/.test(line)), writer.errors]).toEqual(["", [], []]);
     await expectWhole(running, NEW.major);
-    expect(await running.rex("incidents")).toMatch(/nothing +upgrade of db1/);
+    expect(await running.rex("incidents")).toMatch(/upgrade of db1 +planned/);
+    const report = (await running.rex("incidents last")).replaceAll(/\s+/g, " ");
+    expect(report).toMatch(/unlogged tables were emptied: \S*scratch.* Nothing else was lost/);
   },
 );
 
