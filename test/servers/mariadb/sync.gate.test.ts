@@ -137,6 +137,9 @@ test("a commit waits for the members of the sync set, even if other replicas hav
 
 // Spec: ACK-1, ACK-2
 test("a waiting commit completes under a new sync set whose members had already received it", async () => {
+  // The agent may still be waking the last test's commit. Its statement would then wait, and hold back the first write.
+  await pause(WAIT_MS);
+  expect(await (await write()).end).toBe("acknowledged");
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
   const written = await writeUntilLogIsLocked(2);
   expect((await rowsOn(0)).filter((id) => id > lastId - 3)).toEqual([]);
