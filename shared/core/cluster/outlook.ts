@@ -122,7 +122,8 @@ export function computeOutlook(state: ClusterState, problems: readonly Problem[]
 }
 
 function describeTakeover({ durable }: ClusterState, { deposed }: EndingReign, best: Candidate | null): string {
-  const risk = durable.durability === "async" ? ` With async, the newest commits can be lost with ${deposed}'s host.` : "";
+  const risk =
+    durable.durability === "async" ? ` With async, the newest commits can be lost with ${deposed}'s host.` : "";
   return `If ${deposed} fails now, ${best?.member} takes over${best ? describeDoubt(best) : ""}.${risk}`;
 }
 

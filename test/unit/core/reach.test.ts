@@ -117,7 +117,8 @@ describe("in a failover, a replica that no other member can reach", () => {
 
   test("wins, as the readiness report predicted, if all other replicas are unreachable too", () => {
     const cluster = probed(allBut(...REPLICAS));
-    const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server. With async, the newest commits can be lost with db1's host.";
+    const detail =
+      "If db1 fails now, db2 takes over, although no other member can connect to its server. With async, the newest commits can be lost with db1's host.";
     expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
     expect(elect(cluster).winner).toBe("db2");
   });
