@@ -1643,7 +1643,8 @@ export const FAULTS: readonly Fault[] = [
     what: "a failover without force continues without the read quorum",
     file: "shared/core/cluster/requests/commands.ts",
     search: "const isLossAccepted = force || acceptLoss === true;",
-    replace: 'const isLossAccepted = force || acceptLoss === true || phase.code === "read-quorum-missing";',
+    replace:
+      'const isLossAccepted = force || acceptLoss === true || (phase.kind === "vacant" && phase.code === "read-quorum-missing");',
   },
   {
     id: "branch-not-told",

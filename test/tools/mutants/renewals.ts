@@ -56,7 +56,7 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     rule: "CANCEL-1",
     what: "a recovery counts as cancelled while the restart of an earlier operation runs",
     file: RECOVERY,
-    search: " || mayBeRestarting(ctx, plan.member)",
+    search: ' || mayBeAtWork(ctx, plan.member, "restart")',
     replace: "",
     tests,
   },

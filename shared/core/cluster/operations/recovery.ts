@@ -541,21 +541,23 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { kind } = plan.step;
   if (kind === "cancelling") return;
   const rest: RecoverPlan = { ...plan, waiting: [] };
-  const isCopying = kind === "rebuilding" || kind === "provisioning" || findRunningCopy(ctx, plan.member) !== null;
-  const isRestarting = kind === "restarting" || mayBeRestarting(ctx, plan.member);
+  const isCopying =
+    kind === "rebuilding" || kind === "provisioning" || mayBeAtWork(ctx, plan.member, "rebuild", "provision");
+  const isRestarting = kind === "restarting" || mayBeAtWork(ctx, plan.member, "restart");
   if (isCopying || isRestarting) return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
   failMember(ctx, rest, CANCELLED);
 }
 
 /**
- * Whether the member may still be restarting its server. A restart can outlive its operation, like a copy. A later
- * command is then queued behind it on the host.
+ * Whether the member may still be carrying out a command of these kinds. A restart or a copy can outlive its operation.
+ * A later command is then queued behind it on the host.
  */
-function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
+function mayBeAtWork(ctx: StepContext, name: MemberName, ...kinds: ("restart" | "rebuild" | "provision")[]): boolean {
   const command = ctx.durable.commands[name];
-  if (command?.kind === "restart") return !hasCommandEnded(findCommandResult(ctx, name, command));
+  if (command && kinds.some((kind) => kind === command.kind))
+    return !hasCommandEnded(findCommandResult(ctx, name, command));
   const results = ctx.live.hosts[name]?.poll.results ?? [];
-  return results.some(({ id, outcome }) => outcome === "accepted" && id.endsWith(".restart"));
+  return results.some(({ id, outcome }) => outcome === "accepted" && kinds.some((kind) => id.endsWith(`.${kind}`)));
 }
 
 /**

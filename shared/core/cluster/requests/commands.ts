@@ -200,6 +200,7 @@ function failover(
   { force, logRequest }: CommandOptions,
 ): ClusterResponse {
   const { phase, dataservice } = ctx.durable;
+  const isLossAccepted = force || acceptLoss === true;
   switch (phase.kind) {
     case "deposing":
     case "reigning":
@@ -224,7 +225,6 @@ function failover(
       const refusal =
         to !== null && refuseTarget(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
       if (refusal) return refusal;
-      const isLossAccepted = force || acceptLoss === true;
       const lossy = !isLossAccepted && site === undefined && refuseLoss(ctx, phase);
       if (lossy) return lossy;
       logRequest();
@@ -242,7 +242,6 @@ function failover(
     // Only a failover that is delayed after repeated failovers gets here. During any other election, `refuseBusy` has
     // refused the command.
     case "collecting": {
-      const isLossAccepted = force || acceptLoss === true;
       // An old primary that reports may still supply its log, which the election finds out.
       const lossy = !isLossAccepted && site === undefined && !isReporting(ctx, phase.deposed) && refuseLoss(ctx, phase);
       if (lossy) return lossy;

@@ -1,5 +1,6 @@
 /** Members that are brought back, and those that cannot be: in which order, by which commands, and what they are called then. */
 import { describe, expect, test } from "vitest";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import type { RecoverFailure } from "#shared/core/cluster/events.ts";
 import type { OperationRecord } from "#shared/core/cluster/state.ts";
 import type { Command } from "#shared/domain/messages.ts";
@@ -137,6 +138,21 @@ describe("datasource M recover", () => {
       expect(stateOf(cluster, "db2") === "primary online").toBe(end === "succeeded");
     },
   );
+
+  // Spec: CANCEL-1
+  test("that is cancelled also ends a clone that an earlier operation has left running", () => {
+    const cluster = afterFailover();
+    const slow = when("start", () => ({}));
+    ask(cluster, { kind: "datasource-recover", member: "db1" });
+    live(cluster, 1_000, slow);
+    const clone = { id: "1.db1.provision", op: 1, outcome: "accepted", code: "", value: "", detail: "" } as const;
+    say(cluster, "db1", { results: [clone], protocol: PROTOCOL_VERSION });
+    live(cluster, 1_000, slow);
+    const told = listen(cluster);
+    ask(cluster, { kind: "cancel" });
+    liveUntil(cluster, () => !isBusy(cluster));
+    expect(givenTo(told, "db1")).toContain("cancel");
+  });
 
   test("rebuilds a diverged member from the last position that both logs share", () => {
     const cluster = withDivergence();
