@@ -16,10 +16,9 @@ import { basename, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { MANIFEST, NAMES, stageCoordinator, stageInterrex, type Name, type Staged } from "./contents.ts";
 import { FORMAT_NAMES, FORMATS, type FormatName } from "./formats.ts";
-import { nodeAt, processorOfNode, type PackagedNode } from "./node.ts";
+import { adviseDownload, nodeAt, processorOfNode, type PackagedNode } from "./node.ts";
 import { ROOT } from "./npm.ts";
-import { fetchPinnedNode } from "./pinned-node.ts";
-import { needEmulation, PROCESSORS, type Processor } from "./processors.ts";
+import { isNative, needEmulation, PROCESSORS, type Processor } from "./processors.ts";
 import { assertSameKey, packagesOf, prepare, REPOSITORIES, type Repository } from "./repositories.ts";
 import { CannotPackage, lines, need, run, say } from "./run.ts";
 import { Key } from "./signing.ts";
@@ -126,9 +125,11 @@ function nodesFor({ arch, node = [], allowUnsupportedNode }: Options): PackagedN
     if (named.has(processor)) throw new CannotPackage(`--node names two programs for ${processor.node}: give one`);
     named.set(processor, path);
   }
-  return arch.map((processor) =>
-    nodeAt(named.get(processor) ?? fetchPinnedNode(processor), allowUnsupportedNode === true),
-  );
+  return arch.map((processor) => {
+    if (!named.has(processor) && !isNative(processor))
+      throw new CannotPackage(`--arch ${processor.node} needs a Node: ${adviseDownload(processor.node)}`);
+    return nodeAt(named.get(processor) ?? process.execPath, allowUnsupportedNode === true);
+  });
 }
 
 function keyFor(named: string, repositories: Repository[], out: string, scratch: string): Key {

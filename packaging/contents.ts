@@ -22,6 +22,7 @@ export const MANIFEST = JSON.parse(textOf("package.json")) as {
   version: string;
   license: string;
   files: string[];
+  engines: { node: string };
 };
 
 export const NAMES = ["interrex", "interrex-coordinator"] as const;
@@ -47,10 +48,9 @@ export function stageInterrex(prefix: string, node: PackagedNode, revision: stri
   for (const path of ["package.json", ...MANIFEST.files.flatMap(matching)])
     stage.copy(`${TREE}/${path}`, join(ROOT, path));
   stage.copy(`${TREE}/bin/node`, node.path, PROGRAM);
-  for (const [name, content] of node.libraries) stage.write(`${TREE}/lib/${name}`, content);
   stage.write(
     `${TREE}/BUILD`,
-    `package ${MANIFEST.version}-${revision} for ${processor.node}, with Node.js ${node.version}\n`,
+    `package ${MANIFEST.version}-${revision} for ${processor.node}, with Node.js ${process.versions.node}\n`,
   );
   stage.write(`${TREE}/bin/rex`, textOf("packaging/files/rex"), PROGRAM);
   stage.link("bin/rex", `../${TREE}/bin/rex`);
@@ -74,7 +74,7 @@ export function stageInterrex(prefix: string, node: PackagedNode, revision: stri
     "share/doc/interrex/NOTICES",
     textOf("dist/NOTICES") +
       notice("koffi", koffi.map((file) => readFileSync(installed(`koffi/${file}`), "utf8").trim()).join("\n\n")) +
-      node.licences.map(({ title, text }) => notice(title, text)).join(""),
+      notice(`Node.js ${process.versions.node}`, node.licence),
   );
   assertOnlyFor(prefix, processor);
   const answer = runOn(processor, join(prefix, TREE, "bin/node"), [join(prefix, TREE, "cli/rex.mjs"), "--version"]);

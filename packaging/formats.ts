@@ -67,7 +67,7 @@ function deb(staged: Staged, { work, isFast, maintainer, revision }: Packing): s
     glibc === null
       ? [`Depends: interrex (= ${version}), libc6`, "Suggests: ca-certificates"]
       : // The package `rex`, a deployment tool, has a /usr/bin/rex too.
-        [`Depends: libc6 (>= ${glibc}), libstdc++6, nftables`, "Suggests: zstd", "Conflicts: rex"];
+        [`Depends: libc6 (>= ${glibc}), libstdc++6, libatomic1, nftables`, "Suggests: zstd", "Conflicts: rex"];
   const { installed, removing, purged } = scriptsOf(name);
   const control = {
     control: lines([
@@ -103,6 +103,7 @@ function rpm(staged: Staged, { work, isFast, maintainer, revision }: Packing): s
       : [
           `Requires: glibc >= ${glibc}`,
           "Requires: libstdc++",
+          "Requires: libatomic",
           // Small images have only util-linux-core: flock, but no runuser.
           "Requires: util-linux",
           "Requires: coreutils",

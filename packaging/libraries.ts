@@ -5,8 +5,8 @@ import { crossRootOf, isNative, PROCESSORS, type Processor } from "./processors.
 import { CannotPackage, isInstalled, run } from "./run.ts";
 
 const LOADER = /^ld-linux/;
-/** The C and C++ runtimes, which every distribution installs. */
-export const EVERYWHERE = /^(?:ld-linux.*|lib(?:c|m|dl|rt|util|pthread|gcc_s|stdc\+\+))\.so\.\d+$/;
+/** The C and C++ runtimes, on which the packages depend. */
+export const HOST_LIBRARIES = /^(?:ld-linux.*|lib(?:c|m|dl|rt|util|pthread|gcc_s|stdc\+\+|atomic))\.so\.\d+$/;
 /** The host's modules for name resolution load these, and they work only with the `libc.so.6` that they were built with. */
 const FOR_NAME_SERVICES = ["libdl.so.2", "libpthread.so.0", "libresolv.so.2", "librt.so.1"];
 

@@ -6,7 +6,6 @@ import { buildableFormats } from "./buildable.ts";
 import { NAMES } from "./contents.ts";
 import { FORMAT_NAMES } from "./formats.ts";
 import { ROOT } from "./npm.ts";
-import { PINNED_VERSION } from "./pinned-node.ts";
 import { processorNamed, PROCESSORS } from "./processors.ts";
 import { CannotPackage, say } from "./run.ts";
 
@@ -56,10 +55,10 @@ const program = new Command("npm run package --")
   .option("--url <address>", "where hosts will find the directory of --out (default: its path)", address)
   .option(
     "--node <program>",
-    `the Node to pack, once for each processor (default: ${PINNED_VERSION}, from conda-forge)`,
+    `a Node ${process.versions.node} to pack, once for each processor (default: the one that runs this)`,
     (path, others: string[] | undefined) => [...(others ?? []), typedPath(path)],
   )
-  .option("--allow-unsupported-node", "for tests: pack a Node that is past its end of life, or needs other files")
+  .option("--allow-unsupported-node", "for tests: pack a Node that needs other libraries")
   .option("--maintainer <name>", "whom the packages name", "Interrex <interrex@localhost>")
   .option("--fast", "compress hardly or not at all")
   .option("--json", "print package, format, processor, revision, path and size of each")

@@ -8,7 +8,6 @@ export interface Processor {
   deb: string;
   /** Also the kernel, and qemu. */
   rpm: string;
-  conda: string;
   workerd: string;
   readelf: string;
 }
@@ -18,11 +17,10 @@ export const PROCESSORS: Processor[] = [
     node: "x64",
     deb: "amd64",
     rpm: "x86_64",
-    conda: "linux-64",
     workerd: "linux-64",
     readelf: "Advanced Micro Devices X86-64",
   },
-  { node: "arm64", deb: "arm64", rpm: "aarch64", conda: "linux-aarch64", workerd: "linux-arm64", readelf: "AArch64" },
+  { node: "arm64", deb: "arm64", rpm: "aarch64", workerd: "linux-arm64", readelf: "AArch64" },
 ];
 
 export function processorNamed(name: string): Processor | undefined {
@@ -37,9 +35,9 @@ export const crossRootOf = (processor: Processor): string => `/usr/${processor.r
 /** Throws `CannotPackage` unless this machine can run its programs. */
 export function needEmulation(processor: Processor): void {
   if (isNative(processor)) return;
-  const packages = `qemu-user libc6-${processor.deb}-cross libstdc++6-${processor.deb}-cross`;
+  const packages = `qemu-user libc6-${processor.deb}-cross libstdc++6-${processor.deb}-cross libatomic1-${processor.deb}-cross`;
   need(`--arch ${processor.node}`, `qemu-${processor.rpm}`, packages);
-  const lacking = ["libc.so.6", "libstdc++.so.6"]
+  const lacking = ["libc.so.6", "libstdc++.so.6", "libatomic.so.1"]
     .map((name) => `${crossRootOf(processor)}/lib/${name}`)
     .find((path) => !existsSync(path));
   if (lacking !== undefined) throw new CannotPackage(`--arch ${processor.node} needs ${lacking}: install ${packages}`);

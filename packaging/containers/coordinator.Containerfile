@@ -5,6 +5,7 @@ FROM ${BASE}
 RUN --mount=type=bind,target=/checkout set -e; \
     set -- /checkout/dist/packages/interrex-*-linux-"$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/')".tar.gz; \
     [ $# = 2 ] || { echo 'dist/packages must hold one tar.gz each of interrex and interrex-coordinator: empty it, and type npm run package' >&2; exit 1; }; \
+    ldconfig -p | grep -q libatomic.so.1 || { apt-get update && apt-get install -y libatomic1 && rm -rf /var/lib/apt/lists/*; }; \
     for package; do tar -xzf "$package" -C /usr/local --strip-components=1; done; \
     install -m 755 /checkout/packaging/containers/coordinator-entry /checkout/packaging/containers/create-dataservice /usr/local/bin/; \
     groupadd --gid 8787 interrex; \

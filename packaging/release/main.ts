@@ -1,7 +1,12 @@
 /** `npm run release`. docs/internals/releasing.md has the whole procedure. */
+import { resolve } from "node:path";
 import { Command, InvalidArgumentError } from "commander";
 import { CannotPackage, say } from "../run.ts";
+import { MANIFEST } from "../contents.ts";
+import { assertNodeIsSecure, NODE_INDEX, readNodeIndex } from "./node-notices.ts";
 import { type Options, release } from "./release.ts";
+
+const TYPED_IN = process.env["INIT_CWD"] ?? ".";
 
 function versionOf(text: string): string {
   if (/^v?\d+\.\d+\.\d+$/.test(text)) return text.replace("v", "");
@@ -26,11 +31,17 @@ const program = new Command("npm run release --")
     "mariadb:11.8",
     "mysql:8.4",
   ])
+  .option("--node <program>", "this version of Node for the other processor of --arch", (path) =>
+    resolve(TYPED_IN, path),
+  )
+  .option("--node-index <place>", "the address or file of Node's list of releases", NODE_INDEX)
   .option("--rehearse", "compress hardly, and leave the checkout without the commits and the tag")
   .parse();
 
 try {
-  const [version, options] = [program.processedArgs[0] as string, program.opts<Options>()];
+  const [version, options] = [program.processedArgs[0] as string, program.opts<Options & { nodeIndex: string }>()];
+  const index = await readNodeIndex(options.nodeIndex);
+  assertNodeIsSecure(index, { oldest: MANIFEST.engines.node.slice(2), packed: process.versions.node });
   process.stdout.write(`${release(version, options)}\n`);
   say(
     options.rehearse

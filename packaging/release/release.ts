@@ -17,6 +17,7 @@ export interface Options {
   url: string;
   maintainer: string;
   arch: string;
+  node?: string;
   bases: string[];
   rehearse?: true;
 }
@@ -86,10 +87,12 @@ function record(clone: string, version: string): void {
 }
 
 /** Returns their directory, which is where the Containerfiles expect the packages. */
-function buildFiles(clone: string, version: string, { key, url, maintainer, arch, bases, rehearse }: Options): string {
+function buildFiles(clone: string, version: string, options: Options): string {
+  const { key, url, maintainer, arch, node, bases, rehearse } = options;
   const files = join(clone, "dist", "packages");
   say("Building the packages ...");
   const flags = ["--key", key, "--url", url, "--maintainer", maintainer, "--arch", arch];
+  if (node !== undefined) flags.push("--node", node);
   // A format that is named cannot be left out.
   flags.push("--format", FORMAT_NAMES.join());
   run("npm", ["run", "package", "--", ...flags, ...(rehearse ? ["--fast"] : [])], clone);

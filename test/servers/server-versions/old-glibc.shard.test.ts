@@ -17,10 +17,13 @@ const POSTGRES = "/opt/interrex-postgresql-18";
 const CAN_RUN = existsSync(GLIBC) && existsSync(POSTGRES) && isOnPath("patchelf");
 const RUN = { timeoutMs: 240_000 };
 
-/** This machine's shell and tools need its own glibc, so only these programs get the other loader. */
+/**
+ * This machine's shell and tools need its own glibc, so only these programs get the other loader. PostgreSQL's directory
+ * has a C++ runtime for that glibc.
+ */
 function relink(program: string): void {
   const options = ["--set-interpreter", join(GLIBC, "ld-linux-x86-64.so.2"), "--force-rpath", "--set-rpath"];
-  execFileSync("patchelf", [...options, `${GLIBC}:$ORIGIN/../lib`, program], { timeout: RUN.timeoutMs });
+  execFileSync("patchelf", [...options, `${GLIBC}:${POSTGRES}/lib`, program], { timeout: RUN.timeoutMs });
 }
 
 /** Builds as on a machine without rpmbuild, and returns the unpacked archive's directory. */

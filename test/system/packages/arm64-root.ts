@@ -5,7 +5,7 @@ import { cached, fetchOnce, runWithProgress } from "../../support/harness/fetch/
 
 const NAME = "trixie-arm64-nodejs-1";
 
-const DISGUISE = `Object.defineProperty(process.versions, "node", { value: "26.0.0" });
+const DISGUISE = `Object.defineProperty(process.versions, "node", { value: "${process.versions.node}" });
   process.getBuiltinModule("module").enableCompileCache ??= () => {};`;
 /** Debian has no Node 26 for arm64 yet. With this environment, its Node 20 gets through the entry point of `rex`. */
 export const AS_NODE_26 = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(DISGUISE)}` };

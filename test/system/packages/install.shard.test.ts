@@ -1,6 +1,6 @@
 /**
  * Interrex as people install it: packed or from git, into an empty folder that root owns, and run from there by an account
- * that may write nothing in it, on each Node that it is for.
+ * that may write nothing in it.
  */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -24,11 +24,9 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
 import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
-import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
-const MAJORS = [26];
 const INSTALL_MS = 600_000;
 /** These tests give way to those of servers, and can be left without a core for a long time. */
 const COMMAND_MS = 60_000;
@@ -85,13 +83,6 @@ async function installFromGit(): Promise<string> {
   return install("from-git", `git+file://${repository}`);
 }
 
-/** Where each major version's Node is installed; none without a conda. */
-const NODES = new Map(findConda() === undefined ? [] : MAJORS.map((major) => [major, fromConda(`nodejs=${major}`)]));
-
-function nodeOf(major: number): string {
-  return join(NODES.get(major) ?? "", "bin", "node");
-}
-
 let packed: string;
 let fromGit: string;
 
@@ -140,104 +131,100 @@ test(
   2 * INSTALL_MS,
 );
 
-describe.skipIf(NODES.size === 0).each(MAJORS)(
-  "on Node %i, under an account that cannot write to the installation,",
-  (major) => {
-    /** Of that account, and its processes. */
-    let home: string;
-    const started: ChildProcess[] = [];
+describe("under an account that cannot write to the installation,", () => {
+  /** Of that account, and its processes. */
+  let home: string;
+  const started: ChildProcess[] = [];
 
-    beforeEach(() => {
-      home = mkdtempSync(join(scratch, "home-"));
-      own(home);
+  beforeEach(() => {
+    home = mkdtempSync(join(scratch, "home-"));
+    own(home);
+  });
+
+  afterEach(async () => {
+    for (const child of started.splice(0).toReversed()) {
+      const ended = once(child, "exit");
+      if (child.kill("SIGTERM")) await ended;
+    }
+    // It outlives its agent.
+    const guardian = guardianPid();
+    if (guardian !== null) process.kill(guardian, "SIGKILL");
+  });
+
+  function own(path: string): void {
+    if (NOBODY.uid !== undefined) chownSync(path, NOBODY.uid, NOBODY.gid);
+  }
+
+  /** Of the guardian that the agent has started from the package; null where none runs. */
+  function guardianPid(): number | null {
+    try {
+      const pid = Number(readFileSync(join(home, "state", "guardian.pid"), "utf8"));
+      const program = join(packed, "dist", "agent", "guardian.cjs");
+      return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").includes(program) ? pid : null;
+    } catch {
+      return null;
+    }
+  }
+
+  /** As a service has it: hardly any environment. */
+  const options = () => ({ cwd: home, env: { PATH: process.env["PATH"], HOME: home }, ...NOBODY });
+
+  async function rex(...words: string[]): Promise<string> {
+    const all = [join(packed, "cli", "rex.mjs"), ...words];
+    return (await promisify(execFile)(process.execPath, all, { ...options(), timeout: COMMAND_MS })).stdout;
+  }
+
+  function start(...words: string[]): ChildProcess {
+    const child = spawn(process.execPath, [join(packed, "cli", "rex.mjs"), ...words], {
+      ...options(),
+      stdio: ["ignore", "pipe", openSync(join(home, "log"), "a")],
     });
+    started.push(child);
+    return child;
+  }
 
-    afterEach(async () => {
-      for (const child of started.splice(0).toReversed()) {
-        const ended = once(child, "exit");
-        if (child.kill("SIGTERM")) await ended;
-      }
-      // It outlives its agent.
-      const guardian = guardianPid();
-      if (guardian !== null) process.kill(guardian, "SIGKILL");
-    });
-
-    function own(path: string): void {
-      if (NOBODY.uid !== undefined) chownSync(path, NOBODY.uid, NOBODY.gid);
+  test("every part of the console can be loaded", async () => {
+    for (const words of [
+      ["agent", "--check", "--config", "none"],
+      ["coordinator", "setup"],
+      ["coordinator", "check", "--url", "none"],
+      ["agent", "remove"],
+    ]) {
+      const said = await rex(...words).catch((error: { stderr: string }) => error.stderr);
+      expect(said).not.toMatch(/not-installed|Error: /);
+      expect(said).not.toBe("");
     }
+  });
 
-    /** Of the guardian that the agent has started from the package; null where none runs. */
-    function guardianPid(): number | null {
-      try {
-        const pid = Number(readFileSync(join(home, "state", "guardian.pid"), "utf8"));
-        const program = join(packed, "dist", "agent", "guardian.cjs");
-        return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").includes(program) ? pid : null;
-      } catch {
-        return null;
-      }
-    }
-
-    /** As a service has it: hardly any environment. */
-    const options = () => ({ cwd: home, env: { PATH: process.env["PATH"], HOME: home }, ...NOBODY });
-
-    async function rex(...words: string[]): Promise<string> {
-      const all = [join(packed, "cli", "rex.mjs"), ...words];
-      return (await promisify(execFile)(nodeOf(major), all, { ...options(), timeout: COMMAND_MS })).stdout;
-    }
-
-    function start(...words: string[]): ChildProcess {
-      const child = spawn(nodeOf(major), [join(packed, "cli", "rex.mjs"), ...words], {
-        ...options(),
-        stdio: ["ignore", "pipe", openSync(join(home, "log"), "a")],
-      });
-      started.push(child);
-      return child;
-    }
-
-    test("every part of the console can be loaded", async () => {
-      for (const words of [
-        ["agent", "--check", "--config", "none"],
-        ["coordinator", "setup"],
-        ["coordinator", "check", "--url", "none"],
-        ["agent", "remove"],
-      ]) {
-        const said = await rex(...words).catch((error: { stderr: string }) => error.stderr);
-        expect(said).not.toMatch(/not-installed|Error: /);
-        expect(said).not.toBe("");
-      }
-    });
-
-    test("the connector's forwarding thread (the carrier) finds its native package", async () => {
-      // With no time to idle, it ends as soon as it is ready.
-      const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
-      const program = `
+  test("the connector's forwarding thread (the carrier) finds its native package", async () => {
+    // With no time to idle, it ends as soon as it is ready.
+    const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
+    const program = `
       new worker_threads.Worker(process.argv[1], { workerData: JSON.parse(process.argv[2]) })
         .on("message", ({ kind }) => console.log(kind))`;
-      const words = ["--eval", program, join(packed, "dist", "agent", "carrier.cjs"), JSON.stringify(workerData)];
-      const { stdout } = await promisify(execFile)(nodeOf(major), words, { ...options(), timeout: COMMAND_MS });
-      expect(stdout).toBe("ready\n");
-    });
+    const words = ["--eval", program, join(packed, "dist", "agent", "carrier.cjs"), JSON.stringify(workerData)];
+    const { stdout } = await promisify(execFile)(process.execPath, words, { ...options(), timeout: COMMAND_MS });
+    expect(stdout).toBe("ready\n");
+  });
 
-    test("a coordinator creates a dataservice, and an agent reports to that coordinator and starts its guardian", async () => {
-      expect(await rex("--version")).toBe(`${manifest.version}\n`);
+  test("a coordinator creates a dataservice, and an agent reports to that coordinator and starts its guardian", async () => {
+    expect(await rex("--version")).toBe(`${manifest.version}\n`);
 
-      const coordinator = start("coordinator", "--data", join(home, "data"), "--port", "0");
-      const [line] = (await once(createInterface(coordinator.stdout!), "line")) as [string];
-      const url = /^Coordinator answers at (\S+);/.exec(line)?.[1] ?? line;
-      const { adminToken } = JSON.parse(readFileSync(join(home, "data", "secrets.json"), "utf8")) as {
-        adminToken: string;
-      };
-      const ask = ["--url", url, "--token", adminToken, "--service", "alpha", "--json"];
-      const created = JSON.parse(
-        await rex("create", "alpha", "--members", "db1", "--primary", "db1", ...ask),
-      ) as Created;
+    const coordinator = start("coordinator", "--data", join(home, "data"), "--port", "0");
+    const [line] = (await once(createInterface(coordinator.stdout!), "line")) as [string];
+    const url = /^Coordinator answers at (\S+);/.exec(line)?.[1] ?? line;
+    const { adminToken } = JSON.parse(readFileSync(join(home, "data", "secrets.json"), "utf8")) as {
+      adminToken: string;
+    };
+    const ask = ["--url", url, "--token", adminToken, "--service", "alpha", "--json"];
+    const created = JSON.parse(await rex("create", "alpha", "--members", "db1", "--primary", "db1", ...ask)) as Created;
 
-      const config = join(home, "agent.toml");
-      mkdirSync(join(home, "server"));
-      own(join(home, "server"));
-      writeFileSync(
-        config,
-        `dataservice = "alpha"
+    const config = join(home, "agent.toml");
+    mkdirSync(join(home, "server"));
+    own(join(home, "server"));
+    writeFileSync(
+      config,
+      `dataservice = "alpha"
 host = "db1"
 coordinator = "${url}"
 token = "${created.tokens[0]?.token}"
@@ -250,16 +237,15 @@ host = "127.0.0.1"
 port = 1
 log_file = "${home}/server/log"
 `,
-        { mode: 0o600 },
-      );
-      own(config);
-      start("agent", "--config", config);
-      await until("the agent's report", POLL_LIMITS, async () => {
-        const { datasources } = JSON.parse(await rex("ls", ...ask)) as Status;
-        const isHeard = datasources[0]?.manager.state === "online";
-        return isHeard || notYet(readFileSync(join(home, "log"), "utf8"));
-      });
-      expect(guardianPid()).not.toBeNull();
+      { mode: 0o600 },
+    );
+    own(config);
+    start("agent", "--config", config);
+    await until("the agent's report", POLL_LIMITS, async () => {
+      const { datasources } = JSON.parse(await rex("ls", ...ask)) as Status;
+      const isHeard = datasources[0]?.manager.state === "online";
+      return isHeard || notYet(readFileSync(join(home, "log"), "utf8"));
     });
-  },
-);
+    expect(guardianPid()).not.toBeNull();
+  });
+});

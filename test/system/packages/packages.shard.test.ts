@@ -13,11 +13,9 @@ import type { Created, Status } from "#shared/protocol/api.ts";
 import { RELEASE } from "#shared/domain/version.ts";
 import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
 import { listCommands } from "../../../cli/commands/table.ts";
-import { cacheDirectory, isInstalled } from "../../support/harness/fetch/cache.mjs";
+import { isInstalled } from "../../support/harness/fetch/cache.mjs";
 import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
-import { endOfLife } from "../../../packaging/node.ts";
-import { PINNED_VERSION } from "../../../packaging/pinned-node.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 
 const LONG_MS = 300_000;
@@ -99,7 +97,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   test("include the licences of their contents", () => {
     const notices = (name: string) => fs.readFileSync(join(prefixOf("rpm"), "share/doc", name, "NOTICES"), "utf8");
     // One of each build: the agent, the console, the Worker and the page.
-    for (const name of ["mysql2", "commander", "hono", "uplot", "Node.js", "koffi", "libuv"])
+    for (const name of ["mysql2", "commander", "hono", "uplot", "Node.js", "koffi"])
       expect(notices("interrex")).toMatch(new RegExp(`=\\n${name}\\b.*\\n\\n[^=]*Copyright`, "i"));
     expect(notices("interrex-coordinator")).toMatch(/^workerd [^]*Apache License[^]*source package glibc[^]*LESSER/m);
   });
@@ -258,25 +256,17 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     },
   );
 
-  test("contain the pinned Node, which loads nothing from the build machine's directories", async () => {
+  test("contain the Node that runs the tests, and depend on its libraries", async () => {
     const tree = join(prefixOf("tar.gz"), "lib/interrex");
     expect(await run(join(prefixOf("tar.gz"), "bin/rex"), ["--version"])).toEqual({
       stdout: `${RELEASE}\n`,
-      stderr: `package ${RELEASE}-7 for ${process.arch}, with Node.js ${PINNED_VERSION}\n`,
+      stderr: `package ${RELEASE}-7 for ${process.arch}, with Node.js ${process.versions.node}\n`,
     });
-    const program = `JSON.stringify({ authorities: tls.getCACertificates().length, maps: fs.readFileSync("/proc/self/maps", "utf8") })`;
-    const { stdout } = await run(join(tree, "bin/node"), ["--print", program], { env: {} });
-    const { authorities, maps } = JSON.parse(stdout) as { authorities: number; maps: string };
-    expect(authorities).toBeGreaterThan(100);
-    const loaded = maps.match(/\/\S*\.so\S*/g) ?? [];
-    expect(loaded).toContain(`${tree}/lib/libcrypto.so.3`);
-    expect(
-      loaded.filter((path) => !path.startsWith(tree) && !/\/(?:ld-linux.*|lib(?:c|m|dl|rt|pthread))\.so/.test(path)),
-    ).toEqual([]);
-    expect(fs.readFileSync(`${tree}/lib/libcrypto.so.3`).includes('OPENSSLDIR: "/etc/ssl"')).toBe(true);
-    await expect(run("grep", ["-rlF", cacheDirectory(), tree])).rejects.toMatchObject({ code: 1 });
+    await run("cmp", [process.execPath, join(tree, "bin/node")]);
     // Red Hat 8 has it.
-    expect((await run("dpkg-deb", ["--field", filesOf("deb")[0]!, "Depends"])).stdout).toContain("libc6 (>= 2.28)");
+    expect((await run("dpkg-deb", ["--field", filesOf("deb")[0]!, "Depends"])).stdout).toMatch(
+      /libc6 \(>= 2\.28\).*libatomic1/,
+    );
   });
 
   test("come with checksums, and a build without a signing key makes no signature and no repository", async () => {
@@ -346,23 +336,13 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
     expect(fs.existsSync(join(prefixOf("deb"), "lib/interrex"))).toBe(false);
   });
 
-  test("cannot be built with a Node that is past its end of life, or that needs libraries which a host may lack", async () => {
-    expect([20, 23, 24, 25, 26, 27].map(endOfLife)).toEqual([
-      "2026-04-30",
-      "2025-06-01",
-      "2028-04-30",
-      "2026-06-01",
-      "2029-04-30",
-      "2030-04-30",
-    ]);
-    const [out, old, alone] = [
-      join(scratch, "refused"),
-      join(fromConda("nodejs=20"), "bin/node"),
-      join(scratch, "node"),
-    ];
-    fs.copyFileSync(old, alone);
-    await expect(pack("--node", old, "--out", out)).rejects.toThrow(/no security fixes since 2026-04-30.*--node/);
-    await expect(pack("--node", alone, "--out", out)).rejects.toThrow(/needs files that a host may lack \(lib.*--node/);
+  test("cannot be built with another Node than the tested one, or one that needs other libraries", async () => {
+    const [out, old] = [join(scratch, "refused"), join(fromConda("nodejs=20"), "bin/node")];
+    await expect(pack("--node", old, "--out", out)).rejects.toThrow(/needs files that a host may lack \(lib.*--node/);
+    await expect(pack("--node", old, "--allow-unsupported-node", "--out", out)).rejects.toThrow(
+      `but this build runs on ${process.versions.node}`,
+    );
+    await expect(pack("--arch", "arm64", "--out", out)).rejects.toThrow(/--arch arm64 needs a Node: .*linux-arm64/);
     await expect(pack("--node", "package.json", "--out", out)).rejects.toThrow("is no program for Linux");
     expect(fs.existsSync(out)).toBe(false);
   });

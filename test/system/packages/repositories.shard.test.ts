@@ -10,7 +10,6 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RELEASE } from "#shared/domain/version.ts";
 import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
 import { isInstalled } from "../../support/harness/fetch/cache.mjs";
-import { findConda } from "../../support/harness/fetch/conda.mjs";
 import { Signer } from "../../support/harness/signer.ts";
 import { assertOnlyFor } from "../../../packaging/libraries.ts";
 import { processorNamed } from "../../../packaging/processors.ts";
@@ -19,8 +18,7 @@ import { arm64Root, AS_NODE_26 } from "./arm64-root.ts";
 
 const LONG_MS = 600_000;
 const TOOLS = ["apt-ftparchive", "createrepo_c", "rpmsign", "dnf", "gpg", "qemu-aarch64", "mmdebstrap"];
-const IS_EQUIPPED =
-  process.getuid?.() === 0 && process.arch === "x64" && TOOLS.every(isInstalled) && findConda() !== undefined;
+const IS_EQUIPPED = process.getuid?.() === 0 && process.arch === "x64" && TOOLS.every(isInstalled);
 const BOTH = ["interrex", "interrex-coordinator"];
 
 let scratch: string;

@@ -27,7 +27,8 @@ test("a command whose promise never settles prints an error and exits with 1", (
   const root = mkdtempSync(join(tmpdir(), "rex-unfinished-"));
   onTestFinished(() => rmSync(root, { recursive: true }));
   for (const folder of ["cli", "dist/cli"]) mkdirSync(join(root, folder), { recursive: true });
-  for (const file of ["cli/rex.mjs", "cli/require-node.mjs"]) copyFileSync(join(ROOT, file), join(root, file));
+  for (const file of ["package.json", "cli/rex.mjs", "cli/require-node.mjs"])
+    copyFileSync(join(ROOT, file), join(root, file));
   writeFileSync(join(root, "dist/cli/console.cjs"), "exports.main = () => new Promise(() => {});");
   const typed = (...words: string[]) =>
     spawnSync(process.execPath, [join(root, "cli/rex.mjs"), ...words], {

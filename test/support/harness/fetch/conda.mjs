@@ -17,10 +17,9 @@ export function findConda() {
 /**
  * Returns the directory that holds `bin`. Throws NotFetched.
  * @param {string} spec
- * @param {{ name?: string, beside?: string[], variables?: Record<string, string> }} how the name in the cache, the
- * specs of further packages that it needs, and environment variables for conda
  */
-export function fromConda(spec, { name = condaName(spec), beside = [], variables = {} } = {}) {
+export function fromConda(spec) {
+  const name = condaName(spec);
   const existing = cached(name);
   if (existing) return existing;
   const manager = findConda();
@@ -30,8 +29,7 @@ export function fromConda(spec, { name = condaName(spec), beside = [], variables
     const args = ["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", spec];
     // Conda links files from its package cache and keeps their modes. Files in the user's own package cache may be
     // unreadable for the servers' account, so this uses a separate one.
-    runWithProgress(manager, [...args, ...beside], {
-      ...variables,
+    runWithProgress(manager, args, {
       CONDA_PKGS_DIRS: join(dirname(prefix), "conda-packages"),
     });
   });

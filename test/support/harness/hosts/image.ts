@@ -4,7 +4,8 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { join } from "node:path";
 import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
 
-const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
+const INSTALLED =
+  "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables libatomic1";
 /**
  * These packages are downloaded into apt's cache, so that hosts without internet access can install them. Those of one
  * line can be installed together. Debian 13 is `trixie`. Ubuntu takes its servers' packages from `unstable`.
@@ -24,7 +25,7 @@ export const SUITE: Suite = process.env[SUITE_VARIABLE] === "unstable" ? "unstab
 const LISTS = "var/lib/apt/lists";
 
 /** The name of Debian 13's image in the cache. */
-export const IMAGE = "hosts-trixie-4";
+export const IMAGE = "hosts-trixie-5";
 
 export const ENVIRONMENT = {
   PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
