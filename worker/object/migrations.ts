@@ -2,11 +2,14 @@
  * The schema of a Durable Object's database, as an ordered list of migrations. A released migration is never edited:
  * every change is a new one. The table `migrations` records which have been applied.
  */
+import { dropRowValues, withoutRowValues } from "#shared/domain/row-values.ts";
 
 export interface Migration {
   id: number;
   name: string;
   statements: readonly string[];
+  /** A change that SQL cannot express. */
+  run?: (sql: SqlStorage) => void;
 }
 
 export const MIGRATIONS: readonly Migration[] = [
@@ -112,7 +115,34 @@ export const MIGRATIONS: readonly Migration[] = [
   { id: 12, name: "the state of version 0.7.0", statements: [] },
   // Version 0.7.0 would promote a member that lacks commits, and ignore the default durability.
   { id: 13, name: "the state of version 0.8.0", statements: [] },
+  { id: 14, name: "no values of users' rows", statements: [], run: removeRowValues },
 ];
+
+/** Cuts the stored messages of servers, and every sentence that was made of one. Spec: DATA-1 */
+function removeRowValues(sql: SqlStorage): void {
+  const inAnyText = (_: string, value: unknown) => (typeof value === "string" ? withoutRowValues(value) : value);
+  const places = [
+    ["state", "id", "body"],
+    ["problems", "id", "body"],
+    ["events", "id", "body"],
+    ["incidents", "id", "body"],
+    ["operations", "op", "body"],
+    ["transcript", "op || '/' || line", "body"],
+    ["deliveries", "n", "body"],
+    ["webhooks", "id", "outage"],
+    ["answered_requests", "n", "answer"],
+  ];
+  for (const [table, key, column] of places) {
+    const rows = sql.exec<{ key: string; text: string }>(
+      `SELECT ${key} AS key, ${column} AS text FROM ${table} WHERE text IS NOT NULL`,
+    );
+    for (const row of rows.toArray()) {
+      // The state also has the operator's own texts, such as the servers' settings.
+      const cut = JSON.stringify(JSON.parse(row.text), table === "state" ? dropRowValues : inAnyText);
+      if (cut !== row.text) sql.exec(`UPDATE ${table} SET ${column} = ? WHERE ${key} = ?`, cut, row.key);
+    }
+  }
+}
 
 /** Whether this object has tables. This only reads, because a write would make the platform persist the object. */
 export function isSetUp(sql: SqlStorage): boolean {
@@ -132,8 +162,9 @@ export function migrate(sql: SqlStorage, migrations: readonly Migration[], wallM
   if (applied > known)
     throw new Error(`storage is at migration ${applied}, this code knows ${known}: deploy the newer Worker`);
   const missing = migrations.filter((migration) => migration.id > applied);
-  for (const { id, name, statements } of missing) {
+  for (const { id, name, statements, run } of missing) {
     for (const statement of statements) sql.exec(statement);
+    run?.(sql);
     sql.exec("INSERT INTO migrations (id, name, applied_wall_ms) VALUES (?, ?, ?)", id, name, wallMs);
   }
   return missing.length;

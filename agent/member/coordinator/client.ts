@@ -11,6 +11,7 @@ import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
 import { explainCloudflareResponse, type ResponseHead } from "#shared/domain/cloudflare.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
+import { dropRowValues } from "#shared/domain/row-values.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
 import {
   createHttpAgent,
@@ -85,7 +86,7 @@ export class CoordinatorClient {
    * Spec: POLL-3, ALONE-5
    */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
-    const pollRequest = { poll, text: JSON.stringify(poll) };
+    const pollRequest = { poll, text: JSON.stringify(poll, dropRowValues) };
     const direct = onLate ? this.#pollAllowingLate(pollRequest, onLate) : this.#pollOn(pollRequest, null);
     const chosen = await this.#chooser.choose([direct, ...detours.map((path) => this.#pollOn(pollRequest, path))]);
     if (chosen.outcome.kind !== "reply") return chosen.outcome;
@@ -236,13 +237,18 @@ function toRawResponse({ statusCode = 0, headers }: IncomingMessage, body: strin
 }
 
 /**
- * Parses and verifies the reply. Throws a BadAnswer if the response is not a valid reply to this poll.
+ * Verifies and parses the reply. Throws a BadAnswer if the response is not a valid reply to this poll.
  * Spec: POLL-3, POLL-5
  */
 function parseReply(
   { body, headers }: RawPollResponse,
   { poll, text, token }: { poll: Poll; text: string; token: string },
 ): Reply {
+  // The signature comes first, so that no stranger's bytes reach the parser of this process, which runs as root.
+  const signature = headers.get(REPLY_SIGNATURE_HEADER);
+  if (!signature) throw new BadAnswer("not-a-reply", "no signature");
+  if (!isSignedWith(token, buildSignedReplyText(text, body), signature))
+    throw new BadAnswer("unsigned", "the signature is not of this answer");
   const { success, data: reply } = zReply.safeParse(parseJson(body));
   if (!success) throw new BadAnswer("not-a-reply", "the answer is not of the protocol");
   if (reply.protocol < OLDEST_PROTOCOL_VERSION || reply.protocol > PROTOCOL_VERSION) {
@@ -251,17 +257,13 @@ function parseReply(
   if (reply.answersSeq !== poll.seq) {
     throw new BadAnswer("other-poll", `it answers poll ${reply.answersSeq}, and this was ${poll.seq}`);
   }
-  const signature = headers.get(REPLY_SIGNATURE_HEADER) ?? undefined;
-  if (!isSignedWith(token, buildSignedReplyText(text, body), signature)) {
-    throw new BadAnswer("unsigned", signature === undefined ? "no signature" : "the signature is not of this answer");
-  }
   return reply;
 }
 
 /** Whether `signature` is the HMAC of `signed` under this agent's token. Spec: NET-1 */
-function isSignedWith(token: string, signed: string, signature: string | undefined): boolean {
+function isSignedWith(token: string, signed: string, signature: string): boolean {
   const expected = createHmac("sha256", token).update(signed).digest();
-  const given = Buffer.from(signature ?? "", "base64url");
+  const given = Buffer.from(signature, "base64url");
   return given.length === expected.length && timingSafeEqual(given, expected);
 }
 

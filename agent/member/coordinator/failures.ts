@@ -92,8 +92,7 @@ export const UNREACHABLE = {
   },
   unsigned: {
     means: "the reply does not carry this agent's signature",
-    remedy:
-      "look for a proxy that changes or mixes up answers; a coordinator of an earlier version signs none: upgrade it",
+    remedy: "look for a proxy that changes or mixes up answers",
   },
   "out-of-resources": {
     means: "this host has no socket or memory left for it",

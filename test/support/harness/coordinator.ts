@@ -22,14 +22,14 @@ const FOLLOW_MS = 60_000;
 export class RealCoordinator {
   readonly url: string;
   readonly adminToken: string;
-  readonly #directory: string;
+  readonly directory: string;
   readonly #port: number;
   #options: string[] = [];
   #rex = QUICK_REX;
   #child: OwnedChild | null = null;
 
   private constructor(directory: string, port: number, adminToken = randomBytes(24).toString("base64url")) {
-    this.#directory = directory;
+    this.directory = directory;
     this.#port = port;
     this.url = `http://127.0.0.1:${port}`;
     this.adminToken = adminToken;
@@ -47,7 +47,7 @@ export class RealCoordinator {
 
   /** Returns another coordinator, at another address, with a copy of this one's state. This one must be stopped. */
   async copyTo(directory: string): Promise<RealCoordinator> {
-    cpSync(join(this.#directory, "data"), join(directory, "data"), { recursive: true });
+    cpSync(join(this.directory, "data"), join(directory, "data"), { recursive: true });
     const [port = 0] = await fixedPorts(1);
     return new RealCoordinator(directory, port, this.adminToken);
   }
@@ -98,7 +98,7 @@ export class RealCoordinator {
 
   /** Starts the coordinator on its existing state, and waits until it responds. */
   async start(): Promise<void> {
-    const directory = this.#directory;
+    const directory = this.directory;
     const child = await OwnedChild.start({
       name: "the coordinator",
       command: process.execPath,
@@ -126,7 +126,7 @@ export class RealCoordinator {
   /** Sends SIGKILL to workerd, which serves the requests and holds the lock. `rex coordinator` then exits too. */
   async kill(): Promise<void> {
     if (!this.isRunning) return;
-    const holder = JSON.parse(readFileSync(join(this.#directory, "data", "coordinator.json"), "utf8")) as {
+    const holder = JSON.parse(readFileSync(join(this.directory, "data", "coordinator.json"), "utf8")) as {
       pid: number;
     };
     process.kill(holder.pid, "SIGKILL");

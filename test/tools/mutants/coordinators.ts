@@ -48,6 +48,15 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     replace: "",
   },
   {
+    id: "row-value-reported",
+    rule: "DATA-1",
+    what: "the message of a failed row event is sent with its values",
+    file: "agent/engine/binlog/replication/applier-error.ts",
+    search: "if (event || !NAMES_ONLY.has(code))",
+    replace: "if (!NAMES_ONLY.has(code))",
+    tests: ["test/unit/agent/row-values.test.ts"],
+  },
+  {
     id: "move-unnoticed",
     rule: "ONE-1",
     what: "a coordinator in another place continues deciding",

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { formatOutage } from "#shared/protocol/incident-text.ts";
 import { wrongClaims } from "../chaos/check-incidents.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
+import { findMarker } from "../../support/harness/marker.ts";
 import { type Fault, Finding } from "./case.ts";
 import { findLostMarks } from "./own-configuration.ts";
 import type { Testbed } from "./testbed.ts";
@@ -45,6 +46,8 @@ export async function verify(testbed: Testbed, fault: Fault): Promise<void> {
   const { mode } = (await testbed.cluster.status()).durability;
   if (mode !== testbed.shape.durability) throw new Finding(`the remedies have left the durability at ${mode}`);
   await verifyWrites(testbed, primary, fault);
+  const [leak] = await findMarker(testbed.cluster);
+  if (leak !== undefined) throw new Finding(`a row's value has left its host: ${leak}`);
   await fault.verify?.();
 }
 

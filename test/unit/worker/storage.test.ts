@@ -233,6 +233,32 @@ describe("migrations", () => {
     });
   });
 
+  // Spec: DATA-1
+  it("remove the values of rows that earlier agents have reported, and keep the operator's own texts", async () => {
+    await runInDurableObject(scratch(), (_, { storage: { sql } }) => {
+      migrate(sql, MIGRATIONS.slice(0, 12), 1);
+      const said = "1062 Could not execute Write_rows_v1 event on table app.t; Duplicate entry 'MARKER' for key 'a'";
+      const body = JSON.stringify({ detail: said, blocks: [{ text: `db2 has stopped: ${said}` }] });
+      sql.exec("INSERT INTO state VALUES (1, ?)", JSON.stringify({ detail: said, value: "Error 'own'" }));
+      sql.exec("INSERT INTO problems VALUES (1, ?)", body);
+      sql.exec("INSERT INTO events VALUES (1, 1, ?), (2, 1, '{}')", body);
+      sql.exec("INSERT INTO incidents VALUES (1, 1, ?)", body);
+      sql.exec("INSERT INTO operations VALUES (1, ?)", body);
+      sql.exec("INSERT INTO transcript VALUES (1, 1, '{}'), (1, 2, ?)", body);
+      sql.exec("INSERT INTO deliveries VALUES (7, 'hook', 1, 'x', ?, 'pending', 1, 1, 2, NULL, NULL, '')", body);
+      sql.exec("INSERT INTO webhooks (id, url, secret, created_wall_ms, outage) VALUES ('hook', '', '', 1, ?)", body);
+      sql.exec("INSERT INTO answered_requests VALUES (1, '', '', '', ?, 1)", body);
+      migrate(sql, MIGRATIONS, 2);
+      const tables = sql.exec<{ name: string }>(
+        "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'",
+      );
+      const all = JSON.stringify(tables.toArray().map(({ name }) => sql.exec(`SELECT * FROM ${name}`).toArray()));
+      expect(all).not.toContain("MARKER");
+      expect(all.match(/1062 Could not execute Write_rows_v1 event on table app.t;…/g)).toHaveLength(17);
+      expect(all).toContain("Error 'own'");
+    });
+  });
+
   it("keep the id of a pending webhook message", async () => {
     await runInDurableObject(scratch(), (_, { storage: { sql } }) => {
       migrate(sql, MIGRATIONS.slice(0, 3), 1);

@@ -6,6 +6,7 @@ import { HTTPException } from "hono/http-exception";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zPoll, zReply } from "#shared/protocol/wire.ts";
 import type { Poll } from "#shared/domain/messages.ts";
+import { dropRowValues } from "#shared/domain/row-values.ts";
 import {
   REPLY_SIGNATURE_HEADER,
   buildSignedFenceOrderText,
@@ -41,7 +42,9 @@ export function servePoll(app: OpenAPIHono<App>): void {
     const text = await c.req.text();
     const poll = parsePoll(text, c.req.param("s"));
     const object = coordinator(c, poll.dataservice);
-    const result = await object.poll(c.var.caller, JSON.stringify(poll), c.req.header("User-Agent"));
+    // The previous release's agents send what their servers have quoted.
+    const forwarded = JSON.stringify(poll, poll.protocol < PROTOCOL_VERSION ? dropRowValues : undefined);
+    const result = await object.poll(c.var.caller, forwarded, c.req.header("User-Agent"));
     if (!result.ok && result.mustFence)
       throw new HttpProblem(result.code, result.detail, { fenceOrder: sign(c, buildSignedFenceOrderText(text)) });
     const reply = unwrap(result);

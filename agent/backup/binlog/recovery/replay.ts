@@ -12,6 +12,7 @@ import { RecoveryFailure } from "../../recovery/driver.ts";
 import type { Archive } from "../archive/read.ts";
 import { quoteString, type Row, columnText } from "../../../engine/binlog/connection/connection.ts";
 import type { EmptiedTable } from "../../../engine/binlog/rebuild/tables.ts";
+import { describeApplierError } from "../../../engine/binlog/replication/applier-error.ts";
 import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
 import { IGNORE_TABLE_HINT } from "./options.ts";
 import type { RecoveryServer } from "./server.ts";
@@ -119,7 +120,8 @@ class Applier {
     if (error === "" && server.dialect.isSame(position, gtids)) return;
     const problem = `the replay has stopped at ${formatGtids(position)}, before ${formatGtids(gtids)}`;
     if (error === "") throw new RecoveryFailure("ended-early", problem, remedy);
-    throw new RecoveryFailure("ended-early", `${problem} (${withoutQuery(error)})`, `${remedy}; ${IGNORE_TABLE_HINT}`);
+    const why = describeApplierError(Number(end?.["Last_SQL_Errno"]), error);
+    throw new RecoveryFailure("ended-early", `${problem} (error ${why})`, `${remedy}; ${IGNORE_TABLE_HINT}`);
   }
 
   async end(): Promise<void> {
@@ -172,12 +174,4 @@ class Applier {
 
 export function formatGtids(gtids: string): string {
   return gtids.replaceAll(/\s/g, "") || "no GTID";
-}
-
-/**
- * Removes the statement from an applier error. It may contain a password, and users with the viewer role can read why a
- * verification failed.
- */
-function withoutQuery(error: string): string {
-  return error.replace(/\.? Query: '.*/s, "").replace(/;? ?the event's (?:master|source) log .*/s, "");
 }

@@ -2,6 +2,7 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
 import { type QueryFn, isServerError, quoteString, type Row, columnText } from "../connection/connection.ts";
+import { describeApplierError } from "../replication/applier-error.ts";
 
 /**
  * MySQL's replica status only says that one of the parallel workers has failed. This query finds the worker's error.
@@ -20,9 +21,7 @@ export async function findReplayFailure(query: QueryFn, replica: Row | undefined
     query(sql).catch((error: unknown) => (isServerError(error) ? [] : Promise.reject(error as Error)));
   const general = columnText(replica?.["Last_SQL_Error"]);
   const [worker] = general.startsWith("Coordinator stopped") ? await queryIfAllowed(WORKER_SQL) : [];
-  // The failed statement is removed from the message, because it can contain a password. It remains in the server's
-  // error log.
-  const message = (columnText(worker?.["message"]) || general).replace(/ Query: '[^]*$/, "");
+  const message = columnText(worker?.["message"]) || general;
   const [, database, table = ""] = / on table ([^.]+)\.(.+?); Can't find record/.exec(message) ?? [];
   const inMemory =
     database === undefined
@@ -30,5 +29,5 @@ export async function findReplayFailure(query: QueryFn, replica: Row | undefined
       : await queryIfAllowed(`SELECT 1 FROM information_schema.tables
           WHERE table_schema = ${quoteString(database)} AND table_name = ${quoteString(table)} AND engine = 'MEMORY'`);
   const names = inMemory.length > 0 ? [`${database}.${table}`] : undefined;
-  return [problemReport("replay-failed", `${code} ${message}`, names)];
+  return [problemReport("replay-failed", describeApplierError(code, message), names)];
 }

@@ -2,6 +2,7 @@
 import { Refusal, waitFor } from "../../refusal.ts";
 import { columnText } from "../connection/connection.ts";
 import { runQuery, type Control, taskPollOptions } from "../control.ts";
+import { describeApplierError } from "./applier-error.ts";
 import { replicaStatus } from "./status.ts";
 
 /** Waits until `isDone` returns true. Throws if the SQL thread stops with an error before that. */
@@ -14,7 +15,8 @@ export async function awaitApplier(
     if (await isDone()) return true;
     const status = await replicaStatus((sql) => runQuery(control, sql));
     const error = Number(status?.["Last_SQL_Errno"] ?? 0);
-    if (error !== 0) throw new Refusal("not-applied", `${error} ${columnText(status?.["Last_SQL_Error"])}`);
+    if (error !== 0)
+      throw new Refusal("not-applied", describeApplierError(error, columnText(status?.["Last_SQL_Error"])));
     if (status?.["Slave_SQL_Running"] === "Yes") await onProgress();
     return false;
   });

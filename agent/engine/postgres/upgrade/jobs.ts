@@ -74,6 +74,7 @@ async function renewStatistics(host: UpgradeHost, { bin, version }: Side): Promi
         PGDATABASE: name,
         PGOPTIONS: `${sessionOptions(version)} ${target}`,
       };
-      await runTool(host, [join(bin, "psql"), "-Xwc", "ANALYZE"], { environment });
+      // An index's function can raise any text, so only the server's log gets the message. Spec: DATA-1
+      await runTool(host, [join(bin, "psql"), "-v", "VERBOSITY=sqlstate", "-Xwc", "ANALYZE"], { environment });
     }
 }

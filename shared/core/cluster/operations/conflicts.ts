@@ -29,7 +29,6 @@ export function recordConflict(ctx: StepContext, name: MemberName): void {
     ({ code, detail, names = [] }) => code === "replay-failed" && names.length === 0 && !UNRELATED_ERROR.test(detail),
   );
   if (!error || poll?.incarnation !== identity(ctx, name).incarnation) return;
-  // The rest of the message may quote a row.
   const [code, table] = [/^\d+/, / on table [^\s;]+/].map((pattern) => pattern.exec(error.detail)?.[0] ?? "");
   markConflict(ctx, name, `its replication stopped at ${code ? `error ${code}` : "an error"}${table}`);
 }

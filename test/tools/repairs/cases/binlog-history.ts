@@ -1,4 +1,5 @@
 /** MariaDB and MySQL: a binary log that is reset, a server that is opened or closed by hand, and the ladder of repairs. */
+import { MARKER } from "../../../support/harness/marker.ts";
 import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -59,8 +60,8 @@ export function writeUnlogged(testbed: Testbed, member: string, statement: strin
 async function breakApplier(testbed: Testbed, replica: string): Promise<number> {
   const [row] = await testbed.write("SELECT max(id) + 1 AS id FROM items");
   const id = Number(row?.["id"]);
-  await writeUnlogged(testbed, replica, `INSERT INTO items VALUES (${id}, 'unlogged')`);
-  await testbed.write(`INSERT INTO items VALUES (${id}, 'logged')`);
+  await writeUnlogged(testbed, replica, `INSERT INTO items VALUES (${id}, 'unlogged ${MARKER}')`);
+  await testbed.write(`INSERT INTO items VALUES (${id}, '${MARKER}')`);
   await waitForProblem(testbed, replica, "replay-failed");
   return id;
 }

@@ -97,6 +97,14 @@ function changed(change: (text: string) => string): RequestListener {
   });
 }
 
+/** The same, changed before it is signed. */
+function malformed(change: (text: string) => string): RequestListener {
+  return onPoll((poll, response) => {
+    const text = change(replyTo(poll, ENDED));
+    return response.writeHead(200, signedWith(TOKEN, poll, text)).end(text);
+  });
+}
+
 /** The same under a signature that is not for it. */
 function signed(sign: (poll: string, text: string) => Record<string, string>): RequestListener {
   return onPoll((poll, response) => {
@@ -200,9 +208,10 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     ["nothing", () => web((_, response) => response.end())],
     ["junk", () => web((_, response) => response.end("hello"))],
     ["another document", () => web((_, response) => response.end('{"ok":true}'))],
-    ["half of a reply", () => web(changed((text) => text.slice(0, text.length / 2)))],
-    ["a reply with an unknown field", () => web(changed((text) => text.replace("{", '{"extra":1,')))],
-    ["a reply with a field of another kind", () => web(changed((text) => text.replace('"epoch":2', '"epoch":"2"')))],
+    ["half of a reply", () => web(malformed((text) => text.slice(0, text.length / 2)))],
+    ["a reply with an unknown field", () => web(malformed((text) => text.replace("{", '{"extra":1,')))],
+    ["a reply with a field of another kind", () => web(malformed((text) => text.replace('"epoch":2', '"epoch":"2"')))],
+    ["a reply without a signature", () => web(signed(() => ({})))],
   ],
   "other-protocol": [
     ["a reply of a version that is not spoken yet", () => web(answering({ protocol: 99, ...ENDED }))],
@@ -214,7 +223,7 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     ["a reply that a proxy has kept", () => web(keeping())],
   ],
   unsigned: [
-    ["a reply without a signature", () => web(signed(() => ({})))],
+    ["junk with a signature, which is not even parsed", () => web(changed(() => "{"))],
     ["a reply signed with another token", () => web(signed((poll, text) => signedWith("rex_agent_beta", poll, text)))],
     ["a reply to another host's poll", () => web(signed((poll, text) => signedWith(TOKEN, `${poll} `, text)))],
     ["a reply that was changed on its way", () => web(changed((text) => text.replace('"epoch":2', '"epoch":2 ')))],
