@@ -22,6 +22,8 @@ export function buildRcloneVariables(): Record<string, string> {
     RCLONE_LOW_LEVEL_RETRIES: "4",
     // Without this, a listing takes one more request for each object.
     RCLONE_USE_SERVER_MODTIME: "true",
+    // Version 1.60 would read each upload back by its version id, which Cloudflare R2 answers with 501.
+    RCLONE_S3_NO_HEAD: "true",
   };
 }
 

@@ -108,25 +108,24 @@ function openArchive(systemId: string): ArchiveStore {
   return openStore("s3:backups/log", { format: {} as BinlogFormat, systemId, unlogged: "", onProgress: () => {} });
 }
 
-test("an archived log file in a bucket survives a failed append, and can still be read under its earlier name after a rename", async () => {
+test("a failed upload leaves the bucket's log archive unchanged, and a merged file can still be read", async () => {
   const [writer, reader] = [openArchive("1"), openArchive("1")];
   expect(await reader.list()).toEqual([]);
   const first = await writer.write({ partial: "" }, chunks("one "), SEGMENT);
+  const next = { ...SEGMENT, id: "0000000b", last: 2 };
   useSecret("wrong");
-  await expect(writer.write(first, chunks("a failed attempt "), { ...SEGMENT, last: 2 })).rejects.toThrow("rclone");
+  await expect(writer.write({ partial: "" }, chunks("a failed attempt "), next)).rejects.toThrow("rclone");
   await expect(reader.list()).rejects.toThrow("rclone");
   useSecret(S3_KEYS.secretKey);
   expect(await reader.list()).toEqual([first]);
 
-  const grown = await writer.write(first, chunks("two"), { ...SEGMENT, last: 2 });
-  const confirmed = await writer.rename(grown, { currentWallMs: 1_000 });
-  expect(await reader.list()).toEqual([confirmed]);
-  expect((await shell(`rclone lsf ${writer.path}`)).trim()).toBe(basename(writer.segmentPath(confirmed)));
-  expect([await text(reader.content(first)), await text(reader.content(confirmed))]).toEqual(["one ", "one two"]);
+  const merged = await writer.write({ partial: "" }, chunks("one two"), next);
+  await writer.remove(first);
+  expect(await reader.withCurrent(first, (current) => text(reader.content(current)))).toBe("one two");
   expect(await listDirectory("s3:backups/log/archive")).toContain("1");
 
-  await writer.remove(confirmed);
-  await expect(text(reader.content(confirmed))).rejects.toMatchObject({ code: "ENOENT" });
+  await writer.remove(merged);
+  await expect(text(reader.content(merged))).rejects.toMatchObject({ code: "ENOENT" });
 });
 
 test("a truncated file in the bucket's log archive is reported as damaged", async () => {

@@ -7,7 +7,7 @@ import { basename } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { listLogFiles } from "../../../engine/binlog/log/files.ts";
 import { listDirectory, openStore } from "./bucket-store.ts";
-import { Copier, type BinlogSource, type WantedRange } from "./copier.ts";
+import { Copier, type BinlogSource, type CopierOptions, type WantedRange } from "./copier.ts";
 import { shortDigest, type BinlogFormat, type HistoryPoint } from "./format.ts";
 import type { BackupPosition, History, Hole } from "./history.ts";
 import { EncryptedLog, LogFile } from "./log-file.ts";
@@ -72,14 +72,11 @@ export interface RoundResult {
   warnings: string[];
 }
 
-export interface ArchiverOptions {
+export interface ArchiverOptions extends CopierOptions {
   backupDirectory: string;
-  host: string;
-  isCompressed: boolean;
   format: BinlogFormat;
   systemId: string;
   onProgress: () => void;
-  fileBytes?: number;
 }
 
 export class Archiver {
@@ -179,7 +176,14 @@ export class Archiver {
     // A new archive starts with the server's newest log file. Older transactions that backups need are filled in later,
     // like any other hole.
     const from = intact.length > 0 ? after : Math.max(after, await readNewestFileStart(source));
-    const outcome = await this.#appender.copy(source, { after: from, last: Infinity, timelineAt, digest: null });
+    const { currentWallMs } = role;
+    const outcome = await this.#appender.copy(source, {
+      after: from,
+      last: Infinity,
+      timelineAt,
+      digest: null,
+      currentWallMs,
+    });
     result.hasMore = outcome === "more";
     const { state } = this.#appender;
     if (outcome !== "end" || state?.timeline !== timeline) return;
@@ -187,7 +191,7 @@ export class Archiver {
       throw new Error(
         `${this.#store.path} has ${from} transactions, and this primary only ${state.position}: ${remedy}`,
       );
-    if (role.currentWallMs !== null) await this.#appender.confirm(role.currentWallMs);
+    if (currentWallMs !== null) await this.#appender.confirm(currentWallMs);
     result.isCurrent = true;
   }
 

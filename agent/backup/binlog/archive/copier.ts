@@ -3,7 +3,8 @@ import { randomBytes } from "node:crypto";
 import { stat } from "node:fs/promises";
 import type { GtidState } from "./format.ts";
 import { digestsMatch } from "./history.ts";
-import { appendRange, LogFile, type ByteRange, type LogReadOptions, type Transaction } from "./log-file.ts";
+import { appendRange, LogFile, type LogReadOptions, type Transaction } from "./log-file.ts";
+import { type Batch, mergeWithSmaller, type WrittenFile } from "./merges.ts";
 import { MAX_AHEAD_MS, type Segment, UNKNOWN_DIGEST } from "./names.ts";
 import { Damaged, isMissing, type ArchiveStore } from "./store.ts";
 
@@ -22,6 +23,8 @@ export interface WantedRange {
    * may leave a gap.
    */
   digest: string | null;
+  /** For a primary: the file that reaches the end of the log records this time, as `confirm` does. */
+  currentWallMs?: number | null;
 }
 
 /**
@@ -38,37 +41,40 @@ export interface BinlogSource {
   reign: number | null;
 }
 
-/** Transactions that were read and are not written yet. */
-interface Batch {
-  /** The header of a new file, or null if the transactions are appended to the open file. */
-  head: Buffer | null;
-  ranges: ByteRange[];
-  bytes: number;
-  next: Omit<Segment, "bytes" | "crc">;
-}
-
 interface Cursor {
   file: LogFile;
   state: GtidState;
+}
+
+export interface CopierOptions {
+  host: string;
+  isCompressed: boolean;
+  /** Tests give these in place of the store's. */
+  fileBytes?: number | undefined;
+  canAppend?: boolean | undefined;
 }
 
 export class Copier {
   /** The number of writes to the archive so far. */
   writes = 0;
   readonly #store: ArchiveStore;
-  readonly #options: { host: string; isCompressed: boolean; fileBytes?: number | undefined };
+  readonly #options: CopierOptions;
+  readonly #fileBytes: number;
+  readonly #canAppend: boolean;
   #cursor: Cursor | null = null;
   /**
    * The archived file that is being appended to. It ends at the current read position in the server's log. Only the
    * process that created a file appends to it.
    */
-  #openSegment: { segment: Segment; plainBytes: number; sinceMs: number } | null = null;
+  #openSegment: WrittenFile | null = null;
   /** The batch is kept after a failed write, so that the log is not read again and again while the disk is full. */
   #batch: Batch | null = null;
 
-  constructor(store: ArchiveStore, options: { host: string; isCompressed: boolean; fileBytes?: number | undefined }) {
+  constructor(store: ArchiveStore, options: CopierOptions) {
     this.#store = store;
     this.#options = options;
+    this.#fileBytes = options.fileBytes ?? store.fileBytes;
+    this.#canAppend = options.canAppend ?? store.canAppend;
   }
 
   /** The GTIDs up to the point that has been read, or null if no log file is open. */
@@ -88,10 +94,12 @@ export class Copier {
       const collector = this.#createCollector(this.#cursor, source, want);
       const end = await file.scan(collector.take);
       const batch = this.#batch;
+      const later = source.files.slice(source.files.indexOf(file.path) + 1);
       if (batch) batch.next.lastDigest = state.digest();
+      if (batch && want.currentWallMs && end === "end" && later.length === 0)
+        batch.next.currentWallMs = want.currentWallMs;
       await this.#write();
       if (end === "declined") return collector.outcome();
-      const later = source.files.slice(source.files.indexOf(file.path) + 1);
       if (later.length > 0) await this.#openFirstReadable(later, source.reading);
       else if (end === "end") return "end";
       else throw new Error(`${file.path} is damaged behind byte ${file.offset}: run FLUSH BINARY LOGS on this server`);
@@ -102,11 +110,12 @@ export class Copier {
 
   /**
    * Records that the archive has everything that the server had logged at `currentWallMs`. The time is part of an
-   * archived file's name, so this renames the open file, or writes a file without transactions if none is open.
+   * archived file's name, so this renames the open file, or else writes a file without transactions.
    */
   async confirm(currentWallMs: number): Promise<void> {
-    if (this.#cursor === null) return;
-    if (this.#openSegment) {
+    if (this.#cursor === null || this.#openSegment?.segment.currentWallMs === currentWallMs) return;
+    // In a bucket, a rename would copy the whole file.
+    if (this.#openSegment && this.#canAppend) {
       const { segment } = this.#openSegment;
       this.#openSegment.segment = await this.#store.rename(segment, { currentWallMs }).catch((error: unknown) => {
         this.#openSegment = null;
@@ -136,7 +145,7 @@ export class Copier {
 
   #createCollector(cursor: Cursor, { reign }: BinlogSource, want: WantedRange) {
     const { state } = cursor;
-    const limit = this.#options.fileBytes ?? this.#store.fileBytes;
+    const limit = this.#fileBytes;
     let outcome: CopyOutcome = "stopped";
     const decline = (reason: CopyOutcome): false => {
       outcome = reason;
@@ -164,8 +173,10 @@ export class Copier {
           want.digest === null || after < want.after || (after === want.after && digestsMatch(digest, want.digest));
         if (!continuesArchive) return decline("stopped");
         const open = this.#openSegment;
-        if (open && !isNewFile && open.plainBytes < limit && performance.now() - open.sinceMs < FILE_MS)
-          this.#batch = { head: null, ranges: [], bytes: open.plainBytes, next: { ...open.segment } };
+        if (open && (isNewFile || open.bytes >= limit || performance.now() - open.sinceMs >= FILE_MS))
+          this.#openSegment = null;
+        if (open && this.#openSegment && this.#canAppend)
+          this.#batch = { head: null, ranges: [], bytes: open.bytes, next: { ...open.segment } };
         else this.#startNewFile(cursor, { timeline: next.timeline, position: after }, digest);
       }
       const batch = this.#batch as Batch;
@@ -198,28 +209,26 @@ export class Copier {
       isCompressed: this.#options.isCompressed,
       isDamaged: false,
     };
-    this.#openSegment = null;
     this.#batch = { head: file.buildHeader(state), ranges: [], bytes: 0, next };
     return this.#batch;
   }
 
   async #write(): Promise<void> {
-    const [batch, file] = [this.#batch, this.#cursor?.file];
-    if (!batch || !file) return;
+    const [open, file] = [this.#openSegment, this.#cursor?.file];
+    if (!this.#batch || !file) return;
+    const { batch, replaced, before } = mergeWithSmaller(this.#batch, this.#canAppend ? null : open, this.#fileBytes);
     const plain = async function* (): AsyncGenerator<Buffer> {
       if (batch.head) yield batch.head;
       yield* file.read(batch.ranges);
     };
     try {
-      const before = this.#openSegment?.segment ?? { partial: `.partial-${this.#options.host}` };
-      const segment = await this.#store.write(before, plain(), batch.next);
-      this.#openSegment = {
-        segment,
-        plainBytes: batch.bytes,
-        sinceMs: this.#openSegment?.sinceMs ?? performance.now(),
-      };
+      const target = open && batch.head === null ? open.segment : { partial: `.partial-${this.#options.host}` };
+      const segment = await this.#store.write(target, plain(), batch.next);
+      this.#openSegment = { ...batch, segment, before, sinceMs: open?.sinceMs ?? performance.now() };
       this.#batch = null;
       this.writes += 1;
+      // A file that stays does no harm, and retention deletes it in the end.
+      for (const each of replaced) await this.#store.remove(each).catch(() => {});
     } catch (error) {
       if (error instanceof Damaged && this.#openSegment)
         await this.#store.rename(this.#openSegment.segment, { isDamaged: true });

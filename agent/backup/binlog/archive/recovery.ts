@@ -59,7 +59,7 @@ export class ArchiveRecovery {
     const uncutPath = `${options.into}.whole`;
     let file: LogFile | undefined;
     try {
-      await writeFile(uncutPath, store.content(segment), { mode: 0o600 });
+      await store.withCurrent(segment, (current) => writeFile(uncutPath, store.content(current), { mode: 0o600 }));
       file = await LogFile.open(uncutPath, store.reading);
       return await this.#extractTransactions(file, { ...archived, segment }, options);
     } catch (error) {

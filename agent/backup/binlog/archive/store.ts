@@ -16,8 +16,8 @@ import { History, traceLineage, type SegmentHistory } from "./history.ts";
 import { CHUNK_BYTES, parseLogHeader, type LogReadOptions } from "./log-file.ts";
 import { formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
 
-/** A growing file is renamed every few seconds, so opening it may take several attempts. */
-export const OPEN_ATTEMPTS = 5;
+/** A growing file is renamed or merged every few seconds, so opening it may take several attempts. */
+const OPEN_ATTEMPTS = 5;
 
 /** The content of an archived file does not match its name. */
 export class Damaged extends Error {}
@@ -35,6 +35,7 @@ export class ArchiveStore {
   readonly reading: LogReadOptions;
   /** A file is full when it holds this much of the log. */
   readonly fileBytes: number = 128 * 1_048_576;
+  readonly canAppend: boolean = true;
   /** Whether files are read again from time to time, to find damage. */
   readonly isReread: boolean = true;
   #parsed = new Map<string, Segment | null>();
@@ -86,8 +87,29 @@ export class ArchiveStore {
     return new History(segments, await traceLineage(segments, (segment) => this.#readHistory(segment)));
   }
 
+  /**
+   * Calls `use` with the file, or with the one that has its transactions now, if it has been merged since it was listed.
+   * That one may begin earlier, and end later.
+   */
+  async withCurrent<T>(segment: Segment, use: (current: Segment) => Promise<T>): Promise<T> {
+    const covers = ({ timeline, after, last, isDamaged }: Segment): boolean =>
+      timeline === segment.timeline && after <= segment.after && last >= segment.last && !isDamaged;
+    let current = segment;
+    for (let attempt = 1; ; attempt += 1)
+      try {
+        return await use(current);
+      } catch (error) {
+        if (!isMissing(error) || attempt === OPEN_ATTEMPTS) throw error;
+        current = (await this.list()).find(covers) ?? current;
+      }
+  }
+
   /** Reads the GTIDs that precede a file from its header. Returns null if the header is damaged. */
-  async readStateBefore(segment: Segment): Promise<GtidState | null> {
+  readStateBefore(segment: Segment): Promise<GtidState | null> {
+    return this.withCurrent(segment, (current) => this.#readHeader(current));
+  }
+
+  async #readHeader(segment: Segment): Promise<GtidState | null> {
     let start = Buffer.alloc(0);
     try {
       for await (const chunk of this.content(segment, { isChecked: false })) {

@@ -25,7 +25,7 @@ async function expectTrue(world: World, line: readonly Written[]): Promise<void>
 async function expectSound(engine: EngineName, seed: number): Promise<void> {
   const random = seededRandom(seed);
   const below = (count: number) => Math.floor(random.next() * count);
-  const world = await World.make(engine);
+  const world = await World.make(engine, { canAppend: seed % 2 === 0 });
   onTestFinished(() => world.end());
   let primary = world.members[0]!;
   /** Former primaries that do not know it yet. */

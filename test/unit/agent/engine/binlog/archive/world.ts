@@ -74,9 +74,9 @@ export class Member {
 
   async restartAgent(): Promise<void> {
     await (this.archiver as Archiver | undefined)?.close();
-    const { backupDirectory, format, isCompressed } = this.#world;
-    const options = { backupDirectory, format, isCompressed, host: this.name, systemId: SYSTEM_ID, fileBytes: 700 };
-    this.archiver = new Archiver({ ...options, onProgress: () => {} });
+    const { backupDirectory, format, isCompressed, canAppend } = this.#world;
+    const options = { backupDirectory, format, isCompressed, host: this.name, systemId: SYSTEM_ID, canAppend };
+    this.archiver = new Archiver({ ...options, fileBytes: this.#world.fileBytes, onProgress: () => {} });
   }
 
   append(written: Written): void {
@@ -137,20 +137,23 @@ export class World {
   readonly engine: EngineName;
   readonly format: BinlogFormat;
   readonly isCompressed: boolean;
+  /** False makes the directory behave like a bucket. */
+  readonly canAppend: boolean;
+  readonly fileBytes: number;
   readonly recovery: ArchiveRecovery;
   readonly members: Member[] = [];
   #timeline = 1;
   #wallMs = 1_700_000_000_000;
 
-  private constructor(engine: EngineName, isCompressed: boolean) {
-    [this.engine, this.isCompressed] = [engine, isCompressed];
+  private constructor(engine: EngineName, { isCompressed = false, canAppend = true, fileBytes = 700 }) {
+    [this.engine, this.isCompressed, this.canAppend, this.fileBytes] = [engine, isCompressed, canAppend, fileBytes];
     this.format = engine === "mariadb" ? MARIADB_LOG : MYSQL_LOG;
     this.recovery = new ArchiveRecovery(this.backupDirectory, this.format);
     mkdirSync(this.backupDirectory);
   }
 
-  static async make(engine: EngineName, { isCompressed = false } = {}): Promise<World> {
-    const world = new World(engine, isCompressed);
+  static async make(engine: EngineName, options = {}): Promise<World> {
+    const world = new World(engine, options);
     for (const name of ["a", "b", "c"]) world.members.push(new Member(world, name));
     for (const member of world.members) await member.restartAgent();
     return world;
