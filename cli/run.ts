@@ -1,4 +1,5 @@
 /** Runs one command, or a script of commands. */
+import { UNCONFIRMED_STANDBY } from "#shared/protocol/api.ts";
 import { parseCommandArgs, type ParsedArgs } from "./program.ts";
 import { Failure, failure } from "./failure.ts";
 import { renderFailure, renderFailureJson } from "./render/failure.ts";
@@ -87,7 +88,8 @@ export async function runCommand(
 function warnOfUnconfirmed({ state, screen, flags }: ConsoleContext): void {
   const unconfirmed = state.unconfirmed.splice(0);
   if (unconfirmed.length === 0) return;
-  const warning = `WARNING: not confirmed by ${sanitize(unconfirmed.join(", "))}. The change is stored, but may not be in force there yet: \`ls\` shows why.`;
+  const risk = unconfirmed.includes(UNCONFIRMED_STANDBY) ? "a takeover would undo it" : "may not be in force there yet";
+  const warning = `WARNING: not confirmed by ${sanitize([...new Set(unconfirmed)].join(", "))}. The change is stored, but ${risk}: \`ls\` shows why.`;
   screen.note(`${flags.json === true ? JSON.stringify({ unconfirmed }) : warning}\n`);
 }
 

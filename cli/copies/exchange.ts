@@ -37,6 +37,8 @@ export async function exchange(
   const [from, to] = own?.role === "deciding" ? (["own", "other"] as const) : (["other", "own"] as const);
   const follower = updated[to] ?? { role: "superseded", cursor: "" };
   if (pair.isEnded || updated[from]?.role !== "deciding" || follower.role !== "superseded") return false;
+  // The active one must know the other's last changes before the copy replaces them. Spec: STANDBY-6
+  if (to === "other" && other?.changes) await clients.own.putPair(name, { pair, other });
   const copy = await clients[from].getCopy(name, follower.cursor, waitMs);
   if (copy.cursor === follower.cursor) return true;
   const { cursor } = await clients[to].putCopy(copy, "follow");

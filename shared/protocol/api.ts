@@ -459,6 +459,8 @@ export const zShownLoss = z.strictObject({
 
 /** The response header that lists the hosts which have not confirmed a change of settings, separated by commas. */
 export const UNCONFIRMED_HEADER = "Interrex-Unconfirmed";
+/** Stands in that list if a takeover would undo the change. No host can have this name. */
+export const UNCONFIRMED_STANDBY = "the standby";
 
 /** The fields that commands can take. */
 const zFields = zDurabilityChange.extend({

@@ -14,6 +14,18 @@ const zCount = z.int().min(0);
 
 export const zPair = z.strictObject({ id: zCount, own: zAddress, other: zAddress, isEnded: z.boolean() });
 
+export const MAX_OWN_CHANGES = { revoked: 2_000, others: 50, text: 300 };
+
+/** What operators have changed at a coordinator, newest first. The other may have taken over without it. */
+const zOwnChanges = z.object({
+  revoked: z.array(z.string().max(64)).max(MAX_OWN_CHANGES.revoked).describe("the ids of tokens"),
+  others: z
+    .array(z.object({ id: zCount, wallMs: z.number(), text: z.string().max(MAX_OWN_CHANGES.text) }))
+    .max(MAX_OWN_CHANGES.others)
+    .describe("events"),
+});
+export type OwnChanges = z.infer<typeof zOwnChanges>;
+
 /**
  * The state of one coordinator of a pair. Unknown fields are ignored, because the two are upgraded one after the other.
  */
@@ -24,6 +36,7 @@ export const zSide = z.object({
   creation: z.string().describe("differs between two dataservices of one name"),
   pair: zPair.nullable(),
   cursor: z.string().describe("of the copy that it holds; empty if it needs a whole one"),
+  changes: zOwnChanges.optional().describe("while a whole copy is about to replace its storage"),
 });
 export type Side = z.infer<typeof zSide>;
 

@@ -49,7 +49,7 @@ import { Clock } from "#shared/core/cluster/shell.ts";
 import { buildPage, refuse, type RpcResult, type PageRequest, type ChangeContext } from "../rpc-result.ts";
 import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
 import { createMacs, type Macs, createSeal } from "../auth/mac.ts";
-import { createToken, setTokenExpiry, extendJoin, revokeToken, toTokenLine } from "../auth/manage-tokens.ts";
+import { createToken, setTokenExpiry, extendJoin, toTokenLine } from "../auth/manage-tokens.ts";
 import { mayManage, Rights, type Right } from "../auth/rights.ts";
 import { RateLimiter } from "../auth/request-rate.ts";
 import { newToken, type Caller } from "../auth/token.ts";
@@ -65,6 +65,7 @@ import {
 } from "../webhooks/manage-webhooks.ts";
 import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
+import { UNCONFIRMED_STANDBY } from "#shared/protocol/api.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
 import { parseCopy, streamCopy } from "./copy-stream.ts";
@@ -85,7 +86,7 @@ import {
   explainRefusal,
   listHosts,
   buildHostView,
-  revokeLastToken,
+  revokeAndBar,
   verifyInstallationNumber,
   signReply,
 } from "./hosts.ts";
@@ -195,6 +196,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       place: env.PLACE ?? null,
       wallMs: () => this.#clock.read().wallMs,
       load: (write) => this.#load(write),
+      revoke: (dataservice, id) => this.#revoke(dataservice, id, "the other coordinator"),
     });
     this.#rotations = new Rotations({
       store: this.#store,
@@ -224,7 +226,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return { ok: true, value: { name: create.name, tokens, ...listCreationWarnings(create) } };
   }
 
-  /** Calls the method `name` with `args`, and waits at most `waitMs` for the hosts to confirm the change. */
+  /** Calls the method `name` with `args`, and waits at most `waitMs` for the hosts and the standby to confirm the change. */
   async change(
     caller: Caller,
     { name, args, keyed, waitMs }: ChangeRequest,
@@ -233,7 +235,13 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       (this[name] as (...given: unknown[]) => RpcResult<unknown>).apply(this, args);
     const make = () => this.#dataservice?.applyChange(change) ?? { answer: change(), wait: null };
     const made = keyed ? this.#applyOnce(caller, keyed, make) : make();
-    return this.#dataservice?.confirm(made, waitMs) ?? { answer: made.answer, unconfirmed: [] };
+    const dataservice = this.#dataservice;
+    if (!dataservice || !made.answer.ok) return { answer: made.answer, unconfirmed: [] };
+    const [{ answer, unconfirmed }, isKept] = await Promise.all([
+      dataservice.confirm(made, waitMs),
+      this.#copies.confirm(dataservice),
+    ]);
+    return { answer, unconfirmed: isKept ? unconfirmed : [...unconfirmed, UNCONFIRMED_STANDBY] };
   }
 
   /**
@@ -611,10 +619,11 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
 
   revokeToken(caller: Caller, id: string): RpcResult<TokenLine> {
     const found = this.#authorize(caller, "manage");
-    if (!found.ok) return found;
-    const by = this.#rights.describeCaller(caller);
-    const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
-    return revokeLastToken(options, id) ?? this.#manage(caller, (change) => revokeToken(change, id));
+    return found.ok ? this.#revoke(found.value, id, this.#rights.describeCaller(caller)) : found;
+  }
+
+  #revoke(dataservice: Dataservice, id: string, by: string): RpcResult<TokenLine> {
+    return revokeAndBar({ dataservice, store: this.#store, macs: this.#macs, clock: this.#clock, by }, id);
   }
 
   expireToken(caller: Caller, id: string, inMs: number): RpcResult<TokenLine> {

@@ -1,12 +1,19 @@
 /** Exports and imports copies of a dataservice's storage, for a standby coordinator, a move or a backup. */
-import { isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { toStandbyCopy, mayCopy, markOperatorChange, describeStanding } from "#shared/core/cluster/identity/standby.ts";
+import { isDeciding, isStandby } from "#shared/core/cluster/identity/installation.ts";
+import {
+  toStandbyCopy,
+  mayCopy,
+  markOperatorChange,
+  describeStandby,
+  describeStanding,
+} from "#shared/core/cluster/identity/standby.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
-import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
+import type { Copy, OwnChanges, Pairing, Side } from "#shared/protocol/copies.ts";
 import { type RpcResult, refuse, type Refused } from "../rpc-result.ts";
 import type { Macs } from "../auth/mac.ts";
 import { computeCursor, parseCursorEvent, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
 import type { Dataservice } from "./dataservice.ts";
+import { listUndoneChanges, readOwnChanges } from "./own-changes.ts";
 import type { Store } from "./store.ts";
 
 /**
@@ -14,6 +21,9 @@ import type { Store } from "./store.ts";
  * like `restore`, but it may overwrite a dataservice that is in use.
  */
 export type CopyPurpose = "follow" | "restore" | "replace";
+
+/** A standby that runs has a change after a fraction of this. */
+const COPY_TIMEOUT_MS = 3_000;
 
 interface CopiesOptions {
   storage: DurableObjectStorage;
@@ -23,6 +33,7 @@ interface CopiesOptions {
   wallMs: () => number;
   /** Runs `write`, and loads the dataservice that it has stored, in one transaction. */
   load: (write: () => void) => Dataservice;
+  revoke: (dataservice: Dataservice, id: string) => RpcResult<unknown>;
 }
 
 export class Copies {
@@ -34,6 +45,8 @@ export class Copies {
   #lastImported = { cursor: "", number: 0 };
   /** The id of the last event in the copy that the standby has confirmed. */
   copiedEvent = 0;
+  /** Reading them takes the whole event log, so that is done only when it has grown. */
+  #ownChanges: { event: number; changes: OwnChanges } | null = null;
 
   constructor(options: CopiesOptions) {
     this.#options = options;
@@ -42,7 +55,27 @@ export class Copies {
   describeSide({ state, creation }: Dataservice): Side {
     const standing = describeStanding(state);
     const isHeld = standing.role === "superseded" && standing.number === this.#lastImported.number;
-    return { ...standing, creation, pair: state.durable.pair ?? null, cursor: isHeld ? this.#lastImported.cursor : "" };
+    const side = { ...standing, creation, pair: state.durable.pair ?? null };
+    if (isHeld && this.#lastImported.cursor !== "") return { ...side, cursor: this.#lastImported.cursor };
+    return { ...side, cursor: "", ...(standing.role === "superseded" && { changes: this.#readOwnChanges() }) };
+  }
+
+  #readOwnChanges(): OwnChanges {
+    const event = this.#options.store.lastEvent();
+    if (this.#ownChanges?.event !== event)
+      this.#ownChanges = { event, changes: readOwnChanges(this.#options.storage.sql) };
+    return this.#ownChanges.changes;
+  }
+
+  /** Waits until the standby has all that is stored now, and returns whether it does. Without one, that is true. Spec: STANDBY-6 */
+  async confirm(dataservice: Dataservice): Promise<boolean> {
+    const [standby, { pair }] = [describeStandby(dataservice.state), dataservice.state.durable];
+    if (standby === null || !pair) return true;
+    const event = this.#options.store.lastEvent();
+    const isCopied = (): boolean => this.copiedEvent >= event;
+    if (standby.state === "online") await dataservice.until(isCopied, COPY_TIMEOUT_MS);
+    if (!isCopied()) dataservice.step({ kind: "paired", pair, other: null, isLate: true });
+    return isCopied();
   }
 
   /**
@@ -50,12 +83,25 @@ export class Copies {
    * dataservice of the same name, because the numbers by which the two count takeovers are then not comparable.
    */
   pair(dataservice: Dataservice, { pair, other }: Pairing): RpcResult<Side> {
-    const done = dataservice.step({
-      kind: "paired",
-      pair,
-      other: other?.creation === dataservice.creation ? other : null,
-    });
-    return done.ok ? { ok: true, value: this.describeSide(dataservice) } : done;
+    const partner = other?.creation === dataservice.creation ? other : null;
+    const done = dataservice.step({ kind: "paired", pair, other: partner });
+    if (!done.ok) return done;
+    const refused =
+      partner?.changes && isDeciding(dataservice.state) && this.#takeChanges(dataservice, partner.changes);
+    return refused || { ok: true, value: this.describeSide(dataservice) };
+  }
+
+  /** Repeats the partner's revocations, and logs its other changes that are missing here. Spec: STANDBY-6 */
+  #takeChanges(dataservice: Dataservice, changes: OwnChanges): Refused | null {
+    const { storage, store, revoke, wallMs } = this.#options;
+    for (const id of changes.revoked) {
+      const done = store.tokens.find(id) && revoke(dataservice, id);
+      if (done?.ok === false) return done;
+    }
+    const undone = listUndoneChanges(storage.sql, changes);
+    const done =
+      undone.length > 0 && dataservice.write(() => undone.forEach((each) => store.appendEvent(each, wallMs())));
+    return done && !done.ok ? done : null;
   }
 
   /**
@@ -66,6 +112,7 @@ export class Copies {
     const { storage, store } = this.#options;
     const cursor = computeCursor(storage.sql, dataservice.state);
     this.copiedEvent = parseCursorEvent(since, cursor) ?? this.copiedEvent;
+    dataservice.checkWaiters();
     if (cursor !== since) return;
     const [{ durable }, event] = [dataservice.state, store.lastEvent()];
     await dataservice.until(() => dataservice.state.durable !== durable || store.lastEvent() !== event, ms);
@@ -96,7 +143,7 @@ export class Copies {
         `the copy of '${copy.dataservice}' cannot be stored (${why}): nothing was changed`,
       );
     }
-    this.copiedEvent = 0;
+    [this.copiedEvent, this.#ownChanges] = [0, null];
     const cursor = copy.migration === NEWEST_MIGRATION ? copy.cursor : "";
     this.#lastImported = { cursor, number: imported.state.durable.installation.number };
     if (purpose !== "follow") {

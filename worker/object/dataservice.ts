@@ -228,6 +228,11 @@ export class Dataservice {
     return this.#waiters.until(hasHappened, ms);
   }
 
+  /** Call this when a condition of `until` may have changed without a write. */
+  checkWaiters(): void {
+    this.#waiters.check();
+  }
+
   /** Runs a transaction that does not involve the state machine. */
   write<T>(change: () => T): RpcResult<T> {
     const done = attempt("change", () => this.#transaction(change));

@@ -21,7 +21,12 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { formatRequester, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { SEVERITY_LABELS, type WebhookEvent, describeStateChange } from "../webhooks/notifications.ts";
+import {
+  SEVERITY_LABELS,
+  type UndoneChange,
+  type WebhookEvent,
+  describeStateChange,
+} from "../webhooks/notifications.ts";
 import { pickSiteFields } from "#shared/core/cluster/requests/site-failover.ts";
 import { formatDifference } from "#shared/domain/differences.ts";
 import { describeWatchedLoss } from "#shared/domain/watch.ts";
@@ -39,6 +44,7 @@ export type LoggedEvent =
   | RefusedEvent
   | { kind: "dataservice-created"; by: string }
   | { kind: "coordinator-backed-up"; by: string; standby: string | null }
+  | UndoneChange
   | TokenEvent
   | WebhookEvent;
 
@@ -113,6 +119,11 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   ],
   "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_TEXTS[e.to]}.`],
   "coordinator-backed-up": ["coordinator", (e) => `${who(e)} took a coordinator backup.`],
+  "change-undone": [
+    "coordinator",
+    (e) =>
+      `A takeover lacked this change of ${formatUtcDateTime(e.madeWallMs)} UTC. Repeat it if it is still wanted: ${e.change}`,
+  ],
   "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
   "coordinator-restated": [
     "coordinator",

@@ -73,20 +73,19 @@ export function explainRefusal(refused: Refused, state: ClusterState | undefined
 }
 
 /**
- * If `id` is the last valid token of a host's agent, revokes it, and tells the state machine that the host is shut out.
- * Returns null for any other token, and changes nothing. Spec: TOKEN-5
+ * Revokes a token. If it is the last valid one of a host's agent, the state machine learns that the host is shut out.
+ * Spec: TOKEN-5
  */
-export function revokeLastToken(
-  { dataservice, store, clock, by }: HostChangeOptions,
-  id: string,
-): RpcResult<TokenLine> | null {
+export function revokeAndBar({ dataservice, store, clock, by }: HostChangeOptions, id: string): RpcResult<TokenLine> {
   const token = store.tokens.find(id);
   const { wallMs } = clock.read();
+  const revoke = () => revokeToken({ store, dataservice: dataservice.name, by, wallMs }, id);
   const valid = store.tokens.list().filter(({ expiresWallMs = Infinity }) => expiresWallMs > wallMs);
-  if (!token?.host || valid.some((other) => other.host === token.host && other.id !== id)) return null;
-  const context = { store, dataservice: dataservice.name, by, wallMs };
-  const change = { kind: "bar-host", name: token.host } as const;
-  const done = dataservice.step({ kind: "hosts", change, by }, () => revokeToken(context, id));
+  if (!token?.host || valid.some((other) => other.host === token.host && other.id !== id)) {
+    const done = dataservice.write(revoke);
+    return done.ok ? done.value : done;
+  }
+  const done = dataservice.step({ kind: "hosts", change: { kind: "bar-host", name: token.host }, by }, revoke);
   return done.ok ? { ok: true, value: toTokenLine(token) } : done;
 }
 

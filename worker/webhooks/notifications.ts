@@ -125,7 +125,10 @@ function problemText(event: ProblemEvent, dataservice: string): string {
   return `${SEVERITY_LABELS[event.severity]} in ${dataservice}: ${withFullStop(event.detail)} ${event.remedy}`.trim();
 }
 
-type KnownEvent = LogEvent | ProblemEvent | WebhookEvent;
+/** `madeAs` is the id that the change's event had at the other coordinator. */
+export type UndoneChange = { kind: "change-undone"; madeAs: number; madeWallMs: number; change: string };
+
+type KnownEvent = LogEvent | ProblemEvent | WebhookEvent | UndoneChange;
 type Notes = {
   [K in KnownEvent["kind"]]?: (event: Extract<KnownEvent, { kind: K }>, dataservice: string) => string | null;
 };
@@ -151,6 +154,7 @@ const NOTES: Notes = {
   "coordinator-superseded": (_, s) => `A coordinator of ${s} is no longer active, because another has taken over.`,
   "standby-changed": ({ url, to }, s) =>
     to === "removed" ? `The standby coordinator of ${s} at ${url} was removed.` : null,
+  "change-undone": ({ change }, s) => `A takeover of ${s} lacked this change, which is undone: ${change}`,
   "webhook-disabled": ({ origin }, s) => `The webhook to ${origin} is disabled, and gets no more events of ${s}.`,
 };
 

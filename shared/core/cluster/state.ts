@@ -992,9 +992,9 @@ export type ClusterEvent =
   | { kind: "placed"; at: number; wallMs: number; place: string | null; random: number }
   /**
    * News about the other coordinator of an active and standby pair. `other` is null if that one lacks this dataservice,
-   * or was not asked.
+   * or was not asked. `isLate` says that it has not copied an operator's change in time.
    */
-  | { kind: "paired"; at: number; wallMs: number; pair: StandbyPair; other: PairStatus | null }
+  | { kind: "paired"; at: number; wallMs: number; pair: StandbyPair; other: PairStatus | null; isLate?: true }
   | { kind: "tick"; at: number; wallMs: number }
   /** A host is about to restart its agent. */
   | { kind: "agent-restart"; at: number; wallMs: number; host: HostName }

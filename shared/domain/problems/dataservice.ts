@@ -172,7 +172,8 @@ export const COORDINATOR_PROBLEMS = {
     { url: "https://mon1:8787" },
   ),
   "standby-missing": standbyRow({
-    detail: ({ url }) => `The standby coordinator at ${url} has no current copy of the state.`,
+    detail: ({ url }) =>
+      `The standby coordinator at ${url} has no current copy of the state. If it takes over, the latest changes are undone.`,
     remedy: () =>
       "Check that it runs, and read the log of both coordinators. If its host is gone, set up another standby.",
     severity: "warning",

@@ -2,13 +2,15 @@
 import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
 import { env } from "cloudflare:workers";
 import { describe, expect, vi } from "vitest";
-import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
+import { type TokenCreated, UNCONFIRMED_HEADER } from "#shared/protocol/api.ts";
+import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy, zSide } from "#shared/protocol/copies.ts";
 import { parseCopy } from "../../../worker/object/copy-stream.ts";
 import worker from "../../../worker/index.ts";
 import { it } from "./fixtures.ts";
 import {
   ADMIN,
   ask,
+  eventsOf,
   foundedService,
   isWhole,
   killPrimary,
@@ -54,6 +56,56 @@ async function copied() {
   const { meta: _meta, migrations: _migrations, state: _state, ...tables } = await stored();
   return tables;
 }
+
+const createViewer = () => ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } });
+const readSide = async () => zSide.parse(await (await ask(`${COPY}/pair`)).json());
+const codes = async () => (await status()).problems?.map(({ code }) => code);
+
+// Spec: STANDBY-6
+describe("a change at a coordinator with a standby", () => {
+  async function pairWithCurrentStandby(): Promise<Copy> {
+    await foundedService();
+    await pair();
+    await pair({ ...(await readSide()), role: "superseded" });
+    expect(await codes()).not.toContain("standby-missing");
+    return give();
+  }
+
+  it("is answered when the standby has copied it", async () => {
+    const whole = await pairWithCurrentStandby();
+    const answer = createViewer();
+    const { cursor } = await give(`?since=${whole.cursor}&waitMs=20000`);
+    await give(`?since=${cursor}`);
+    expect((await answer).headers.get(UNCONFIRMED_HEADER)).toBeNull();
+  });
+
+  it("that the standby does not copy is in force, but unconfirmed, and a problem", async () => {
+    await pairWithCurrentStandby();
+    const answer = await createViewer();
+    expect([answer.status, answer.headers.get(UNCONFIRMED_HEADER)]).toEqual([201, "the standby"]);
+    expect(await codes()).toContain("standby-missing");
+  });
+
+  it("that a takeover lacked is repeated if it is a revocation, and otherwise logged once", async () => {
+    const service = await foundedService();
+    const { id, token } = await (await createViewer()).json<TokenCreated>();
+    await pair();
+    const outdated = await give();
+    await ask(`${ALPHA}/tokens/${id}`, { method: "DELETE" });
+    await subscribe();
+    await pair({ ...(await readSide()), number: 99 });
+    const former = await readSide();
+
+    await forget();
+    await take(outdated, "restore");
+    await roundsUntil(service, async () => (await readSide()).role === "deciding");
+    expect((await ask(ALPHA, { token })).status).toBe(200);
+    for (const _ of [1, 2]) await pair({ ...former, number: 0 });
+    expect((await ask(ALPHA, { token })).status).toBe(401);
+    expect(await eventsOf("token-revoked")).toMatchObject([{ data: { token: id, by: "the other coordinator" } }]);
+    expect(await eventsOf("change-undone")).toMatchObject([{ data: { change: expect.stringContaining("webhook") } }]);
+  });
+});
 
 // Spec: STANDBY-1
 describe("a standby coordinator", () => {

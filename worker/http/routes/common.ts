@@ -20,7 +20,7 @@ const zProblem = z
 
 /** The last sentence in the description of each route that waits for the hosts to confirm a change. */
 export const WAITS_FOR_HOSTS =
-  "The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not.";
+  "The answer comes when the agents have confirmed the change, or after 4.5 s: the header `Interrex-Unconfirmed` then names the hosts that have not, and `the standby` if a takeover would undo the change.";
 
 export const zPath = z.object({ s: zName.describe("the dataservice's name") });
 export const zPathWithId = zPath.extend({

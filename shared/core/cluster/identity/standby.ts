@@ -61,7 +61,10 @@ export function toStandbyCopy(source: DurableState, place: string | null): Durab
 }
 
 /** Records news of the other coordinator. News with an older pair id is outdated, and is ignored. Spec: STANDBY-3 */
-export function recordPairNews(ctx: StepContext, { pair, other }: Extract<ClusterEvent, { kind: "paired" }>): void {
+export function recordPairNews(
+  ctx: StepContext,
+  { pair, other, isLate }: Extract<ClusterEvent, { kind: "paired" }>,
+): void {
   const known = ctx.durable.pair?.id ?? 0;
   if (pair.id < known) return;
   if (pair.id > known) {
@@ -69,6 +72,7 @@ export function recordPairNews(ctx: StepContext, { pair, other }: Extract<Cluste
     setWatch(ctx, { currentAt: null, isMissed: true });
     if (pair.isEnded) emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "removed" });
   }
+  if (isLate) setWatch(ctx, { currentAt: null });
   if (other === null) return;
   supersedeIfHigher(ctx, null, other.number);
   const own = describeStanding(ctx);
