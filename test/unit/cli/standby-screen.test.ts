@@ -70,6 +70,6 @@ test("a removed standby coordinator lists its removal as its only problem, even 
 test("`validate` does not say that the standby coordinator would take over while a host cannot reach that standby", () => {
   const ready = { ...evaluateReadiness(paired().state), findings: [], warnings: [] };
   const warning = { member: "db2", code: "host-check" as const, check: STANDBY_CHECK, detail: "refused", remedy: "" };
-  expect(renderReadiness(ready, 80)).toContain("takes over.\nIf the coordinator fails");
+  expect(renderReadiness(ready, 80)).toContain("host.\nIf the coordinator fails");
   expect(renderReadiness({ ...ready, warnings: [warning] }, 80)).not.toContain("If the coordinator fails");
 });

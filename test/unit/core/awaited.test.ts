@@ -10,10 +10,11 @@ import { killServer, live, liveUntil, say } from "./living.ts";
 
 const WITHOUT_DB1 = { silent: ["db1"] };
 
-/** Returns the first problem in `ls`, after checking that `why` says the same. */
+/** Returns the first problem in `ls`, after checking that `why` says the same, without recommending itself. */
 function findShown({ state }: Cluster): Problem | undefined {
   const [problem] = listProblems(state);
-  expect(evaluateReadiness(state)).toMatchObject({ detail: problem?.detail, remedy: problem?.remedy });
+  const remedy = problem?.remedy.replace("`why` shows the remedy for each. ", "");
+  expect(evaluateReadiness(state)).toMatchObject({ detail: problem?.detail, remedy });
   return problem;
 }
 

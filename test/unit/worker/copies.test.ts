@@ -95,6 +95,7 @@ describe("a change at a coordinator with a standby", () => {
     await subscribe();
     await pair({ ...(await readSide()), number: 99 });
     const former = await readSide();
+    pass(1_000);
 
     await forget();
     await take(outdated, "restore");
