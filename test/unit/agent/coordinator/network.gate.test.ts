@@ -121,16 +121,6 @@ function withStatus(status: number, headers: Record<string, string> = {}): Reque
   });
 }
 
-/** The answer to the first poll, to every one. */
-function keeping(): RequestListener {
-  let kept: ((response: ServerResponse) => ServerResponse) | null = null;
-  return onPoll((poll, response) => {
-    const text = replyTo(poll, { answersSeq: 1_000_000, ...ENDED });
-    kept ??= (to) => to.writeHead(200, signedWith(TOKEN, poll, text)).end(text);
-    return kept(response);
-  });
-}
-
 const STATUSES = [
   201, 202, 204, 206, 300, 304, 400, 401, 402, 403, 404, 405, 408, 409, 410, 413, 415, 418, 421, 426, 429, 431, 451,
   500, 501, 502, 503, 504, 505, 520, 522, 530,
@@ -220,11 +210,14 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
   "other-poll": [
     ["a reply to an earlier poll", () => web(answering({ answersSeq: 0, ...ENDED }))],
     ["a reply to a poll that was not sent yet", () => web(answering({ answersSeq: 1_000_000, ...ENDED }))],
-    ["a reply that a proxy has kept", () => web(keeping())],
   ],
   unsigned: [
     ["junk with a signature, which is not even parsed", () => web(changed(() => "{"))],
     ["a reply signed with another token", () => web(signed((poll, text) => signedWith("rex_agent_beta", poll, text)))],
+    [
+      "a reply that a proxy has kept",
+      () => web(signed((poll, text) => signedWith(TOKEN, poll.replace('"seq":', '"seq":9'), text))),
+    ],
     ["a reply to another host's poll", () => web(signed((poll, text) => signedWith(TOKEN, `${poll} `, text)))],
     ["a reply that was changed on its way", () => web(changed((text) => text.replace('"epoch":2', '"epoch":2 ')))],
     ["a reply with a signature of another length", () => web(signed(() => ({ "interrex-reply": "AAAA" })))],
