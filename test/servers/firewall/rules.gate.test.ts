@@ -457,7 +457,11 @@ describe.skipIf(!trial.ok)(`the lease firewall's nftables rules${whyNot}`, () =>
     await untilOver(isOver ? lease : { ...lease, ttlMs: LEASE_MS / 3 });
     // Like `nft flush ruleset`, this also deletes the table that names the owner.
     await removeFirewall(table);
-    await until("the table", POLL_LIMITS, async () => (await listFirewalls()).includes(table));
+    // The kernel lists a table that a script adds and deletes before that script is applied or refused.
+    await until("the rules", POLL_LIMITS, async () => {
+      const listed = await nft(`list chain inet ${table} closed_out\n`, { deadlineMs: DEADLINE_MS });
+      return listed.ok;
+    });
     if (!isOver) await isPassing(line).then(() => untilOver(lease));
     await isKeptIn(line);
     expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });

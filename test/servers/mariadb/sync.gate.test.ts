@@ -110,6 +110,15 @@ async function untilThere(index: number, id: number): Promise<void> {
 }
 
 /**
+ * Lets the agent finish waking an earlier test's commit. If its statement waited for a replica that is about to be
+ * stopped, it would keep the next write from being sent.
+ */
+async function settle(): Promise<void> {
+  await pause(WAIT_MS);
+  expect(await (await write()).end).toBe("acknowledged");
+}
+
+/**
  * Begins three writes. The replica `index` has the first, and the next group of commits keeps the log locked, so that nothing
  * more can be sent.
  */
@@ -137,9 +146,7 @@ test("a commit waits for the members of the sync set, even if other replicas hav
 
 // Spec: ACK-1, ACK-2
 test("a waiting commit completes under a new sync set whose members had already received it", async () => {
-  // The agent may still be waking the last test's commit. Its statement would then wait, and hold back the first write.
-  await pause(WAIT_MS);
-  expect(await (await write()).end).toBe("acknowledged");
+  await settle();
   expect(await engines[1].freeze(STEP_MS)).toEqual({ ok: true });
   const written = await writeUntilLogIsLocked(2);
   expect((await rowsOn(0)).filter((id) => id > lastId - 3)).toEqual([]);
@@ -157,6 +164,7 @@ test("a waiting commit completes under a new sync set whose members had already 
 
 // Spec: ACK-2
 test("an acknowledgement is repeated only for what the replica has on its disk", async () => {
+  await settle();
   const db3 = sessionOn(2);
   // A stream that does not acknowledge stands for one whose acknowledgements are lost.
   const restart = async (settings: string) => {
@@ -227,6 +235,7 @@ test("the agent frees a hanging binlog dump thread on the primary without acknow
 
 // Spec: SWITCH-10
 test("a switch does not terminate a commit that waits for a replica's acknowledgement", async () => {
+  await settle();
   const [pid = 0] = serverProcesses((members[2] as RealMember).dataDirectory);
   process.kill(pid, "SIGSTOP");
   onTestFinished(() => void process.kill(pid, "SIGCONT"));
@@ -240,6 +249,7 @@ test("a switch does not terminate a commit that waits for a replica's acknowledg
 
 // Spec: FENCE-1
 test("a waiting commit is not acknowledged when its server is stopped, but stays in the log", async () => {
+  await settle();
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
   const written = await writeUntilLogIsLocked(1);
   expect(await engines[0].fence(FENCE)).toEqual({ ok: true });
