@@ -190,7 +190,7 @@ export class IncidentRecorder {
       recordEvents(record, step);
       const mayHaveWritten = this.#mayHaveWritten(record, before, state);
       // After a long pause between polls, the end may have come earlier than it was seen.
-      const isEndVague = isWritable && state.live.at - lastMemberPollAt(before) > 2 * MIN_STALL_MS;
+      const isEndVague = isWritable && state.live.at - lastMemberPollAt(before) > MIN_STALL_MS;
       if (isEndVague || mayHaveWritten) record.isAtMost = true;
     });
     const moved = events.find((event) => event.kind === "sessions-moved");

@@ -93,7 +93,9 @@ export class Writability {
     const isFoundLate = symptom?.cause === "writes-refused" && computeCoarsenessMs(state) > 0;
     if (!isAnyReporting || isFoundLate || (polled && couldNotReport(before, polled))) this.recordGap();
     const since = { sinceAt: at, isAtMost: false, ...this.#suspected };
-    if (closed !== null) return { ...since, cause: closed };
+    // An incident that begins here had no proof before, so clients may have written since an earlier symptom.
+    if (closed !== null)
+      return { ...since, cause: closed, isAtMost: since.isAtMost || at - since.sinceAt > LATE_POLL_MS };
     if (!isAnyReporting) return "unknown";
     if (symptom?.isMeasured)
       return (this.#suspected = { cause: symptom.cause, sinceAt: symptom.sinceAt, isAtMost: false });

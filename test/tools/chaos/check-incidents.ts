@@ -124,10 +124,10 @@ export function lengthErrors(history: readonly Entry[]): { tooShort: LengthError
     .map((incident) => {
       const longest = pauses.map((pause) => overlapMs(pause, spanOf(incident))).toSorted((a, b) => b - a);
       const seenMs = sum(longest.filter((ms, index) => index === 0 || ms > TOLERANCE_MS / 2));
-      const { id, durationMs } = incident;
+      const { id, durationMs, cause } = incident;
       return {
         ms: durationMs - seenMs,
-        detail: `incident ${id} says ${durationMs} ms, and clients waited ${seenMs} ms`,
+        detail: `incident ${id} says ${durationMs} ms, and clients waited ${seenMs} ms (${cause.code}; the longest pauses: ${longest.slice(0, 5).join(", ")})`,
       };
     });
   return { tooShort, tooLong };

@@ -279,3 +279,17 @@ it("an incident that began with waiting commits names the loss of the primary's 
   expect(cause.code).toBe("agent-silent");
   expect(timeline.map(({ text }) => text)).toContain("Before this failure, commits had waited for a replica.");
 });
+
+it("an incident that is dated back to a replica's silence is an upper bound, because commits may have gone on", async () => {
+  const pair = await foundPair({ durability: "sync", sync: { k: 1, onLoss: "block" }, settings: {} });
+  const poll = async (count: number, silent: string[]) => {
+    for (let done = 0; done < count; done += 1) await round(pair, { silent, apartMs: 400 });
+  };
+  await poll(20, []);
+  await poll(10, ["db2"]);
+  pair.members.db1.die();
+  await poll(1, ["db2"]);
+  const [newest] = (await list()).incidents;
+  expect(newest).toMatchObject({ cause: { code: "server-died" }, isAtMost: true });
+  expect(newest!.durationMs).toBeGreaterThan(3_000);
+});
