@@ -25,6 +25,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
     flags: "--http <switch>",
     summary: "on or off: whether the port also serves plain http, while hosts move to https",
   },
+  { flags: "--plain-http", summary: "serve only plain http to other hosts, as behind a proxy that ends TLS" },
   { flags: "--log-format <format>", summary: "events on standard error: text (default), json or off" },
   { flags: "--site <name>", summary: "the site that it runs in, for `validate`" },
   { flags: "--from <file>", summary: "take the secrets and the CA of this backup, before a restore" },
@@ -40,6 +41,7 @@ export interface CoordinatorFlags {
   host?: string;
   site?: string;
   tls?: Partial<TlsOptions>;
+  isPlain?: true;
   logFormat?: (typeof LOG_FORMATS)[number];
 }
 
@@ -52,10 +54,14 @@ export function parseCoordinator(call: CommandCall): CoordinatorFlags {
     throw failure("usage", `--log-format is '${format}'`, `give one of ${LOG_FORMATS.join(", ")}`);
   }
   const tls = parseTls(call);
+  const hasTls = call.options["tls"] === true || Object.keys(tls).length > 0;
+  if (hasTls && call.options["plainHttp"] === true)
+    throw failure("usage", "--plain-http excludes the options of TLS", "to serve both, give --tls --http on");
   return {
+    ...(call.options["plainHttp"] === true && { isPlain: true }),
     ...(number !== undefined && { port: number }),
     ...(host !== undefined && { host }),
-    ...((call.options["tls"] === true || Object.keys(tls).length > 0) && { tls }),
+    ...(hasTls && { tls }),
     ...(logFormat && { logFormat }),
     ...siteOption(call),
   };

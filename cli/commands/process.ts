@@ -36,6 +36,8 @@ import {
   type CoordinatorFlags,
 } from "./coordinator-options.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
+import { hostAndPort } from "#shared/domain/names.ts";
+import { isLoopback } from "#shared/net/proxy.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
 const CHECK_MODULE = "../../agent/tools/check/main.ts";
@@ -48,6 +50,8 @@ const SELFHOST_MODULE = "../../selfhost/main.ts";
 const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 /** This directory exists only if systemd is running. Without systemd, setup starts no service. */
 const SYSTEMD = "/run/systemd/system";
+/** The service's unit may be from before `--plain-http`, and must still start. Setup decides what that unit serves. */
+const SERVICE_DATA = "/var/lib/interrex-coordinator";
 const DEFAULT_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; json: boolean }) => Promise<number>;
@@ -232,10 +236,22 @@ export const COORDINATOR: CommandSpec = {
       throw failure("usage", `${isApplied ? "--apply" : "--force"} belongs to 'coordinator setup'`, "leave it out");
     }
     const data = requireOption(call, "data", COORDINATOR);
+    if (typed.host !== undefined && !typed.tls && !typed.isPlain && data !== SERVICE_DATA) assertLoopback(typed.host);
     const coordinatorMain = await load<CoordinatorMain>(COORDINATOR_MODULE, "coordinatorMain");
     return coordinatorMain({ data, seed, ...DEFAULT_LISTEN_ADDRESS, ...typed });
   },
 };
+
+/** Spec: TLS-9 */
+function assertLoopback(host: string): void {
+  const url = URL.parse(`http://${hostAndPort(host, 1)}`);
+  if (url === null || isLoopback(url)) return;
+  throw failure(
+    "usage",
+    `--host ${host} would send tokens and keys to other hosts in clear`,
+    "add --tls, with --http on until all agents use https. Behind a proxy that ends TLS, add --plain-http",
+  );
+}
 
 async function removeCoordinator({ operands, options }: CommandCall, session: Session): Promise<number> {
   if (operands.length > 1 || Object.keys(options).some((name) => name !== "apply" && name !== "force"))

@@ -9,7 +9,13 @@ import { isLoopback } from "#shared/net/proxy.ts";
 import { getDirectly, createHttpTarget } from "#shared/net/http-target.ts";
 import { ownAddresses } from "../../agent/tools/setup/address.ts";
 import { systemctl, queryUnitState, type Plan } from "../../agent/tools/setup/changes.ts";
-import { mergeServiceOptions, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./serve-options.ts";
+import {
+  mergeServiceOptions,
+  mustNotCutOff,
+  publicUrl,
+  servesOthersInClear,
+  type CoordinatorSetup,
+} from "./serve-options.ts";
 import { planConsoleFile } from "./console.ts";
 import { planSeedFiles } from "./seed.ts";
 import {
@@ -78,7 +84,13 @@ function describeTls({ tls }: ServiceOptions): string {
     : "Its certificate is signed by Interrex's private CA, and renews itself. Join lines carry the CA's fingerprint.";
 }
 
-function listAdvice({ tls }: ServiceOptions, url: string): Task[] {
+function listAdvice(served: ServiceOptions, url: string): Task[] {
+  const { tls } = served;
+  if (servesOthersInClear(served)) {
+    const why =
+      "Tokens and keys cross the network in clear. If a proxy ends TLS, add --plain-http. Otherwise begin the move to https, which cuts nobody off";
+    return [{ why, lines: ["rex coordinator setup --tls --apply"] }];
+  }
   const ending = {
     why: "Plain http is still served. When every host uses https, turn http off",
     lines: ["rex coordinator setup --http off --apply"],

@@ -23,19 +23,30 @@ export interface CoordinatorSetup {
 
 /** `before` holds the options of the installed coordinator. `ownAddresses` are the addresses of this host. */
 export function mergeServiceOptions(
-  { typed, usual, isForced }: CoordinatorSetup,
+  { typed, usual, isForced, seed }: CoordinatorSetup,
   before: ServiceOptions | null,
   ownAddresses: string[],
 ): ServiceOptions {
-  const { tls: requestedTls, ...rest } = typed;
-  if (!requestedTls) return { ...(before ?? usual), ...rest };
+  const { tls: typedTls, ...rest } = typed;
+  if (typed.isPlain && before?.tls)
+    throw new SetupError(["--plain-http: the agents use https, and would be cut off. To serve both, give --http on"]);
+  const merged: ServiceOptions = { ...(before ?? usual), ...rest };
+  // A backup without a CA is of a coordinator whose agents use plain http. Spec: TLS-9
+  const isOpened = servesOthersInClear(merged) && !seed && (before === null || isLoopbackAddress(before.host));
+  const requestedTls = typedTls ?? (isOpened ? {} : undefined);
+  if (!requestedTls) return merged;
   // If TLS is added to an existing coordinator, plain http stays on, because its agents still use it.
   const present = before?.tls ?? { names: [], files: null, servesHttp: before !== null };
   const host = typed.host ?? before?.host ?? onlyAddress(ownAddresses);
   // The earlier names are kept unless --force is given, because agents may still use them.
   const kept = isForced === true && requestedTls.names ? [] : present.names;
   const names = [...new Set([...(requestedTls.names ?? []), ...kept])];
-  return { ...(before ?? usual), ...rest, host, tls: { ...present, ...requestedTls, names } };
+  return { ...merged, isPlain: undefined, host, tls: { ...present, ...requestedTls, names } };
+}
+
+/** Whether other hosts get only plain http, although the operator has not chosen that. */
+export function servesOthersInClear({ host, tls, isPlain }: ServiceOptions): boolean {
+  return !tls && !isPlain && !isLoopbackAddress(host);
 }
 
 function onlyAddress(ownAddresses: string[]): string {

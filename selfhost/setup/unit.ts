@@ -16,6 +16,8 @@ export interface ServiceOptions {
   port: number;
   host: string;
   tls?: TlsOptions | undefined;
+  /** The operator has chosen plain http. */
+  isPlain?: true | undefined;
   logFormat?: string | undefined;
   site?: string | undefined;
 }
@@ -38,12 +40,12 @@ const OPTIONS_PREFIX = "# Setup's options: ";
 
 /** Returns the arguments with which the service runs `rex`. */
 export function buildCoordinatorArgs(
-  { port, host, tls, logFormat, site }: ServiceOptions,
+  { port, host, tls, isPlain, logFormat, site }: ServiceOptions,
   files = tls?.files,
 ): string[] {
   return [
     ["coordinator", "--data", COORDINATOR_STATE],
-    tls ? ["--tls"] : [],
+    tls ? ["--tls"] : isPlain ? ["--plain-http"] : [],
     files ? ["--tls-cert", files.cert, "--tls-key", files.key] : [],
     tls && !files && tls.names.length > 0 ? ["--tls-name", tls.names.join(",")] : [],
     tls?.servesHttp ? ["--http", "on"] : [],
@@ -55,13 +57,15 @@ export function buildCoordinatorArgs(
 
 /** With `DynamicUser=` and `StateDirectory=`, systemd creates the coordinator's account and its directory. */
 export function coordinatorUnit(host: Host, served: ServiceOptions): string {
-  const { port, tls, logFormat, site } = served;
+  const { port, tls, isPlain, logFormat, site } = served;
   // An account other than root needs this capability to listen on a privileged port.
   const capabilities = port < FIRST_UNPRIVILEGED_PORT ? "CAP_NET_BIND_SERVICE" : "";
   const args = buildCoordinatorArgs(served, tls?.files && COPIES);
   return text([
     ...HEADER,
-    ...(tls || logFormat || site ? [OPTIONS_PREFIX + JSON.stringify({ tls, logFormat, site })] : []),
+    ...(tls || isPlain || logFormat || site
+      ? [OPTIONS_PREFIX + JSON.stringify({ tls, isPlain, logFormat, site })]
+      : []),
     "[Unit]",
     "Description=Interrex coordinator",
     `Wants=network-online.target${tls?.files ? ` ${RENEWAL_PATH}` : ""}`,

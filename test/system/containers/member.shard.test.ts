@@ -56,7 +56,7 @@ beforeAll(async () => {
     podman run -d --network members base sleep infinity
     ip link set podman1 address $(ip -brief link show podman1 | awk '{ print $3 }')
     ip address add ${COORDINATOR}/32 dev lo
-    node ${ROOT}/cli/rex.mjs coordinator --data coordinator --host ${COORDINATOR} >coordinator.log 2>&1 &`);
+    node ${ROOT}/cli/rex.mjs coordinator --data coordinator --host ${COORDINATOR} --plain-http >coordinator.log 2>&1 &`);
   await untilSays(`curl -sf http://${COORDINATOR}:8787/healthz && echo answers`, "answers");
 }, 900_000);
 afterAll(() => podman?.close());

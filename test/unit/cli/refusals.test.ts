@@ -81,6 +81,8 @@ describe("a mistyped or unsupported command", () => {
     [["token", "create", "agent"], "usage", /name the host/],
     [["token", "create", "agent", "--host", "db1", "--label", "x"], "usage", /leave it out/],
     [["token", "create", "viewer", "--host", "db1"], "usage", /leave it out/],
+    [["coordinator", "--data", "/nonexistent", "--host", "192.0.2.1"], "usage", /--plain-http/],
+    [["coordinator", "--data", "/nonexistent", "--tls", "--plain-http"], "usage", /--tls --http on/],
     [["token", "revoke", "../policy"], "usage", /its id/],
     [["webhook", "create", "example.com"], "usage", /https:/],
     [["webhook", "create", "https://example.com", "--events", "a,,b"], "usage", /primary-opened/],

@@ -3,7 +3,7 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { mergeServiceOptions, type CoordinatorSetup } from "../../../../selfhost/setup/serve-options.ts";
-import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH } from "../../../../selfhost/setup/unit.ts";
+import { COORDINATOR_STATE, COORDINATOR_UNIT, coordinatorUnit, RENEWAL_PATH } from "../../../../selfhost/setup/unit.ts";
 import { setupCoordinatorMain } from "../../../../selfhost/main.ts";
 import { resolveSettings } from "../../../../cli/settings.ts";
 import { AUTHORITY, ELSEWHERE, GOOD } from "../certificates.ts";
@@ -32,8 +32,22 @@ test("the coordinator's setup with --tls uses the host's only address, and asks 
   expect(() => choose({ tls: {} }, ["10.0.0.10", "10.0.1.10"])).toThrow("10.0.0.10, 10.0.1.10: give --host");
 });
 
+// Spec: TLS-9
+test("a new coordinator for other hosts gets TLS, and one that has served plain http continues with a task for the operator", async () => {
+  const choose = (typed: CoordinatorSetup["typed"]) => mergeServiceOptions({ typed, usual }, null, []);
+  expect(choose(OUTER).tls).toMatchObject({ servesHttp: false });
+  expect(choose({ ...OUTER, isPlain: true }).tls).toBeUndefined();
+  host.put(`/etc/systemd/system/${COORDINATOR_UNIT}`, coordinatorUnit(host, { ...usual, ...OUTER }));
+  expect(await setup({})).toContain("rex coordinator setup --tls --apply");
+  expect(unit()).not.toContain("--tls");
+  expect(await setup({ isPlain: true })).not.toContain("in clear");
+  expect(unit()).toContain("--plain-http");
+  await setup({ tls: {} });
+  expect(await setup({ isPlain: true })).toContain("would be cut off");
+});
+
 test("after setup adds TLS to a coordinator, plain http stays on, and can be turned off only once no agent uses it", async () => {
-  await setup(OUTER);
+  await setup({ ...OUTER, isPlain: true });
   expect([unit().includes("--tls"), existsSync(consoleFile())]).toEqual([false, false]);
   expect(await setup({ tls: { servesHttp: false } })).toContain("the agents still use plain http");
   expect(await setup({ tls: { names: ["rex.test"] } })).toContain("rex coordinator setup --http off --apply");
