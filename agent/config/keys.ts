@@ -261,7 +261,7 @@ export const zConnector = z
     server_tls: choice("disable", "prefer", "require", "verify-ca", "verify-full")
       .default("prefer")
       .describe(
-        "how the connector encrypts the way to the server: `disable`, `prefer` (only with `keep_sessions`), `require`, `verify-ca` or `verify-full`",
+        "how the connector encrypts the way to the server: `disable`, `prefer` (with `keep_sessions`, or a certificate from setup), `require`, `verify-ca` or `verify-full`",
       ),
     server_ca_file: zText.optional().describe("the CA for `verify-ca` and `verify-full`; by default the public ones"),
     client_tls: choice("passthrough", "terminate", "require")

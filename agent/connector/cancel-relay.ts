@@ -52,7 +52,8 @@ export class CancelRelay {
         if (done === null) return end();
         if (done) markDone = combineCancels([done, moves?.protocol.recordCancel?.(this.#options.request)]);
         const mayPass = (): boolean => covers(destination);
-        if (moves) abandon = sendCancel(attempt, { request, target: destination.target, moves, mayPass, onEnd: end });
+        if (moves?.takesPart(destination.target.member))
+          abandon = sendCancel(attempt, { request, target: destination.target, moves, mayPass, onEnd: end });
         else if (mayPass()) attempt.write(request);
         else end();
       };

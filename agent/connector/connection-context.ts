@@ -27,8 +27,7 @@ export interface ConnectionContext<Client = never> {
   /** Returns the forwarding thread that may take over a new session's traffic, or null if there is none. */
   nextCarrier: () => Carrier | null;
   /**
-   * The state shared by all sessions whose logins the connector takes part in. Null if neither `keep_sessions` nor
-   * `server_tls` requires that.
+   * The state shared by all sessions whose logins the connector takes part in. Null if it never does.
    */
   moves: Moves | null;
   /**

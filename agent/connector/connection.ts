@@ -84,7 +84,8 @@ export class Connection {
     this.gated = new GateClient(this, context);
     this.#proxyHeader = context.sendProxy === false ? null : (received ?? proxyHeader(client));
     this.#holdTimer = setTimeout(this.#onHoldTimeout, context.holdTimeoutMs);
-    this.#mover = this.mover = context.moves && new SessionMover(this.#createControls(), context, context.moves);
+    const { moves } = context;
+    this.#mover = this.mover = moves?.takesPart() ? new SessionMover(this.#createControls(), context, moves) : null;
     if (this.#mover?.receive()) return;
     this.#client.readEarly();
     this.#dial();
@@ -327,7 +328,7 @@ export class Connection {
     if (this.#relayCancel()) return;
     const [phase, mover] = [this.#phase, this.#mover];
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
-    const isWanted = mover === null || phase.sent > 0 ? false : mover.wantsServer();
+    const isWanted = mover === null || phase.sent > 0 ? false : mover.wantsServer(phase.destination);
     if (isWanted === null && !phase.attempt.hasResponded) return;
     if (isWanted !== false) return mover?.takeServer(this.#handOver(phase.destination, phase.attempt), phase.sinceMs);
     const resendable = this.#context.protocol.resendable(this.#client.early);

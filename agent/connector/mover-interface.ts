@@ -64,7 +64,7 @@ export interface Mover {
   /** Closes the client, and returns false, if its session cannot continue on this server. */
   mayOpen: (destination: Destination) => boolean;
   /** Whether the mover logs the client in. Returns null if more of the client's bytes are needed to decide. */
-  wantsServer: () => boolean | null;
+  wantsServer: (destination: Destination) => boolean | null;
   takeServer: (server: LentServer, dialledMs: number) => void;
   /** Called instead of `takeServer` if the client's login only passes through. */
   onPassthrough: () => void;

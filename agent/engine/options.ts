@@ -9,6 +9,7 @@ import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
+import { KnownKeys } from "./known-keys.ts";
 
 /** Throws like `buildPostgresOptions`. */
 export function buildBinlogOptions(server: ServerConfig, host: string, log: Logger): BinlogOptions {
@@ -45,6 +46,7 @@ function buildCommonOptions(server: ServerConfig, host: string, log: Logger): Om
   return {
     ...getServerPaths(server),
     stateDirectory: server.state_directory,
+    keys: server.state_directory === undefined ? undefined : KnownKeys.of(server.state_directory),
     listenHost: server.host,
     port: server.port,
     user: server.user,

@@ -20,6 +20,7 @@ export class Membership {
   readonly #log: Logger;
   /** The member addresses that pg_hba.conf was last checked against. */
   #known = new Map<string, string | null>();
+  readonly #sources = new Map<string, string>();
   #pause = new Deadline(0);
 
   constructor(server: ServerConfig, engine: Engine, log: Logger) {
@@ -63,7 +64,14 @@ export class Membership {
     else this.#log.error(outcome, "this host was replaced, and its server still replicates: stop it");
   }
 
-  /** Adds lines to pg_hba.conf for members whose addresses it does not admit yet. Spec: HOSTS-4 */
+  /** Admits the address from which a member's host has announced itself. That needs no coordinator. Spec: HOSTS-4 */
+  async admitSource(member: string, address: string): Promise<void> {
+    if (this.#server.engine !== "postgres") return;
+    this.#sources.set(member, address.replace(/^::ffff:/, ""));
+    await this.#writeRules(null);
+  }
+
+  /** Keeps the lines of pg_hba.conf in step with the members and their addresses. Spec: HOSTS-4 */
   async #admit({ logNeeds, peers }: Reply): Promise<void> {
     if (this.#server.engine !== "postgres" || !logNeeds) return;
     const addresses = logNeeds.map(
@@ -74,10 +82,15 @@ export class Membership {
     const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known.get(member) ?? null]));
     if ([...known].join(" ") === [...this.#known].join(" ")) return;
     this.#known = known;
+    for (const member of this.#sources.keys()) if (!known.has(member)) this.#sources.delete(member);
+    await this.#writeRules(known);
+  }
+
+  async #writeRules(members: ReadonlyMap<string, string | null> | null): Promise<void> {
     try {
       const { admitMembers } = await import("../engine/postgres/config/member-rules.ts");
-      const lines = admitMembers(this.#server, known);
-      if (lines) this.#log.info({ lines }, "pg_hba.conf has new lines for members in other networks");
+      const lines = admitMembers(this.#server, { members, sources: this.#sources });
+      if (lines) this.#log.info({ lines }, "pg_hba.conf has new lines for the members");
     } catch (error) {
       [this.#known, this.#pause] = [new Map(), new Deadline(RETRY_MS)];
       this.#log.debug({ error: String(error) }, "pg_hba.conf was not compared with the members' addresses");

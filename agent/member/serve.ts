@@ -48,6 +48,7 @@ import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
 import { IN_EFFECT_TIMEOUT_MS, recordInEffect } from "./state/loaded.ts";
 import { catalogSource, upgradeWork } from "./jobs/upgrade.ts";
+import { KnownKeys } from "../engine/known-keys.ts";
 
 /** A guardian normally starts in a fraction of a second. If it does not, the agent logs that and continues. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
@@ -99,6 +100,14 @@ export async function serve(deps: {
     ending: ending.signal,
     log,
   };
+  const keys = KnownKeys.of(config.state_directory);
+  const readServerKey = async () => keys.recordOwn(await keys.readOwn());
+  keys.onOwnChange = pollSoon;
+  keys.ask = async (member) => {
+    if (member === config.host) return readServerKey();
+    if (!shell || !peers.channel) throw new Error("no agent can be asked yet");
+    return peers.channel.askServerKey(member);
+  };
   const inspectOwnSession = async (question: SessionQuestion) => engine?.sessions?.inspect(question) ?? null;
   const { connector, certificate } = config.connector
     ? await (
@@ -106,6 +115,7 @@ export async function serve(deps: {
       ).openConnector(config, {
         ...retryOptions,
         keys: config.connector,
+        serverKeys: keys,
         requester: () => configuredFor(config, client.addresses.current),
         lookup,
         pollSoon,
@@ -141,6 +151,7 @@ export async function serve(deps: {
       onEnd: (kind) => (kind === "upgrade" && isReconfigured ? end(RESTART_STATUS) : pollSoon()),
     },
   );
+  const membership = server && engine && new Membership(server, engine, log);
   const processes = new HostProcesses([connector?.health, backups?.link.health]);
   const peers = await openPeerChannel(config, retryOptions, {
     copySource: await openCopySource(config, jobs, log),
@@ -158,6 +169,8 @@ export async function serve(deps: {
       },
       giveTail: async (wanted) => (engine && shell ? readTailIfAllowed(engine, shell.state, wanted) : null),
       inspectSession: inspectOwnSession,
+      ...(server && { readServerKey }),
+      onAnnounced: (member, address) => membership?.admitSource(member, address),
       route: (asker) => shell?.route(asker) ?? null,
       readable: (question) => shell?.readable(question) ?? null,
     },
@@ -183,7 +196,6 @@ export async function serve(deps: {
     : null;
   const service = server ? new ServiceLink(config.state_directory, log, pollSoon) : null;
   const tidy = server ? keepUnitTidy(server, config.state_directory, log) : null;
-  const membership = server && engine && new Membership(server, engine, log);
   const exits = server && new ServerExitWatch(server, ending.signal);
   let hasPolled = false;
   let end: (status: number) => void = () => {};
@@ -224,7 +236,11 @@ export async function serve(deps: {
         tidy?.(state.live.view.report.state);
       },
       poll: (poll, isAlone, onLate) =>
-        client.poll(secrets.addReport(poll), isAlone || client.isDetoured ? peers.channel?.detours() : [], onLate),
+        client.poll(
+          { ...secrets.addReport(poll), serverKey: keys.own },
+          isAlone || client.isDetoured ? peers.channel?.detours() : [],
+          onLate,
+        ),
       coordinatorsId: () => client.addresses.id,
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
@@ -241,6 +257,7 @@ export async function serve(deps: {
         logOutcome(outcome);
         refusal = outcome.kind === "problem" ? { code: outcome.code, detail: outcome.detail } : undefined;
         if (outcome.kind === "reply") secrets.handleReply(outcome.reply);
+        if (outcome.kind === "reply") keys.learn(outcome.reply.serverKeys ?? []);
         membership?.handlePollOutcome(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
         // Deferred, so that the reply's orders are handled first.

@@ -41,6 +41,16 @@ export interface Upstream extends Endpoint {
   member: MemberName;
 }
 
+/** The TLS key of a server, as its own agent sees it. Protocol version 8. */
+export interface ServerKey {
+  /** The SHA-256 of the public key, as base64url. It is null if the server has no TLS. */
+  hash: string | null;
+  /** Setup has made the certificate, so the applications were written for a server without TLS. */
+  isFromSetup: boolean;
+}
+
+export interface MemberKey extends Upstream, ServerKey {}
+
 /** Orders an agent to test a connection to a server: immediately when `id` is new, and then every `everyMs`. */
 export interface ReachOrder {
   server: Upstream;
@@ -545,6 +555,8 @@ export interface Poll {
   routedHosts?: HostName[] | "unknown" | undefined;
   /** The `id` of the `Coordinators` addresses that this host has stored. Protocol version 3. */
   coordinatorsId?: number | undefined;
+  /** Absent until the agent has seen its server. */
+  serverKey?: ServerKey | undefined;
   /** The agent's progress with `Reply.secrets`. Protocol version 4. */
   secrets?: SecretsReport | undefined;
   /**
@@ -850,6 +862,8 @@ export interface Reply {
   /** The other agents that can be reached, and the key that all of them share. */
   peers: Peer[];
   peerKey: string;
+  /** The keys that the members' agents report. */
+  serverKeys?: MemberKey[] | undefined;
   /** The secrets that the host is to hold, until it has confirmed them; protocol version 4. */
   secrets?: SecretsOrder | undefined;
   /**

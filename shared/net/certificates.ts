@@ -1,7 +1,7 @@
 /** Parses and inspects a coordinator's certificates, on the client's side. */
 import { X509Certificate } from "node:crypto";
-import type { DetailedPeerCertificate } from "node:tls";
 import type { TrustedCas } from "../domain/secrets.ts";
+import { readChain } from "./chain.ts";
 import { dial } from "./dial.ts";
 import { startTlsClient, type HttpTarget } from "./http-target.ts";
 
@@ -44,12 +44,7 @@ export interface CertificateInspection {
 export async function inspectCertificates(target: HttpTarget, signal: AbortSignal): Promise<CertificateInspection> {
   const socket = await startTlsClient(await dial(target, { signal }), target, { signal, rejectUnauthorized: false });
   try {
-    // A root certificate is its own issuer, so the loop ends at the first repetition.
-    const seen = new Set<DetailedPeerCertificate>();
-    let next: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);
-    for (; next?.raw && !seen.has(next); next = next.issuerCertificate) seen.add(next);
-    const chain = [...seen].map(({ raw }) => new X509Certificate(raw));
-    return { chain, trustError: socket.authorized ? null : String(socket.authorizationError) };
+    return { chain: readChain(socket), trustError: socket.authorized ? null : String(socket.authorizationError) };
   } finally {
     socket.destroy();
   }

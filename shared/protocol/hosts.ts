@@ -1,7 +1,7 @@
 /** The HTTP API's schemas for the hosts of a dataservice: members, and hosts that run only a connector. */
 import * as z from "zod";
 import { STREAM_TAG } from "../domain/host-replacement.ts";
-import { zAgentKeys, zName, zEndpoint } from "./wire.ts";
+import { zAgentKeys, zName, zEndpoint, zServerKey } from "./wire.ts";
 
 const zPriority = z.int().min(0).max(1_000);
 
@@ -105,6 +105,8 @@ export const zHostView = z.object({
       server: zEndpoint.nullable(),
       /** Where the other agents reach its agent; null if unknown. */
       agent: zEndpoint.nullable(),
+      /** Its server's TLS key; absent until its agent has reported that. */
+      key: zServerKey.optional(),
     }),
   ),
 });

@@ -83,6 +83,8 @@ export const zServerReport = z.discriminatedUnion("state", [
 /** Where clients and replicas reach the server. */
 export const zEndpoint = z.strictObject({ host: zHostAddress, port: zPort });
 
+export const zServerKey = z.strictObject({ hash: z.base64url().length(43).nullable(), isFromSetup: z.boolean() });
+
 /** The state of the server's incoming replication. */
 export const zReceiver = z.discriminatedUnion("state", [
   /** Receiving from `upstream`. */
@@ -488,6 +490,7 @@ export const zPoll = z.strictObject({
   routedHosts: z.union([z.array(zName), z.literal("unknown")]).optional(),
   /** The `id` of the list of coordinator addresses that this host has stored; protocol version 3. */
   coordinatorsId: zCount.optional(),
+  serverKey: zServerKey.optional(),
   secrets: zSecretsReport.optional(),
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
@@ -524,6 +527,7 @@ export const zPoll = z.strictObject({
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
+export const zMemberKeys = z.array(zUpstream.extend(zServerKey.shape)).max(100);
 
 const zAutomatic = z
   .strictObject({ incarnation: z.string(), held: z.array(z.string()), acknowledged: z.array(z.string()) })
@@ -676,6 +680,7 @@ export const zReply = z.strictObject({
   sync: zSyncSet.nullable(),
   degradeMs: zCount.optional(),
   hasOldAgents: z.boolean().optional(),
+  serverKeys: zMemberKeys.optional(),
   /** From which position each other member still needs the log; protocol version 2. */
   logNeeds: z
     .array(z.strictObject({ member: zName, from: zLsn.nullable() }))

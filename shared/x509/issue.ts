@@ -24,6 +24,8 @@ export interface Subject {
 export interface Issuer extends Subject {
   /** ECDSA with SHA-256, as DER. */
   sign: (signed: Uint8Array) => Uint8Array;
+  /** `sign` uses RSA instead. */
+  isRsa?: boolean;
 }
 
 const SERIAL_BYTES = 15;
@@ -32,6 +34,7 @@ const MAX_COMMON_NAME = 64;
 /** Object identifiers, encoded. */
 const OID = {
   ecdsaWithSha256: "2a8648ce3d040302",
+  sha256WithRsa: "2a864886f70d01010b",
   commonName: "550403",
   subjectKeyIdentifier: "551d0e",
   keyUsage: "551d0f",
@@ -108,6 +111,17 @@ export function issueServer(issuer: Issuer, server: Subject, names: readonly str
   });
 }
 
+/** RFC 5280's date for a certificate that does not expire. */
+const NO_EXPIRY_MS = Date.UTC(9999, 11, 31, 23, 59, 59);
+
+/** Makes an RSA key, which even old drivers accept, and a self-signed certificate without an expiry. Returns both as PEM. */
+export function issueSelfSigned(title: string): string {
+  const key = generateKeyPairSync("rsa", { modulusLength: 2_048 }).privateKey;
+  const self = { ...createIssuer(key, title), isRsa: true };
+  const validity = { fromMs: Date.UTC(2020, 0), untilMs: NO_EXPIRY_MS };
+  return exportPrivateKeyPem(key) + issue(self, self, { serial: randomBytes(SERIAL_BYTES), validity, extensions: [] });
+}
+
 /** The two numbers of an ECDSA signature, as DER. */
 export function encodeSignature(...numbers: [r: bigint, s: bigint]): Buffer {
   const encoded = numbers.map((number) => {
@@ -126,7 +140,7 @@ interface CertificateFields {
 }
 
 function issue(issuer: Issuer, subject: Subject, { serial, validity, extensions }: CertificateFields): string {
-  const algorithm = sequence(oid("ecdsaWithSha256"));
+  const algorithm = issuer.isRsa ? sequence(oid("sha256WithRsa"), der(0x05)) : sequence(oid("ecdsaWithSha256"));
   const identifiers = [
     extension("subjectKeyIdentifier", octets(computeKeyIdentifier(subject.publicKey))),
     extension("authorityKeyIdentifier", sequence(der(0x80, computeKeyIdentifier(issuer.publicKey)))),

@@ -115,6 +115,7 @@ export function buildHostView(
     role,
     server: endpoint,
     agent: live.hosts[name]?.poll.peer ?? null,
+    key: live.hosts[name]?.poll.serverKey,
   }));
   const isMember = Object.hasOwn(durable.members, host);
   const peerKey = macs.peerKey(durable.dataservice, getActiveSeed(keyring, "peer-key"));

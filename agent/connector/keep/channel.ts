@@ -5,7 +5,9 @@
 import type { X509Certificate } from "node:crypto";
 import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
-import type { Upstream } from "#shared/domain/messages.ts";
+import type { MemberKey, Upstream } from "#shared/domain/messages.ts";
+import { readChain } from "#shared/net/chain.ts";
+import { type Chain, verifyServer } from "../../engine/server-key.ts";
 import { ByteQueue } from "../bytes.ts";
 import { startServerTls, type ClientTls } from "./client-tls.ts";
 import { queueHandshake } from "./login-limits.ts";
@@ -22,6 +24,8 @@ export type TlsMode = "disable" | "prefer" | "require" | "verify-ca" | "verify-f
 export interface ServerTls {
   mode: TlsMode;
   context: () => SecureContext;
+  /** The keys that the members' agents report. */
+  keys?: { list: () => readonly MemberKey[]; refresh: (member: string) => Promise<unknown> };
 }
 
 /** A connection. `stream` is either `raw` itself or the TLS socket that wraps it. */
@@ -134,8 +138,30 @@ export class Channel {
     return this.#options.tls.mode === "prefer";
   }
 
-  /** Throws if a server that offers no TLS must not be used. */
-  assertPlainIsAllowed(): void {
+  /**
+   * Server channels only: whether a client's TLS may pass through. With a certificate from setup it may not, because
+   * clients that only prefer TLS would hide their cancels and sessions from the connector. Spec: TLS-7
+   */
+  get passesTls(): boolean {
+    return !this.wantsTls || this.#findKey()?.isFromSetup !== true;
+  }
+
+  #findKey(): MemberKey | undefined {
+    const { tls, target } = this.#options;
+    return tls.keys?.list().find(({ member }) => member === target.member);
+  }
+
+  /** Throws unless the server has the key that its agent reports. Spec: TLS-5 */
+  async #verify(chain: Chain): Promise<void> {
+    const { tls, target } = this.#options;
+    await verifyServer(chain, this.#findKey(), async () =>
+      tls.keys?.refresh(target.member).then(() => this.#findKey()),
+    );
+    if (this.#endReason !== null) throw new ChannelClosed(this.#endReason);
+  }
+
+  /** Rejects if a server that offers no TLS must not be used. */
+  async assertPlainIsAllowed(): Promise<void> {
     const { mode } = this.#options.tls;
     if (!this.wantsTls) return;
     if (mode !== "prefer") throw new Error(`the server offers no TLS, and server_tls is ${mode}`);
@@ -143,6 +169,7 @@ export class Channel {
       throw new Error(
         'the server offers no TLS, and the session is encrypted: turn TLS on in the server, or set server_tls = "disable"',
       );
+    if (this.#findKey()?.hash) await this.#verify([]);
   }
 
   /**
@@ -226,6 +253,7 @@ export class Channel {
       const isLost = error === null || error.code === "ECONNRESET" || error.code === "EPIPE";
       throw isLost ? closed : new Error(`TLS with the server failed: ${error.message}`);
     }
+    if (!tls.mode.startsWith("verify") && this.#findKey()?.hash) await this.#verify(readChain(stream));
   }
 
   /**

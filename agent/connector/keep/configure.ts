@@ -22,17 +22,21 @@ export interface KeepingConfig {
   server_tls: TlsMode;
   server_ca_file?: string | undefined;
   client_tls?: "passthrough" | "terminate" | "require";
+  send_proxy?: boolean | number;
 }
 
-/** Returns undefined if neither `keep_sessions` nor `server_tls` requires the connector to take part in logins. */
+/** Returns undefined if the connector never takes part in logins. `refreshKey` asks a member's agent, and updates `files`. */
 export function configureKeeping(
   config: KeepingConfig,
   log: ConnectorLog,
   files: () => ConnectorFiles,
+  refreshKey: (member: string) => Promise<unknown> = async () => {},
 ): Keeping | undefined {
   const { server_ca_file: caFile, client_tls: clientMode = "passthrough" } = config;
   const demandsTls = config.server_tls !== "disable" && config.server_tls !== "prefer";
-  if (!config.keep_sessions && !demandsTls) return undefined;
+  if (!config.keep_sessions && config.server_tls === "disable") return undefined;
+  // With a port of its own, a pooler answers in the server's place.
+  const list = () => (typeof config.send_proxy === "number" ? [] : (files().serverKeys ?? []));
   const options = {
     passwordFor: createPasswordLookup(files, config.port),
     onOutdated: createOutdatedPasswordLogger(log),
@@ -47,7 +51,8 @@ export function configureKeeping(
     keepsSessions: config.keep_sessions,
     keepsInFailover: config.keep_in_failover !== false,
     passwordFor: options.passwordFor,
-    tls: { mode: config.server_tls, context },
+    isOnlyForSetupKeys: !config.keep_sessions && !demandsTls,
+    tls: { mode: config.server_tls, context, keys: { list, refresh: refreshKey } },
     ...(clientMode !== "passthrough" && {
       clientTls: { isRequired: clientMode === "require", identity: cacheUntilFilesChange(files, loadTlsIdentity) },
     }),

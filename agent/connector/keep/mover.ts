@@ -243,7 +243,8 @@ export class SessionMover implements Mover {
     if (from) kept.from = reachable().find((to) => mayMove(from, to)) ?? from;
   }
 
-  wantsServer(): boolean | null {
+  wantsServer({ target }: Destination): boolean | null {
+    if (!this.#moves.takesPart(target.member)) return false;
     return this.isParked || this.#moves.protocol.handlesLogin(this.#controls.client.early);
   }
 

@@ -2,6 +2,7 @@
  * The state that all sessions of one connector share under `keep_sessions`, and the counts of moved and cut sessions.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { MemberKey } from "#shared/domain/messages.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
 import type { ServerTls } from "./channel.ts";
@@ -25,6 +26,8 @@ export interface Keeping {
   passwordFor?: KeepingOptions["passwordFor"];
   /** False if the connector takes part in logins only to encrypt the connection to the server. */
   keepsSessions?: boolean;
+  /** True if it takes part only at servers whose certificate is from setup. */
+  isOnlyForSetupKeys?: boolean;
   /** Whether idle sessions also survive a failover that has lost nothing. */
   keepsInFailover?: boolean;
 }
@@ -84,6 +87,7 @@ export class Moves {
   latestSaveMs = -Infinity;
   readonly #changes: ThrottledSignal;
   readonly #failures: ThrottledSignal;
+  readonly #isOnlyForSetupKeys: boolean;
   #failure = {};
 
   /** `onChange` is called after sessions have left their server, arrived at another, or been cut. */
@@ -94,11 +98,18 @@ export class Moves {
     this.clientTls = clientTls;
     this.passwordFor = passwordFor;
     this.keepsSessions = keepsSessions;
+    this.#isOnlyForSetupKeys = keeping.isOnlyForSetupKeys === true;
     this.keepsInFailover = keepsSessions && keeping.keepsInFailover === true;
     this.#changes = new ThrottledSignal(CHANGE_SIGNAL_INTERVAL_MS, onChange);
     this.#failures = new ThrottledSignal(FAILURE_LOG_INTERVAL_MS, () =>
       log.warn(this.#failure, "a session was not kept"),
     );
+  }
+
+  /** Whether the connector takes part in logins at this member's server, or without a name at any. Spec: TLS-7 */
+  takesPart(member?: string): boolean {
+    const isFromSetup = (key: MemberKey): boolean => key.isFromSetup && key.member === (member ?? key.member);
+    return !this.#isOnlyForSetupKeys || this.tls.keys?.list().some(isFromSetup) === true;
   }
 
   beginSwitch(): void {

@@ -44,13 +44,18 @@ export class AgentLink {
       this.#bufferedLines.push(message);
   };
 
-  readonly inspectSession: InspectSession = async (member, question) => {
+  readonly inspectSession: InspectSession = (member, question) =>
+    this.#ask((id) => ({ kind: "session", id, member, question }));
+
+  readonly refreshKey = (member: string): Promise<unknown> => this.#ask((id) => ({ kind: "key", id, member }));
+
+  async #ask(build: (id: number) => FromConnector): Promise<SessionAnswer> {
     if (!this.#agent) return undefined;
     const id = ++this.#lastId;
     const answer = new Promise<SessionAnswer>((resolve) => this.#questions.set(id, resolve));
-    this.send({ kind: "session", id, member, question });
+    this.send(build(id));
     return withTimeout(answer, ANSWER_TIMEOUT_MS, "the agent").finally(() => this.#questions.delete(id));
-  };
+  }
 
   /**
    * Whether the agent is still running. This is tested with a write, because the kernel knows that the agent has exited

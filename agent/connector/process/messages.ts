@@ -1,7 +1,7 @@
 /** What an agent and its connector processes send each other. */
 import type * as z from "zod";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
+import type { ConnectorOrders, ConnectorReport, MemberKey, Route } from "#shared/domain/messages.ts";
 import type { zConnector } from "../../config/keys.ts";
 import type { SessionQuestion, SessionAnswer } from "../../engine/session-state.ts";
 
@@ -27,6 +27,7 @@ export interface ConnectorFiles {
   passwords?: string | undefined;
   serverCa?: string | undefined;
   identity?: { cert: string; key: string } | undefined;
+  serverKeys?: readonly MemberKey[] | undefined;
 }
 
 /** The first message on a connection to a connector's socket says what that connection is for. */
@@ -63,4 +64,6 @@ export type FromConnector =
   /** A server has failed a client: a failover may be under way. */
   | { kind: "trouble" }
   | { kind: "session"; id: number; member: string; question: SessionQuestion }
+  /** The member's server shows another key. The agent asks for it, sends `files`, and then answers with `session`. */
+  | { kind: "key"; id: number; member: string }
   | { kind: "drained" };

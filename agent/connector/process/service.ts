@@ -57,7 +57,7 @@ export class ConnectorService {
   constructor(start: ConnectorStart, agent: AgentLink, log: ChildLog) {
     const { keys, dataservice } = start;
     [this.#start, this.#agent, this.#log, this.#files] = [start, agent, log, start.files];
-    const keeping = configureKeeping(keys, log, () => this.#files);
+    const keeping = configureKeeping(keys, log, () => this.#files, agent.refreshKey);
     this.#connector = new Connector({
       dataservice,
       listenHost: keys.host,

@@ -364,6 +364,7 @@ export const REPLICATION_PRIVILEGE = "REPLICATION SLAVE";
 
 async function checkReplicationAccount({
   targets: { replicator: target },
+  options,
   own,
   replica,
 }: ServerCheckContext): Promise<CheckFinding> {
@@ -381,7 +382,7 @@ async function checkReplicationAccount({
     if (REFUSED_BY_SETTING.has(getErrorCode(error))) return failing(found);
     if (isTimeout(error)) return causedBy(error, failing(found, SERVER_TIMED_OUT.remedy));
     const delayS = Number(replica?.["SQL_Delay"] ?? 0);
-    if (replica && delayS > 0 && isServerError(error) && (await canLogInToUpstream(target, replica)))
+    if (replica && delayS > 0 && isServerError(error) && (await canLogInToUpstream(target, replica, options)))
       return warning(
         `${target.user} logs in on the primary, and not here yet: this replica applies changes with a delay of ${delayS} s`,
       );
@@ -394,9 +395,9 @@ async function checkReplicationAccount({
   }
 }
 
-function canLogInToUpstream(target: ConnectionTarget, replica: Row): Promise<boolean> {
+function canLogInToUpstream(target: ConnectionTarget, replica: Row, { keys }: BinlogOptions): Promise<boolean> {
   const at = { host: columnText(replica["Master_Host"]), port: Number(replica["Master_Port"]) };
-  const connection = new ServerConnection({ ...target, at });
+  const connection = new ServerConnection({ ...target, at, guard: keys?.guard(at) });
   return connection
     .query("DO 1", CHECK_QUERY_TIMEOUT_MS)
     .then(

@@ -80,6 +80,8 @@ import { readProfile } from "./probe/profile.ts";
 import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
+import { watchOwnKey } from "./connection/own-key.ts";
+import { isTlsOutdated } from "./replication/verified-stream.ts";
 
 /** The timeout of each clean-up step after a promotion. */
 const CLEAN_UP_TIMEOUT_MS = 10_000;
@@ -115,6 +117,8 @@ const RESTORE_MS = 3_000;
  * damaged, every attempt fails.
  */
 const REFETCH_EVERY_MS = 60_000;
+/** How often a replica's agent logs in to an upstream whose key it has not seen, by the state of the stream. */
+const SIGHTING_MS = { stopped: 2_000, streaming: 30_000 };
 const ACCOUNT_REVIEW_MS = 2_000;
 
 /**
@@ -172,6 +176,8 @@ class BinlogDriver implements Driver {
   #nextReview = new Deadline(0);
   #reviewPauseMs = REVIEW_MS.firstPause;
   #isTryingLogin = false;
+  #sightedMs = -Infinity;
+  readonly #watchOwnKey: ((life: number) => Promise<void>) | undefined;
   /** Set from the moment when the agent stops a healthy stream to change its login, until the new stream runs. */
   #newStream: { wait: Deadline; isStarted: boolean } | null = null;
   /** The members whose acknowledgements count. */
@@ -263,6 +269,7 @@ class BinlogDriver implements Driver {
       hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
       onLost: () => this.#supervisor.hint("upstream-lost"),
     });
+    this.#watchOwnKey = options.keys && watchOwnKey(options.keys, this.#localTarget(), (sql) => this.#probe.query(sql));
     for (const duty of dialect.replicaDuties) void this.#keepDuty(duty);
   }
 
@@ -303,9 +310,13 @@ class BinlogDriver implements Driver {
       yield { start: () => this.#helpWaitingCommits(), risk: "commits may wait although a replica has them" };
     else if (upstream)
       yield {
-        start: () => this.#reviewAccount(upstream, observation, awaited),
-        risk: "this replica may not acknowledge commits",
+        start: () => this.#reviewAccount(upstream, observation, { awaited, getDesired: rights.getDesired }),
+        risk: "this replica may not acknowledge commits, or not verify its primary",
       };
+    if (isRunning && this.#supervisor.isIdle && !this.#probe.isStopping)
+      yield { start: () => this.#watchOwnKey?.(this.#probe.life), risk: "other hosts may not know the server's key" };
+    if (isRunning && upstream)
+      yield { start: () => this.#sight(upstream, observation), risk: "this replica may not know its primary's key" };
     if (isRunning && report.inRecovery && this.#supervisor.isIdle)
       yield {
         start: () => this.#manualChanges.recordBaseline((sql) => this.#probe.query(sql)),
@@ -823,16 +834,38 @@ class BinlogDriver implements Driver {
     return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common], timeoutMs);
   }
 
+  /** Logs in to an upstream that may have a new key, so that the stream gets that key's root. Spec: TLS-6 */
+  async #sight(upstream: Endpoint, { receiver }: Observation): Promise<void> {
+    const { keys } = this.#options;
+    if (!keys?.find(upstream)?.hash || (receiver.streaming && keys.findSighting(upstream)?.bindings.size)) return;
+    if (performance.now() - this.#sightedMs < SIGHTING_MS[receiver.streaming ? "streaming" : "stopped"]) return;
+    this.#sightedMs = performance.now();
+    await tryLogins([this.#remoteTarget(upstream)], SIGHTING_MS.stopped);
+    isTlsOutdated(this.#options, upstream, { status: this.#probe.replica, version: this.#probe.version });
+  }
+
   /**
-   * Changes the replica's login when the upstream refuses it, or when the replica has joined the sync set and got its
-   * own account.
+   * Changes the replica's login when the upstream refuses it, when the replica has joined the sync set and got its own
+   * account, or when the stream needs other TLS options.
    */
-  async #reviewAccount(upstream: Endpoint, observation: Observation, awaited: number): Promise<void> {
+  async #reviewAccount(
+    upstream: Endpoint,
+    observation: Observation,
+    { awaited, getDesired }: { awaited: number; getDesired: ObserveOptions["getDesired"] },
+  ): Promise<void> {
     const { dataDirectory, replicationUser } = this.#options;
     const { login } = this.#probe;
     const isCommon = login?.user === replicationUser;
     const isRefused = login?.isRefused === true;
-    const isDue = isRefused || (isCommon && awaited > 0);
+    const mayChangeTls = (): boolean => {
+      const desired = getDesired?.();
+      return (
+        desired?.role === "replica" && !desired.isFrozen && !(desired.isMaintenance && observation.receiver.streaming)
+      );
+    };
+    const replica = { status: this.#probe.replica, version: this.#probe.version };
+    const needsTls = mayChangeTls() && isTlsOutdated(this.#options, upstream, replica);
+    const isDue = isRefused || (isCommon && awaited > 0) || needsTls;
     // Change the login only if no task runs and the relay log is applied. The change would otherwise wait for the relay
     // log, and a failover would have to queue behind it.
     const isAtRest = this.#supervisor.isIdle && observation.latencyMs === 0;
@@ -843,9 +876,10 @@ class BinlogDriver implements Driver {
     const next = await this.#chooseLogin(upstream, REVIEW_MS.login).catch(() => null);
     this.#isTryingLogin = false;
     if (next === null || this.#supervisor.isClosed) return;
-    if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
+    if (!needsTls && next.user === login?.user && (!isRefused || next.trial === "refused")) return;
     await this.#runExclusively(REVIEW_MS.change, async (control) => {
-      const { upstream: followed } = readMetadata(dataDirectory);
+      // An adopted replica has not been told to follow yet.
+      const followed = readMetadata(dataDirectory).upstream ?? (needsTls && mayChangeTls() ? upstream : null);
       if (followed?.host !== upstream.host || followed.port !== upstream.port) return;
       const newStream = { wait: new Deadline(2 * this.#options.probeTimeoutMs), isStarted: false };
       if (observation.receiver.streaming) this.#newStream = newStream;

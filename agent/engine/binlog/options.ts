@@ -2,11 +2,14 @@
 import { join } from "node:path";
 import type { Logger } from "pino";
 import type { RunAs } from "../../os/account.ts";
+import type { KnownKeys } from "../known-keys.ts";
 
 export interface BinlogOptions {
   dataDirectory: string;
   /** Where the agent keeps its own state. The free space on that disk is watched too. */
   stateDirectory?: string | undefined;
+  /** The keys by which the members' servers are verified. */
+  keys?: KnownKeys | undefined;
   /** The directory of `mariadbd` or `mysqld` itself. Wrappers such as `mariadbd-safe` are not used. */
   binDirectory: string;
   /** The directory of the server's Unix socket, over which the agent connects. */

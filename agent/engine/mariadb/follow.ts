@@ -1,10 +1,8 @@
 /** Points a replica at its upstream. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { setReplicaServerId } from "../binlog/replication/server-id.ts";
-import { readAccountOptions } from "../binlog/connection/option-file.ts";
 import { getErrorCode, quoteString, type Row, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
-import { selectTlsOptions } from "../binlog/connection/tls.ts";
-import { tlsClause } from "../binlog/replication/tls-clause.ts";
+import { buildTlsClause } from "../binlog/replication/verified-stream.ts";
 import { runQuery, type Control } from "../binlog/control.ts";
 import { Refusal } from "../refusal.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
@@ -37,7 +35,7 @@ const PURGE_WITHOUT_REPLICAS = "/*M!110400 , GLOBAL slave_connections_needed_for
  * `not-applied`.
  */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
-  const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
+  const { replicationUser, dataDirectory, applicationName } = control.options;
   const acknowledges = login.user !== replicationUser;
   const status = await replicaStatus((sql) => runQuery(control, sql));
   const { user, password } = chooseCredentials(login, status);
@@ -60,12 +58,12 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   // An old primary wrote its transactions itself, so they are not in `gtid_slave_pos` yet.
   await runQuery(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   updateMetadata(dataDirectory, { hasLogGap: false });
-  const options = readAccountOptions(passwordFile, replicationUser);
+  const tls = await buildTlsClause(control, upstream, status);
   await changeMaster(
     control,
     `CHANGE MASTER TO master_host=${quoteString(upstream.host)}, master_port=${upstream.port},
        master_user=${quoteString(user)}, ${password === null ? "" : `master_password=${quoteString(password)},`}
-       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${tlsClause(selectTlsOptions(options))}`,
+       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${tls}`,
   );
   await restoreDelay(control, "CHANGE MASTER TO master_delay =");
   await runQuery(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);

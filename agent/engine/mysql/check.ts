@@ -113,11 +113,14 @@ const ID_REMEDIES = {
  * Checks that no other member has this server's `server_id` or `server_uuid`. Two replicas with the same ids work until
  * one has to follow the other. Members that do not respond are skipped.
  */
-async function checkIds({ query, targets }: ServerCheckContext): Promise<CheckFinding[]> {
+async function checkIds({ query, targets, options }: ServerCheckContext): Promise<CheckFinding[]> {
   const [own = {}] = await query(IDS_SQL);
   const others = (await targets.among)?.others ?? [];
   const theirs = await Promise.all(
-    others.map(async ({ server }) => server && readIds({ ...targets.replicator, at: server })),
+    others.map(
+      async ({ server }) =>
+        server && readIds({ ...targets.replicator, at: server, guard: options.keys?.guard(server) }),
+    ),
   );
   return Object.entries(ID_REMEDIES).map(([variable, remedy]) => {
     const id = String(own[variable]);

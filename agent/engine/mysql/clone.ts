@@ -9,7 +9,12 @@ import { readAppArmorProfiles, confinesMysql } from "../../os/apparmor.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { serverProcesses } from "../../os/processes.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
-import { getErrorCode, quoteString, ServerConnection } from "../binlog/connection/connection.ts";
+import { readIfExists } from "#shared/io/read-file.ts";
+import { writeDurably } from "../../os/files.ts";
+import { findRoot } from "../server-key.ts";
+import { readAccountOptions } from "../binlog/connection/option-file.ts";
+import { isVerifiedByAgent, selectTlsOptions } from "../binlog/connection/tls.ts";
+import { columnText, getErrorCode, quoteString, ServerConnection } from "../binlog/connection/connection.ts";
 import { runQuery } from "../binlog/control.ts";
 import {
   watchGrowth,
@@ -32,6 +37,7 @@ const POLL_EVERY_MS = 100;
 const BUSY_RETRY_MS = 2_000;
 /** A new primary installs the plugin only just after its promotion. */
 const PLUGIN_TIMEOUT_MS = 10_000;
+const LOGIN_TIMEOUT_MS = 10_000;
 const KILL_TIMEOUT_MS = 5_000;
 const ORPHAN_TIMEOUT_MS = 20_000;
 const TOO_MANY_CLONES = 3_634;
@@ -184,8 +190,10 @@ async function fetchInto(control: RebuildContext, directory: string): Promise<vo
   const { options, upstream, ownTarget, deadline, signal, onProgress } = control;
   const { replicationUser } = options;
   const source = `${quoteString(replicationUser)}@${quoteString(upstream.host)}:${upstream.port}`;
-  const password = quoteString((await tryLogins([control.upstreamTarget])).password);
+  const password = quoteString((await tryLogins([control.upstreamTarget], LOGIN_TIMEOUT_MS)).password);
   await runQuery(control, `SET GLOBAL clone_valid_donor_list = ${quoteString(`${upstream.host}:${upstream.port}`)}`);
+  const caFile = `${directory}-ca.pem`;
+  const encryption = await prepareTls(control, caFile);
   const connection = new ServerConnection(ownTarget);
   const stopWatching = watchGrowth(directory, (progress) => {
     deadline.restart();
@@ -194,7 +202,7 @@ async function fetchInto(control: RebuildContext, directory: string): Promise<vo
   try {
     await connection.connect();
     const { id } = connection;
-    const sql = `CLONE INSTANCE FROM ${source} IDENTIFIED BY ${password} DATA DIRECTORY = ${quoteString(directory)}`;
+    const sql = `CLONE INSTANCE FROM ${source} IDENTIFIED BY ${password} DATA DIRECTORY = ${quoteString(directory)}${encryption}`;
     await pollWhilePending(connection.query(sql, NO_TIMEOUT_MS), POLL_EVERY_MS, async () => {
       const isCancelled = signal.aborted;
       if (!isCancelled && !deadline.isExpired) return;
@@ -207,5 +215,28 @@ async function fetchInto(control: RebuildContext, directory: string): Promise<vo
   } finally {
     stopWatching();
     connection.discard();
+    await rm(caFile, { force: true });
   }
+}
+
+/** Makes the server verify the source as its stream would. Returns the clause that demands TLS. Spec: TLS-6 */
+async function prepareTls(control: RebuildContext, caFile: string): Promise<string> {
+  const { options, upstream } = control;
+  const own = selectTlsOptions(readAccountOptions(options.passwordFile, options.replicationUser));
+  const [row] = await runQuery(control, "SELECT @@global.clone_ssl_ca AS ca");
+  const hasTls = !!options.keys?.find(upstream)?.hash;
+  // The operator's own `clone_ssl_ca` stays.
+  if (!/(?:^|(?:data|clone)-ca\.pem)$/.test(columnText(row?.["ca"]))) return hasTls ? " REQUIRE SSL" : "";
+  const sighting = hasTls && isVerifiedByAgent(own) ? options.keys?.findSighting(upstream) : null;
+  if (sighting === undefined)
+    throw new Refusal(
+      CLONE_FAILED,
+      "the source cannot be reached, or shows another certificate than its agent reports",
+    );
+  const root = sighting
+    ? findRoot(sighting.chain)?.toString()
+    : own?.has("ssl-ca") && readIfExists(own.get("ssl-ca") ?? "");
+  if (root) writeDurably(caFile, root);
+  await runQuery(control, `SET GLOBAL clone_ssl_ca = ${root ? quoteString(caFile) : "DEFAULT"}`);
+  return hasTls ? " REQUIRE SSL" : "";
 }

@@ -1,10 +1,8 @@
 /** Promotes a MySQL server, points it at an upstream, or adopts it as the primary. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../refusal.ts";
-import { readAccountOptions } from "../binlog/connection/option-file.ts";
 import { type QueryFn, quoteString, type ServerConnection, columnText } from "../binlog/connection/connection.ts";
-import { selectTlsOptions } from "../binlog/connection/tls.ts";
-import { tlsClause } from "../binlog/replication/tls-clause.ts";
+import { buildTlsClause } from "../binlog/replication/verified-stream.ts";
 import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
 import type { PromotionContext } from "../binlog/dialect.ts";
 import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
@@ -31,7 +29,7 @@ const WRITING_SESSION_SQL = "SET SESSION autocommit = 1, sql_log_bin = 1, transa
 
 /** Makes a read-only server stream from `upstream`, including after its agent restarts it. Fails with `not-applied`. */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
-  const { passwordFile, dataDirectory, replicationUser } = control.options;
+  const { dataDirectory, replicationUser } = control.options;
   const status = await replicaStatus((sql) => runQuery(control, sql));
   const { user, password } = chooseCredentials(login, status);
   await stopReceiving(control);
@@ -45,9 +43,8 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
     throw error;
   });
   updateMetadata(dataDirectory, { upstream });
-  const options = readAccountOptions(passwordFile, replicationUser);
   // MySQL's TLS options are MariaDB's with a different prefix.
-  const tls = tlsClause(selectTlsOptions(options)).replaceAll("master_ssl", "SOURCE_SSL");
+  const tls = (await buildTlsClause(control, upstream, status)).replaceAll("master_ssl", "SOURCE_SSL");
   // Leave the applier running if possible. Restarting it takes longer than all the other steps, and commits may be
   // waiting for this replica.
   const keepsApplier = await mayKeepApplier(control);

@@ -57,6 +57,8 @@ import {
   parseConninfoEndpoint,
   saveOperatorConninfo,
   getOperatorConninfoParams,
+  hasOwnBinding,
+  needsBinding,
   sourceLogin,
 } from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../watches.ts";
@@ -132,6 +134,7 @@ const CHECKPOINT_DEADLINE_MS = 600_000;
 const RAISE_LIMITS_EVERY_MS = 60_000;
 const RESTART_DEADLINE_MS = 60_000;
 const PASSWORD_TEST_TIMEOUT_MS = 2_000;
+const BINDING_REVIEW_MS = 2_000;
 const UNLOGGED_TIMEOUT_MS = 2_000;
 const SLOTS_TIMEOUT_MS = 5_000;
 /**
@@ -201,6 +204,7 @@ class PostgresDriver implements Driver {
   /** Whether the coordinator's last reply gave, for at least one other member, the position from which it needs WAL. */
   #hadContinuingMember = false;
   #slotsPause = new Deadline(0);
+  #nextBindingReview = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
   /** What the last sync task has put into force, as `#describeSync` writes it. Null if that task did not succeed. */
   #syncInForce: string | null = null;
@@ -225,6 +229,7 @@ class PostgresDriver implements Driver {
       dataDirectory,
       target: this.#localTarget("interrex-probe"),
       timeoutMs: options.probeTimeoutMs,
+      keys: options.keys,
       onLost: () => supervisor.connectionLost(),
     });
     this.#sessionBlock = new SessionBlock({
@@ -292,6 +297,23 @@ class PostgresDriver implements Driver {
         start: () => this.#returnToSlot(observation, getDesired),
         risk: "this replica may stream without its slot",
       };
+    if (this.#isAtRest && observation.receiver.configured)
+      yield { start: () => this.#reviewBinding(observation, getDesired), risk: "the stream may not be verified" };
+  }
+
+  /** Restarts a stream that is verified less than its upstream allows, or more. Spec: TLS-6 */
+  async #reviewBinding({ receiver, latencyMs }: Observation, getDesired: ObserveOptions["getDesired"]): Promise<void> {
+    const { configured: upstream, streaming } = receiver;
+    const desired = getDesired?.();
+    if (!upstream || !this.#options.keys?.find(upstream) || desired?.role !== "replica" || desired.isFrozen) return;
+    if (!this.#nextBindingReview.isExpired) return;
+    this.#nextBindingReview = new Deadline(BINDING_REVIEW_MS);
+    const isNeeded = needsBinding(upstream, this.#options);
+    if (isNeeded === undefined) return this.#tryStreamLogin(upstream).catch(() => {});
+    if (hasOwnBinding(this.#options.dataDirectory, this.#probe.conninfo) !== !isNeeded) return;
+    // A lagging standby starts no new stream until it has replayed what it has.
+    const isCalm = streaming && latencyMs !== null && latencyMs < BINDING_REVIEW_MS && !desired.isMaintenance;
+    if (isNeeded ? isCalm : !streaming) await assertOk(this.#supervisor.follow(upstream, SLOTS_TIMEOUT_MS));
   }
 
   async #returnToSlot(observation: Observation, getDesired: ObserveOptions["getDesired"]): Promise<void> {
@@ -869,14 +891,15 @@ class PostgresDriver implements Driver {
       .finally(() => this.#checkpoint.discard());
   }
 
-  #prepareLogin(upstream: Endpoint): Promise<void> {
+  async #prepareLogin(upstream: Endpoint): Promise<void> {
     this.#saveConninfo();
-    return tryPassword(upstream, this.#options, () =>
-      new ServerConnection(this.#remoteTarget(upstream, "check")).queryOnce(
-        "IDENTIFY_SYSTEM",
-        PASSWORD_TEST_TIMEOUT_MS,
-      ),
-    );
+    await tryPassword(upstream, this.#options, () => this.#tryStreamLogin(upstream));
+    if (needsBinding(upstream, this.#options) === undefined) await this.#tryStreamLogin(upstream).catch(() => {});
+  }
+
+  async #tryStreamLogin(upstream: Endpoint): Promise<void> {
+    const connection = new ServerConnection(this.#remoteTarget(upstream, "check"));
+    await connection.queryOnce("IDENTIFY_SYSTEM", PASSWORD_TEST_TIMEOUT_MS);
   }
 
   #runExclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {

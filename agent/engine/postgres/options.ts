@@ -3,6 +3,7 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import type { RunAs } from "../../os/account.ts";
 import type { ServerDirectories } from "../space.ts";
+import type { KnownKeys } from "../known-keys.ts";
 
 /** How a data directory whose WAL has diverged may be rebuilt. */
 export type RebuildOptions = { keepDirectory: string } & (
@@ -27,6 +28,8 @@ export interface PostgresOptions {
   dataDirectory: string;
   /** Where the agent keeps its own state. The free space on that disk is monitored too. */
   stateDirectory?: string | undefined;
+  /** The keys by which the members' servers are verified. */
+  keys?: KnownKeys | undefined;
   /** Where rebuilds save WAL and configuration. It is set even if the host no longer permits rebuilds. */
   keepDirectory?: string;
   /** Where unarchived WAL is kept if it would otherwise be removed from `pg_wal`. */

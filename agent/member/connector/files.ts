@@ -17,7 +17,7 @@ interface FileKeys {
 export function connectorFiles(
   keys: FileKeys,
   log: { warn: (fields: object, message: string) => void },
-  identity: () => ConnectorFiles["identity"],
+  readKeys: () => Pick<ConnectorFiles, "identity" | "serverKeys">,
 ): () => ConnectorFiles {
   const read = (key: "password_file" | "server_ca_file", effect: string): string | undefined => {
     const path = keys[key];
@@ -35,14 +35,16 @@ export function connectorFiles(
   let lastStamp = "";
   return () => {
     const stamp = [keys.password_file, keys.server_ca_file].map((path) => path && readFileStamp(path)).join();
-    if (stamp === lastStamp && identity() === files.identity) return files;
+    const { identity, serverKeys } = readKeys();
+    if (stamp === lastStamp && identity === files.identity && serverKeys === files.serverKeys) return files;
     lastStamp = stamp;
     files = {
       passwords: keys.keep_sessions
         ? read("password_file", "is ignored: sessions that need it are not kept")
         : undefined,
       serverCa: read("server_ca_file", "cannot be read: TLS with the servers fails"),
-      identity: identity(),
+      identity,
+      serverKeys,
     };
     return files;
   };

@@ -23,6 +23,7 @@ import { zSessionQuestion } from "../peer/session.ts";
 import { OriginWatch } from "./origin.ts";
 import { hostReport, NO_TOTALS, sumTotals, computeCorrection, zConnectorStatus } from "./report.ts";
 import { spawnConnector } from "./spawn.ts";
+import type { KnownKeys } from "../../engine/known-keys.ts";
 
 const TICK_MS = 1_000;
 const POLL_EVERY_MS = 5;
@@ -40,6 +41,7 @@ export interface ConnectorLinkOptions extends Pick<
   /** Called when a switch is waiting for the connector's report. */
   pollWithNews: () => void;
   inspectSession: InspectSession;
+  serverKeys: Pick<KnownKeys, "all" | "refresh">;
   onSpawn: (pid: number) => void;
   log: Logger;
 }
@@ -242,6 +244,7 @@ export class ConnectorLink {
     if (message.kind === "trouble") pollOnTrouble();
     if (message.kind === "drained") from.isDrained = true;
     if (message.kind === "session") void this.#answer(from, message);
+    if (message.kind === "key") void this.#refreshKey(from, message);
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
@@ -267,6 +270,12 @@ export class ConnectorLink {
     const state = mayAsk ? await this.#options.inspectSession(member, data).catch(() => undefined) : undefined;
     this.#openQuestions -= 1;
     child.send({ kind: "session", id, state });
+  }
+
+  async #refreshKey({ child }: ConnectorProcess, { id, member }: { id: number; member: string }): Promise<void> {
+    await this.#options.serverKeys.refresh(member).catch(() => {});
+    this.sendFiles();
+    child.send({ kind: "session", id });
   }
 
   #remove(gone: ConnectorProcess): void {

@@ -20,7 +20,10 @@ const START_TIMEOUT_MS = 3_000;
 interface OpenConnectorOptions
   extends
     Pick<CertificateOptions, "mayWait" | "ending">,
-    Pick<ConnectorLinkOptions, "keys" | "pollSoon" | "pollOnTrouble" | "pollWithNews" | "inspectSession" | "log"> {
+    Pick<
+      ConnectorLinkOptions,
+      "keys" | "pollSoon" | "pollOnTrouble" | "pollWithNews" | "inspectSession" | "serverKeys" | "log"
+    > {
   requester: () => Requester;
   lookup: LookupFunction;
 }
@@ -44,7 +47,10 @@ export async function openConnector(
     // A new token changes the build id, so that the connector is replaced. That is needed when a dataservice is
     // recreated: it has new tokens and its epochs restart at 1, but the old connector remembers a higher epoch.
     build: computeBuildId({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
-    files: connectorFiles(keys, log, () => certificate?.identity.pem),
+    files: connectorFiles(keys, log, () => ({
+      identity: certificate?.identity.pem,
+      serverKeys: options.serverKeys.all,
+    })),
     onSpawn: (pid) => moveToScope(pid, "connector", log),
   });
   const error = mayWait ? null : (await connector.untilStarted(START_TIMEOUT_MS))?.listenError;

@@ -11,10 +11,11 @@ import type {
   ReaderRequest,
   Reply,
   Route,
+  ServerKey,
   Upstream,
 } from "#shared/domain/messages.ts";
 import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
-import { zPromiseResponse } from "#shared/protocol/wire.ts";
+import { zPromiseResponse, zServerKey } from "#shared/protocol/wire.ts";
 import { readJson } from "../../os/json.ts";
 import { Deadline, OutOfTime } from "../../os/deadline.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
@@ -27,6 +28,7 @@ import { tunnelThrough } from "./connect.ts";
 import { CopyServer, fetchCopy } from "./copy.ts";
 import { PeerLinks } from "./links.ts";
 import {
+  ANNOUNCE,
   HELLO,
   PROMISE,
   type PeerHandlers,
@@ -34,6 +36,7 @@ import {
   parseReaderResponse,
   parseRouteResponse,
   ROUTE,
+  SERVER_KEY,
 } from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
@@ -78,7 +81,7 @@ export interface PeerChannelOptions {
   copySource?: CopySource | null;
   /** Reads the server's configuration for joining hosts. If it is null or absent, this agent serves none. */
   configuration?: ConfigurationSource | null;
-  /** The peers to which a connection is kept open in advance. The default is none. */
+  /** The peers to which a connection is kept open in advance: all on a member's host. The default is none. */
   staysConnectedTo?: "all" | "primary";
   /** This agent's coordinator, to which it relays its peers' polls. Without it, no polls are relayed. */
   coordinator?: () => Destination;
@@ -110,7 +113,6 @@ const NO_HANDLERS: Omit<PeerHandlers, "onNudge"> = {
   readable: () => null,
   giveTail: () => Promise.resolve(null),
 };
-const nowWallMs = (): number => Date.now();
 
 export class PeerChannel {
   readonly endpoint: Endpoint;
@@ -162,7 +164,6 @@ export class PeerChannel {
     const listening = {
       self,
       keys,
-      nowWallMs,
       handlers,
       copies,
       carry,
@@ -201,7 +202,8 @@ export class PeerChannel {
   #stayConnected(): void {
     const { peers, writers } = this.#directory;
     const wanted = peers.filter(({ host }) => this.#staysConnectedTo === "all" || host === writers);
-    for (const peer of wanted.flatMap(({ host }) => this.#findTarget(host) ?? [])) this.#links.keepOpen(peer);
+    const greeting = this.#staysConnectedTo === "all" ? ANNOUNCE : HELLO;
+    for (const peer of wanted.flatMap(({ host }) => this.#findTarget(host) ?? [])) this.#links.keepOpen(peer, greeting);
   }
 
   /** The primary, according to the newest read-write route that this process or an earlier one received. */
@@ -277,6 +279,12 @@ export class PeerChannel {
     return status === 404 ? null : zSessionState.parse(JSON.parse(body));
   };
 
+  /** Returns undefined if the member's agent reports no keys. Rejects if it does not answer. Spec: TLS-5 */
+  async askServerKey(member: string): Promise<ServerKey | undefined> {
+    const { status, body } = await this.#request(member, SERVER_KEY, ROUTE_TIMEOUT_MS);
+    return status === 404 ? undefined : zServerKey.parse(JSON.parse(body));
+  }
+
   /**
    * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. If the
    * peer responds to liveness checks meanwhile, it is still reading the log, and gets `TAIL_TIMEOUT_FACTOR` times as
@@ -307,7 +315,7 @@ export class PeerChannel {
     await pause(ms * HELLO_SHARE, { signal });
     await repeat({ everyMs: ms * HELLO_SHARE, signal }, async () => {
       const limits = { timeoutMs: deadline.remainingMs, isStrict: true };
-      const isAlive = await this.#links.request(peer, { ...HELLO, body: "" }, limits).catch(() => null);
+      const isAlive = await this.#links.request(peer, HELLO, limits).catch(() => null);
       if (isAlive) deadline.restart();
       else if (deadline.isExpired) throw new OutOfTime(`the agent of '${peer.to}'`);
     });

@@ -3,7 +3,7 @@
  * the replication password, because connector-only hosts also hold the peer key. Spec: PEER-6
  */
 import { type IncomingMessage, request, type ServerResponse } from "node:http";
-import { TLSSocket } from "node:tls";
+import type { TLSSocket } from "node:tls";
 import * as z from "zod";
 import { zConfiguration, type Configuration, type ConfigurationSource } from "../../engine/configuration.ts";
 import { readJson } from "../../os/json.ts";
@@ -28,11 +28,11 @@ export async function serveConfiguration(
   body: string,
   response: ServerResponse,
 ): Promise<void> {
-  const { socket } = response;
+  const socket = response.socket as TLSSocket;
   const respond = (status: number, text: string, proof = "") =>
     void response.writeHead(status, { [PROOF_HEADER]: proof, connection: "close" }).end(text);
   const parsed = readJson(body, zConfigurationRequest);
-  if (!source || !parsed || !(socket instanceof TLSSocket)) return respond(404, "");
+  if (!source || !parsed) return respond(404, "");
   try {
     const password = source.password(parsed.user);
     if (password === "" || !isSameProof(parsed.proof, computePasswordProof("asker", password, socket)))
@@ -54,7 +54,6 @@ export async function fetchConfiguration(
 ): Promise<Configuration | null> {
   const socket = await connectTo(peer, { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
   try {
-    if (!(socket instanceof TLSSocket)) return null;
     const body = JSON.stringify({ user, proof: computePasswordProof("asker", password, socket) });
     const expected = computePasswordProof("source", password, socket);
     const headers = buildSignedHeaders(peer, { ...CONFIGURATION, body });
@@ -67,8 +66,7 @@ export async function fetchConfiguration(
     const text = await readBody(response, MAX_RESPONSE_BYTES);
     if (text === null) throw new Error("its answer is too large");
     if (response.statusCode === 404) return null;
-    if (response.statusCode !== 200)
-      throw new Error(text || `HTTP ${response.statusCode}: compare the clocks of both hosts`);
+    if (response.statusCode !== 200) throw new Error(text || `HTTP ${response.statusCode}`);
     if (!isSameProof(response.headers[PROOF_HEADER], expected))
       throw new Error(`it does not know the password of ${user}`);
     const configuration = readJson(text, zConfiguration);

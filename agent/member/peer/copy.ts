@@ -8,7 +8,7 @@ import { createHmac, timingSafeEqual } from "node:crypto";
 import { type IncomingMessage, request, type ServerResponse } from "node:http";
 import type { LookupFunction } from "node:net";
 import { finished } from "node:stream/promises";
-import { TLSSocket } from "node:tls";
+import type { TLSSocket } from "node:tls";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { CopyCheckRequest, CopyRequest, CopySource } from "../../engine/engine.ts";
 import { type PeerTarget, buildSignedHeaders } from "./signed-request.ts";
@@ -70,7 +70,7 @@ export class CopyServer {
     let outcome = COMPLETE;
     let warnings: string[] = [];
     try {
-      const { source, proof } = await this.#admit(body, response);
+      const { source, proof } = await this.#admit(body, response.socket as TLSSocket);
       const heartbeat = setInterval(() => response.headersSent || response.writeProcessing(), HEARTBEAT_MS);
       const turn = this.#last.then(() => send(source, { from, proof, response, signal: gone.signal }));
       this.#last = turn.catch(() => {});
@@ -89,13 +89,11 @@ export class CopyServer {
    * because that is no reason to refuse a copy.
    */
   async servePrecheck(response: ServerResponse): Promise<void> {
-    const isPrivate = response.socket instanceof TLSSocket;
-    const blocker = isPrivate ? await this.#source?.findBlocker().catch(() => null) : null;
+    const blocker = await this.#source?.findBlocker().catch(() => null);
     response.writeHead(blocker ? 409 : 204, { [OUTCOME]: encoded(blocker ?? COMPLETE), connection: "close" }).end();
   }
 
-  async #admit(given: string, { socket }: ServerResponse): Promise<{ source: CopySource; proof: string }> {
-    if (!(socket instanceof TLSSocket)) throw new Error("a copy is sent only over TLS");
+  async #admit(given: string, socket: TLSSocket): Promise<{ source: CopySource; proof: string }> {
     const source = this.#source;
     if (!source) throw new Error("it has no MariaDB server");
     const password = await source.password();
@@ -153,7 +151,7 @@ export async function fetchCopy(peer: PeerTarget, wanted: CopyRequest, lookup?: 
       outgoing.on("information", onWait).on("error", reject).end(body);
     }).catch(lost);
     if (response.statusCode !== 200) {
-      const why = readOutcome(response.headers) ?? `HTTP ${response.statusCode}: compare the clocks of both hosts`;
+      const why = readOutcome(response.headers) ?? `HTTP ${response.statusCode}`;
       throw new Error(`${agentName} gives no copy: ${why}`);
     }
     if (!isSameProof(response.headers[PROOF_HEADER], expected))
@@ -205,7 +203,5 @@ async function connectForCopy(peer: PeerTarget, cancel: AbortSignal, lookup?: Lo
       throw new Error(`the agent of '${to}' is not reached at ${where} (${why}): start it, or let this host through`);
     })
     .finally(() => clearTimeout(timer));
-  if (socket instanceof TLSSocket) return socket.setKeepAlive(true, KEEPALIVE_MS);
-  socket.destroy();
-  throw new Error(`the agent of '${to}' is of an earlier version, which gives no copies: upgrade it first`);
+  return socket.setKeepAlive(true, KEEPALIVE_MS);
 }

@@ -4,11 +4,10 @@
  */
 import { Agent } from "node:http";
 import type { LookupFunction, Socket } from "node:net";
-import { TLSSocket } from "node:tls";
 import { callbackify } from "node:util";
 import { Deadline } from "../../os/deadline.ts";
 import { type PeerTarget, requestPeer, type OutgoingPeerRequest, StaleConnection } from "./signed-request.ts";
-import { CONNECT_TIMEOUT_MS, connectTo, isTooOld } from "./connect.ts";
+import { CONNECT_TIMEOUT_MS, connectTo } from "./connect.ts";
 
 /** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */
 const NEW_CONNECTION_FACTOR = 3;
@@ -55,8 +54,8 @@ export class PeerLinks {
   }
 
   /** Opens or refreshes the connection to a peer in the background, if that is due. */
-  keepOpen(peer: PeerTarget): void {
-    if (!this.#isClosed) void this.#linkTo(peer).refresh();
+  keepOpen(peer: PeerTarget, greeting: OutgoingPeerRequest): void {
+    if (!this.#isClosed) void this.#linkTo(peer).refresh(greeting);
   }
 
   close(): void {
@@ -119,16 +118,13 @@ class PeerLink extends Agent {
     }
   }
 
-  async refresh(): Promise<void> {
+  async refresh(greeting: OutgoingPeerRequest): Promise<void> {
     const nowMs = performance.now();
     if (nowMs - this.#refreshedMs < (this.#open.size > 0 ? REFRESH_MS : this.#pauseMs)) return;
     this.#refreshedMs = nowMs;
     this.#pauseMs = Math.min(2 * this.#pauseMs, REFRESH_MS);
-    const isOld = await isTooOld(this.#peer, this).catch(() => null);
-    if (isOld !== null) this.#pauseMs = FIRST_PAUSE_MS;
-    // Connections without TLS are closed, unless the peer is still too old for TLS. Upgrading the peer normally ends
-    // them, but an attacker on the path could keep them open. Spec: PEER-4
-    if (isOld !== true) for (const socket of this.#open) if (!(socket instanceof TLSSocket)) socket.destroy();
+    const limits = { agent: this, timeoutMs: CONNECT_TIMEOUT_MS };
+    if (await requestPeer(this.#peer, greeting, limits).catch(() => null)) this.#pauseMs = FIRST_PAUSE_MS;
   }
 
   close(): void {

@@ -1,6 +1,13 @@
 /** The requests that agents may send each other. */
 import { setImmediate } from "node:timers/promises";
-import type { PromiseRequest, PromiseTerms, ReaderRequest, Route, Upstream } from "#shared/domain/messages.ts";
+import type {
+  PromiseRequest,
+  PromiseTerms,
+  ReaderRequest,
+  Route,
+  ServerKey,
+  Upstream,
+} from "#shared/domain/messages.ts";
 import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
 import type { SessionQuestion, SessionState } from "../../engine/session-state.ts";
 import { SESSION, zSessionQuestion } from "./session.ts";
@@ -13,6 +20,8 @@ export interface PeerRequest {
   path: string;
   /** The host that sent it. */
   from: string;
+  /** The address from which it has arrived. */
+  address?: string | undefined;
   body: string;
 }
 
@@ -36,6 +45,10 @@ export interface PeerHandlers {
   readable: (question: ReaderRequest) => Upstream | null;
   /** Returns a piece of this host's log, or null if the log may not be handed out. */
   giveTail: (wanted: TailRequest) => Promise<Buffer | null>;
+  /** A member's host has shown from which address it connects. */
+  onAnnounced?: (member: string, address: string) => Promise<void> | undefined;
+  /** Looks at the TLS key of this host's server. Rejects if that cannot be seen. */
+  readServerKey?: () => Promise<ServerKey>;
   inspectSession?: (question: SessionQuestion) => Promise<SessionState | null>;
 }
 
@@ -44,6 +57,9 @@ export async function handlePeerRequest(request: PeerRequest, handlers: PeerHand
   if (request.method !== "POST") return { status: 404 };
   switch (request.path) {
     case HELLO.path:
+      return { status: 204 };
+    case ANNOUNCE.path:
+      if (request.address !== undefined) await handlers.onAnnounced?.(request.from, request.address);
       return { status: 204 };
     case NUDGE.path:
       return handleNudge(handlers);
@@ -59,13 +75,22 @@ export async function handlePeerRequest(request: PeerRequest, handlers: PeerHand
       const state = await handlers.inspectSession?.(zSessionQuestion.parse(JSON.parse(request.body)));
       return state ? { status: 200, body: JSON.stringify(state) } : { status: 404 };
     }
+    case SERVER_KEY.path: {
+      const key = await handlers.readServerKey?.();
+      return key ? { status: 200, body: JSON.stringify(key) } : { status: 404 };
+    }
     default:
       return { status: 404 };
   }
 }
 
-/** A no-op. Its response shows that this agent supports TLS, because older agents do not know this path. */
-export const HELLO = { method: "POST", path: "/hello" } as const;
+/** Like `HELLO`, from a member's host. Spec: HOSTS-4 */
+export const ANNOUNCE = { method: "POST", path: "/member", body: "" } as const;
+
+export const SERVER_KEY = { method: "POST", path: "/server-key", body: "" } as const;
+
+/** A no-op, which shows that the agent is alive. */
+export const HELLO = { method: "POST", path: "/hello", body: "" } as const;
 
 export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
 

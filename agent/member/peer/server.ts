@@ -3,9 +3,9 @@
  * the other end is bounded. Otherwise a stranger could use up the connections, or keep an exiting agent alive until its
  * lease expires and the guardian kills a healthy primary. Spec: PEER-3
  */
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { createServer, type Server } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
-import { TLSSocket } from "node:tls";
 import type { ConfigurationSource } from "../../engine/configuration.ts";
 import { TUNNEL } from "./signed-request.ts";
 import { CONFIGURATION, serveConfiguration } from "./configuration.ts";
@@ -14,13 +14,12 @@ import { handlePeerRequest, type PeerHandlers } from "./requests.ts";
 import {
   RESPONSE_SIGNATURE_HEADER,
   isSigned,
-  isTimely,
   readClaim,
   signResponse,
   SIGNATURE_HEADER,
   type SignatureClaim,
 } from "./signature.ts";
-import { acceptTlsOrPlain } from "./tls.ts";
+import { buildServerOptions } from "./tls.ts";
 import { refuseTunnel } from "./tunnel.ts";
 
 const MAX_BODY_BYTES = 65_536;
@@ -34,7 +33,6 @@ export interface PeerServerOptions {
   self: string;
   /** The accepted peer keys, that of the newest reply first. Empty before the first reply. */
   keys: () => readonly string[];
-  nowWallMs: () => number;
   handlers: PeerHandlers;
   copies: CopyServer;
   configuration?: ConfigurationSource | null | undefined;
@@ -49,6 +47,8 @@ export async function listenToPeers(
 ): Promise<{ port: number; close: () => Promise<void> }> {
   const server = createServer(
     {
+      ...buildServerOptions(options.self, options.keys),
+      handshakeTimeout: REQUEST_TIMEOUT_MS,
       requestTimeout: REQUEST_TIMEOUT_MS,
       headersTimeout: REQUEST_TIMEOUT_MS,
       connectionsCheckingInterval: CHECK_EVERY_MS,
@@ -58,13 +58,9 @@ export async function listenToPeers(
     (request, response) => receive(request, response, options),
   );
   server.maxConnections = MAX_CONNECTIONS;
-  // The HTTP server's own listener gets a connection only once it is known whether that uses TLS.
-  const [serveHttp] = server.listeners("connection") as [(socket: Socket) => void];
-  const serve = (socket: Socket): void => serveHttp.call(server, socket);
-  server.removeAllListeners("connection");
-  server.on("connection", acceptTlsOrPlain({ ...options, timeoutMs: REQUEST_TIMEOUT_MS, serve }));
+  server.on("tlsClientError", (_, socket) => socket.destroy());
   const sockets = new Set<Socket>();
-  server.on("connection", (socket) => {
+  server.on("connection", (socket: Socket) => {
     sockets.add(socket);
     socket.once("close", () => sockets.delete(socket));
   });
@@ -88,25 +84,10 @@ function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   });
 }
 
-/**
- * Whether the request is addressed to this host, and recent. Its age is checked only without TLS. Inside TLS nobody
- * without the key can replay a request, so the hosts' clocks need not agree. Spec: PEER-1
- */
-function isCurrent(
-  claim: SignatureClaim,
-  { socket }: IncomingMessage,
-  { self, nowWallMs }: PeerServerOptions,
-): boolean {
-  return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
-}
-
-/**
- * Checks the signature header's recipient and time, reads the body up to its size limit, and passes the request on.
- * Spec: PEER-1
- */
+/** Checks the signature header's recipient, reads the body up to its size limit, and passes the request on. Spec: PEER-1 */
 function receive(request: IncomingMessage, response: ServerResponse, options: PeerServerOptions): void {
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
-  if (!claim || !isCurrent(claim, request, options)) return refuse(request, response, 401);
+  if (claim?.to !== options.self) return refuse(request, response, 401);
   const chunks: Buffer[] = [];
   let size = 0;
   request.on("error", () => request.destroy());
@@ -129,8 +110,7 @@ function tunnel(
   socket.on("error", () => socket.destroy());
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
   const isAuthentic =
-    claim !== null &&
-    isCurrent(claim, request, options) &&
+    claim?.to === options.self &&
     keys().some((key) => isSigned(key, claim, { method: request.method ?? "", path: request.url ?? "", body: "" }));
   if (!isAuthentic || request.url !== TUNNEL.path) return refuseTunnel(socket, "401 refused");
   carry(socket, head);
@@ -152,12 +132,13 @@ async function handleRequest(
   if (method === COPY_PRECHECK.method && path === COPY_PRECHECK.path) return copies.servePrecheck(response);
   if (method === CONFIGURATION.method && path === CONFIGURATION.path)
     return serveConfiguration(configuration, body, response);
-  const { status, body: text = "" } = await handlePeerRequest({ method, path, from: claim.from, body }, handlers).catch(
-    () => ({
-      status: 503,
-      body: "",
-    }),
-  );
+  const { status, body: text = "" } = await handlePeerRequest(
+    { method, path, from: claim.from, address: request.socket.remoteAddress, body },
+    handlers,
+  ).catch(() => ({
+    status: 503,
+    body: "",
+  }));
   response
     .writeHead(status, { [RESPONSE_SIGNATURE_HEADER]: signResponse(matchingKey, claim.mac, { status, body: text }) })
     .end(text);

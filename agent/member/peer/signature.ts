@@ -1,7 +1,7 @@
 /**
  * Authenticates the peer channel with a MAC over all relevant fields, using the key that all agents of a dataservice
- * share. The MAC proves that an agent of this dataservice wrote the request for this receiver, and when by its own
- * clock. It does not prevent replays, so every request must be harmless when repeated, or carry its own number.
+ * share. The MAC proves that an agent of this dataservice wrote the request for this receiver. A request is
+ * sent again if its connection breaks, so every request must be harmless when repeated, or carry its own number.
  * Spec: PEER-1
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
@@ -9,8 +9,6 @@ import { createHmac, timingSafeEqual } from "node:crypto";
 export const SIGNATURE_HEADER = "interrex-peer";
 /** The response header with the responding agent's MAC. */
 export const RESPONSE_SIGNATURE_HEADER = "interrex-peer-answer";
-/** How far the clocks of two hosts may be apart on a connection without TLS. */
-export const TOLERANCE_MS = 60_000;
 
 /** What is signed. `atWallMs` is the sender's wall clock at that moment. */
 export interface SignedFields {
@@ -37,13 +35,6 @@ export function readClaim(header: string | string[] | undefined): SignatureClaim
   if (!match) return null;
   const [, from = "", to = "", at = "", mac = ""] = match;
   return { from, to, atWallMs: Number(at), mac };
-}
-
-/**
- * Whether the signature header names this host and a recent time. This is cheap, and checked before the body is read.
- */
-export function isTimely({ to, atWallMs }: SignatureClaim, self: string, nowWallMs: number): boolean {
-  return to === self && Math.abs(nowWallMs - atWallMs) <= TOLERANCE_MS;
 }
 
 /** Whether a holder of the key has signed exactly this request. The comparison takes constant time. Spec: PEER-1 */

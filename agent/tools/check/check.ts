@@ -26,6 +26,7 @@ import {
 } from "../../engine/requirements.ts";
 import { makeEngine } from "../../engine/registry.ts";
 import { withTimeout } from "../../os/deadline.ts";
+import { announceToMembers } from "../../member/peer/announce.ts";
 
 /** The timeout of each part of the check. Every request within a part has a shorter timeout of its own. */
 const PART_TIMEOUT_MS = 14_000;
@@ -93,7 +94,10 @@ export async function agentChecks(
   };
   try {
     const coordinator = checkCoordinatorAccess(config);
-    const surroundings = coordinator.then(({ view }) => view && buildSurroundings(view));
+    const surroundings = coordinator.then(async ({ view }) => {
+      if (view && server && !server.watch_only) await announceToMembers(view);
+      return view && buildSurroundings(view);
+    });
     const parts: Part[] = [
       ["the coordinator", coordinator.then((result) => result.checks)],
       ["the other agents", coordinator.then((result) => checkPeers(result.view))],

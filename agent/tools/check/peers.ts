@@ -2,11 +2,11 @@
  * Checks that this host reaches the other members' agents, and that their clocks agree with its own. The check sends an
  * unsigned request. The other agent refuses it, but the response shows that it is reachable, and has a `Date` header.
  */
+import { once } from "node:events";
+import { get, type IncomingMessage } from "node:http";
 import { AGENT_DOWN_CODES } from "#shared/domain/host-check.ts";
-import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { getDirectly } from "#shared/net/http-target.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
 import {
@@ -20,6 +20,8 @@ import {
 } from "../../engine/requirements.ts";
 import { type ClockReadings, checkClock } from "./clock.ts";
 import { withDnsHint } from "../../engine/reach.ts";
+import { connectTo } from "../../member/peer/connect.ts";
+import type { PeerTarget } from "../../member/peer/signed-request.ts";
 
 const TIMEOUT_MS = 2_000;
 
@@ -47,21 +49,28 @@ export const PEERS: Requirement<PeerProbe[]>[] = [
 
 /** Checks the agent of every other member in `view`. Never rejects. */
 export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
-  const probes = view?.members.flatMap(({ member, agent }) =>
-    agent && member !== view.host ? [probePeer(member, agent)] : [],
+  const probes = view?.members.flatMap(({ member: to, agent: endpoint }) =>
+    endpoint && to !== view.host ? [probePeer({ from: view.host, to, endpoint, key: view.peerKey ?? "" })] : [],
   );
   return evaluateRequirements(PEERS, await Promise.all(probes ?? []));
 }
 
-async function probePeer(member: string, { host, port }: Endpoint): Promise<PeerProbe> {
+async function probePeer(peer: PeerTarget): Promise<PeerProbe> {
+  const {
+    to: member,
+    endpoint: { host, port },
+  } = peer;
   const address = hostAndPort(host, port);
-  const sentMs = Date.now();
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
-    const response = await getDirectly(`http://${address}`, "/", {
-      headers: { "user-agent": USER_AGENT.agent },
-      signal: AbortSignal.timeout(TIMEOUT_MS),
-    });
-    const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), sentMs, receivedMs: Date.now() };
+    const socket = await connectTo(peer, { signal });
+    const sentMs = Date.now();
+    const request = get({ createConnection: () => socket, headers: { "user-agent": USER_AGENT.agent }, signal }).on(
+      "error",
+      () => {},
+    );
+    const [{ headers }] = (await once(request, "response").finally(() => socket.destroy())) as [IncomingMessage];
+    const clocks = { theirsMs: Date.parse(headers.date ?? ""), sentMs, receivedMs: Date.now() };
     return { member, answer: passing(`answers at ${address}`), clocks };
   } catch (error) {
     const inner = (error as Error | null)?.cause ?? error;

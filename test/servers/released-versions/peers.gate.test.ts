@@ -1,5 +1,5 @@
 /**
- * The peer channel of each released version beside today's, in both directions. Versions 1 and 2 do not encrypt.
+ * The peer channel of each released version beside today's, in both directions. Versions 1 and 2 do not encrypt, and are refused.
  * Spec: PEER-4
  */
 import { once } from "node:events";
@@ -56,10 +56,12 @@ describe.each(RELEASED)("version %s", (version) => {
     ["today", "released"],
     ["released", "today"],
   ])(
-    "every kind of request between agents works from an agent of version '%s' to one of version '%s'",
+    "every kind of request between agents works from an agent of version '%s' to one of version '%s', if both encrypt",
     async (from, to) => {
       const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
-      expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
+      const fetched = await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS).catch(() => "refused");
+      expect(fetched).toEqual(Number(version) < 3 ? "refused" : PIECE);
+      if (fetched === "refused") return;
       expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
       await expect.poll(() => asker.askRoute(to), { timeout: WITHIN_MS }).toEqual(ROUTE);
       const tunnel = await asker.detours()[0]!(AbortSignal.timeout(WITHIN_MS));
@@ -73,7 +75,7 @@ describe.each(RELEASED)("version %s", (version) => {
   test("the current agent refuses to request a clone from that release's agent if that release does not encrypt traffic between agents", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
-    const refusal = Number(version) < 3 ? "of an earlier version" : "it has no MariaDB server";
+    const refusal = Number(version) < 3 ? "TLS handshake" : "it has no MariaDB server";
     await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow(refusal);
   });
 });

@@ -1,9 +1,9 @@
 /** Junk on the peer channel: nobody is nudged by it, and the channel continues listening. */
-import { once } from "node:events";
 import { connect } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { PeerChannel } from "../../../agent/member/peer/channel.ts";
-import { sign, SIGNATURE_HEADER, TOLERANCE_MS } from "../../../agent/member/peer/signature.ts";
+import { sign, SIGNATURE_HEADER } from "../../../agent/member/peer/signature.ts";
+import { secure } from "../../../agent/member/peer/tls.ts";
 import { mutatedText, runsOf } from "./mutate.ts";
 import { fc } from "./property.ts";
 
@@ -39,13 +39,15 @@ function requestOf(header: string, { path = "/nudge", body = "" } = {}): string 
 }
 
 /** What comes back for these bytes until the connection is closed; both sides end it. */
-async function exchange(bytes: string | Uint8Array): Promise<string> {
-  const socket = connect(channel.endpoint.port, "127.0.0.1");
+async function exchange(bytes: string | Uint8Array, isWhole = true): Promise<string> {
+  const socket = await secure(connect(channel.endpoint.port, "127.0.0.1"), { to: "db1", key: KEY });
   const chunks: Buffer[] = [];
   socket.on("data", (chunk: Buffer) => chunks.push(chunk));
   socket.on("error", () => {});
-  socket.end(bytes);
-  await once(socket, "close");
+  // A TLS server does not answer a client that has ended its side.
+  if (isWhole) socket.write(bytes);
+  else socket.end(bytes);
+  await new Promise((resolve) => socket.once("close", resolve));
   return Buffer.concat(chunks).toString();
 }
 
@@ -67,7 +69,7 @@ test("junk bytes on the peer channel trigger no poll", async () => {
   );
   await fc.assert(
     fc.property(junk, async (bytes) => {
-      expect(await exchange(bytes)).not.toContain(" 204 ");
+      expect(await exchange(bytes, false)).not.toContain(" 204 ");
     }),
     RUNS,
   );
@@ -75,12 +77,14 @@ test("junk bytes on the peer channel trigger no poll", async () => {
   await expectListening();
 });
 
-test("the peer channel refuses a request whose signature is for another request, host or time", async () => {
+test("the peer channel refuses a request whose signature is for another request or host", async () => {
   nudges = 0;
-  const wrong = fc.oneof(
-    fc.constantFrom({ to: "db2" }, { from: "db3", method: "GET" }, { path: "/" }, { body: "x" }, { path: "/nudge?" }),
-    fc.integer({ min: TOLERANCE_MS + 5_000, max: 1e11 }).map((ms) => ({ atWallMs: Date.now() - ms })),
-    fc.integer({ min: TOLERANCE_MS + 5_000, max: 1e11 }).map((ms) => ({ atWallMs: Date.now() + ms })),
+  const wrong = fc.constantFrom(
+    { to: "db2" },
+    { from: "db3", method: "GET" },
+    { path: "/" },
+    { body: "x" },
+    { path: "/nudge?" },
   );
   await fc.assert(
     fc.property(wrong, async (patch) => {

@@ -264,6 +264,6 @@ export function keepingWith(given: object, log: ConnectorLog, identity?: () => C
   return configureKeeping(
     connector,
     log,
-    connectorFiles(connector, log, () => (identity?.() ?? own)?.pem),
+    connectorFiles(connector, log, () => ({ identity: (identity?.() ?? own)?.pem })),
   );
 }

@@ -151,11 +151,11 @@ export class MysqlAdmission {
  */
 async function greet({ client, server, greeting, shownId }: PendingLogin): Promise<HandshakeResponse | "client-tls"> {
   const { endsTls, requiresTls } = client.channel;
-  const { isFallback, wantsTls } = server.channel;
+  const { isFallback, wantsTls, passesTls } = server.channel;
   const serverHasTls = (greeting.flags & CLIENT_SSL) !== 0;
   // If the server has no TLS, the client is normally not offered it either. A client that only prefers TLS would accept
   // the offer, and its encrypted session would then be refused for lack of TLS to the server.
-  const offersTls = endsTls ? serverHasTls || !wantsTls || requiresTls : serverHasTls && !isFallback;
+  const offersTls = endsTls ? serverHasTls || !wantsTls || requiresTls : serverHasTls && passesTls && !isFallback;
   const withheld = isFallback ? OPAQUE_CAPABILITIES : CLIENT_SSL;
   await client.write(
     buildClientGreeting(greeting, shownId, (greeting.flags & ~withheld) | (offersTls ? CLIENT_SSL : 0)),

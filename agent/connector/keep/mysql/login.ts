@@ -93,7 +93,7 @@ export async function sendHandshakeResponse(server: PacketStream, greeting: Gree
   if (encrypts) {
     await server.write(sent.subarray(0, SSL_REQUEST_BYTES));
     await channel.startTls();
-  } else channel.assertPlainIsAllowed();
+  } else await channel.assertPlainIsAllowed();
   return server.write(sent);
 }
 

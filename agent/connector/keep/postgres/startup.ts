@@ -108,7 +108,7 @@ export class StartupNegotiator {
       if (this.#hasTls) return server.startTls();
       declined.add(server);
     }
-    server.assertPlainIsAllowed();
+    await server.assertPlainIsAllowed();
   }
 }
 
@@ -143,6 +143,10 @@ async function relayEncryptionRequests({ client, server }: ChannelPair): Promise
     const { kind, length } = await peekPacket(client);
     if (kind !== "ssl-request" && kind !== "gss-request") return false;
     const packet = await client.read(length);
+    if (kind === "ssl-request" && !server.passesTls) {
+      await client.write(SSL_DECLINED);
+      continue;
+    }
     const response = await sendAndPeekResponse({ client, server }, packet, () => server.write(packet));
     if (response === (kind === "ssl-request" ? "S" : "G")) return true;
     // Some clients treat any other response as a refusal, and would continue unencrypted.

@@ -2,9 +2,12 @@
 import { once } from "node:events";
 import type { Duplex } from "node:stream";
 import type { PeerCertificate, TLSSocket } from "node:tls";
+import { callbackify } from "node:util";
 import { createConnection, type Connection } from "mysql2";
+import { readChain } from "#shared/net/chain.ts";
+import type { KeyGuard } from "../../known-keys.ts";
 import { withTimeout } from "../../../os/deadline.ts";
-import { clientTls, checkIpCertificate, type TlsOptions } from "./tls.ts";
+import { clientTls, checkIpCertificate, type TlsOptions, verifiesByPassword } from "./tls.ts";
 
 export type Row = Record<string, unknown>;
 
@@ -18,6 +21,8 @@ export interface ConnectionTarget {
   otherPassword?: () => string;
   /** Called at each login. Returns the operator's TLS options, or null for a connection without TLS. */
   tls?: () => TlsOptions | null;
+  /** Turns TLS on if the server has it, and verifies the server before the login. */
+  guard?: KeyGuard | undefined;
   /**
    * Whether the client may fetch the server's RSA public key to encrypt the password when there is no TLS. MySQL needs
    * that, and its replicas log in the same way. An impostor server could read the password.
@@ -163,12 +168,12 @@ export class ServerConnection {
   }
 
   #connect(): Promise<Connection> {
-    const { at, user, password, otherPassword, tls: getTls, takesKey = false } = this.#target;
+    const { at, user, password, otherPassword, tls: getTls, guard, takesKey = false } = this.#target;
     const logIn = (getPassword: () => string) =>
       new Promise<Connection>((resolve, reject) => {
         const tried = getPassword();
-        const tls = "host" in at ? (getTls?.() ?? null) : null;
-        const ssl = tls !== null && "host" in at ? { ssl: clientTls(tls, at.host) } : {};
+        const tls = getTls?.() ?? (guard?.hasTls() ? new Map() : null);
+        const ssl = tls !== null && { ssl: clientTls(tls, "host" in at ? at.host : "") };
         const connection = createConnection({
           ...at,
           ...ssl,
@@ -177,6 +182,7 @@ export class ServerConnection {
           allowPublicKeyRetrieval: takesKey,
           ...CLIENT_OPTIONS,
         });
+        if (guard && !tls?.has("ssl-ca")) verifyBeforeLogin(connection, guard);
         const lost = () => {
           if (this.#connection !== connection) return;
           this.#reset();
@@ -190,6 +196,7 @@ export class ServerConnection {
             return reject(error);
           }
           if (this.#opening === opening) this.#connection = connection;
+          guard?.recordBinding("login", tried !== "" && provesCertificate(connection));
           this.#password = tried;
           this.#logins += 1;
           resolve(connection);
@@ -203,7 +210,10 @@ export class ServerConnection {
           connection.query(SESSION_SQL, ready);
         });
       });
-    const opening: Promise<Connection> = logIn(password).catch((error: unknown) => {
+    const opening: Promise<Connection> = logIn(password).catch(async (error: unknown) => {
+      // The operator may have turned TLS off. Only the server's agent is believed in that.
+      if (guard?.hasTls() && (error as NodeJS.ErrnoException).code === "HANDSHAKE_NO_SSL_SUPPORT")
+        return guard.verify([]).then(() => logIn(password));
       const other = getErrorCode(error) === ACCESS_DENIED ? (otherPassword?.() ?? "") : "";
       if (other === "" || other === password()) throw error;
       return logIn(() => other);
@@ -232,9 +242,28 @@ function abandonedError(): Error {
   return new Error("the connection was given up");
 }
 
+/** The members of the client library's connection that its type declarations omit. */
+interface Internals {
+  stream: TLSSocket;
+  startTLS: (done: (error?: unknown) => void) => void;
+  _handshakePacket: { serverVersion: string };
+}
+
+/** The library has no option that checks a certificate without a CA, so this runs between its handshake and its login. */
+function verifyBeforeLogin(connection: Connection, guard: KeyGuard): void {
+  const internals = connection as unknown as Internals;
+  const startTls = internals.startTLS.bind(connection);
+  internals.startTLS = (done) =>
+    startTls((error) => (error ? done(error) : callbackify(guard.verify)(readChain(internals.stream), done)));
+}
+
+function provesCertificate(connection: Connection): boolean {
+  return verifiesByPassword((connection as unknown as Internals)._handshakePacket.serverVersion);
+}
+
 /** Returns the server's certificate. The connection must use TLS. */
 function getPeerCertificate(connection: Connection): PeerCertificate {
-  return (connection as unknown as { stream: TLSSocket }).stream.getPeerCertificate();
+  return (connection as unknown as Internals).stream.getPeerCertificate();
 }
 
 /** Client options for every connection. Big numbers and dates are returned as strings, so that no precision is lost. */

@@ -25,7 +25,7 @@ export function localTarget(
  */
 export function remoteTarget(
   { host, port }: Endpoint,
-  { replicationUser, passwordFile }: BinlogOptions,
+  { replicationUser, passwordFile, keys }: BinlogOptions,
   { user = replicationUser, takesKey }: { user?: string; takesKey: boolean },
 ): ConnectionTarget {
   return {
@@ -34,6 +34,7 @@ export function remoteTarget(
     password: () => readPassword(passwordFile, replicationUser),
     otherPassword: () => readLiteralPassword(passwordFile, replicationUser),
     tls: () => selectTlsOptions(readAccountOptions(passwordFile, replicationUser)),
+    guard: keys?.guard({ host, port }),
     takesKey,
   };
 }

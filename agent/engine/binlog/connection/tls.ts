@@ -18,6 +18,11 @@ export function selectTlsOptions(options: ReadonlyMap<string, string>): TlsOptio
 
 export const VERIFY_SERVER_CERT = "ssl-verify-server-cert";
 
+/** False if the operator has said whether or how to verify the servers. Spec: TLS-5 */
+export function isVerifiedByAgent(tls: TlsOptions | null): boolean {
+  return !["ssl-ca", "ssl-capath", VERIFY_SERVER_CERT].some((option) => tls?.has(option));
+}
+
 /** Whether the server's certificate must match the host that was called. */
 export function verifiesServerCert(tls: TlsOptions): boolean {
   return /^(?:1|on|true)$/i.test(tls.get(VERIFY_SERVER_CERT) ?? "0");
@@ -54,4 +59,11 @@ export function checkIpCertificate(tls: TlsOptions, host: string, certificate: P
   return verifiesServerCert(tls) && tls.has("ssl-ca") && isIP(host) > 0
     ? checkServerIdentity(host, certificate)
     : undefined;
+}
+
+/** From 11.4 on, MariaDB proves with the password that a self-signed certificate is its own, and its replicas check that. */
+export function verifiesByPassword(version: string): boolean {
+  return (
+    version.includes("MariaDB") && version.replace(/^5\.5\.5-/, "").localeCompare("11.4", "en", { numeric: true }) >= 0
+  );
 }

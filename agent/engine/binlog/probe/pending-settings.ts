@@ -18,6 +18,7 @@ import { getErrorCode, isServerError, UNKNOWN_VARIABLE, type QueryFn } from "../
 import type { Dialect } from "../dialect.ts";
 import { type BinlogOptions, getSocketPath } from "../options.ts";
 import { isList, readServerOptionFiles, parseReleaseSeries } from "../server/option-files.ts";
+import { CERTIFICATE_FILE } from "../../server-key.ts";
 
 const CHECK_EVERY_MS = 3_000;
 const FILE = "server-options.json";
@@ -109,8 +110,11 @@ export class PendingSettings {
       writeDurably(file, JSON.stringify(this.#start));
     }
     const before = this.#start.digests;
+    // Setup may have written this before the agent first saw the running server.
+    const isSetupCertificate = (name: string) =>
+      name === "ssl_cert" && settings[name]?.endsWith(`/${CERTIFICATE_FILE}`);
     const changed = Object.keys({ ...before, ...digests }).filter(
-      (name) => before[name] !== digests[name] && !this.#isOverridden(name),
+      (name) => (before[name] !== digests[name] || isSetupCertificate(name)) && !this.#isOverridden(name),
     );
     const names: string[] = [];
     for (const name of changed.toSorted()) {

@@ -93,6 +93,8 @@ export interface ProbeOptions {
 }
 
 export class Probe {
+  /** `@@version`, once the server has responded. */
+  version = "";
   readonly #options: ProbeOptions;
   readonly #connection: ServerConnection;
   #last: Observation | null = null;
@@ -377,7 +379,7 @@ export class Probe {
     });
     if (logIndex !== null) void this.#log.newest.readAhead(logIndex, dataDirectory);
     const logStart = firstKept ?? log.start ?? null;
-    const version = columnText(facts["version"]);
+    const version = (this.version = columnText(facts["version"]));
     const logsAll = isEnabled(facts["logs_all"]);
     this.#hasLogStopped = logsAll && logIndex !== null && (await this.#isLogStopped(logIndex, version));
     if (this.#hasLogStopped && isReadOnly) updateMetadata(dataDirectory, { hasLogGap: true });

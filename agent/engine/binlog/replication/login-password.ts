@@ -59,7 +59,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
     query(
       `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${DEFAULT_REPLICATION_USER}'`,
     );
-  const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls">, password: string) => {
+  const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls" | "guard">, password: string) => {
     const { trial } = await tryLogins(
       [{ ...target, user: DEFAULT_REPLICATION_USER, password: () => toServerPassword(password), takesKey: isMysql }],
       TIMEOUT_MS,
@@ -74,12 +74,16 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       : `BY PASSWORD '${nativeHash(password)}'`;
     return `ALTER USER ${found.map(({ host }) => `${DEFAULT_REPLICATION_USER}@${quoteString(columnText(host))} IDENTIFIED ${identified}`).join(", ")}`;
   };
-  const remoteTls = () => selectTlsOptions(readAccountOptions(passwordFile, DEFAULT_REPLICATION_USER));
+  const remote = (at: Endpoint) => ({
+    at,
+    tls: () => selectTlsOptions(readAccountOptions(passwordFile, DEFAULT_REPLICATION_USER)),
+    guard: options.keys?.guard(at),
+  });
   // Applies a password change again on a replica that has lost it. MariaDB logs an account change before its grant
   // tables are durable, and does not redo the change after a crash.
   const repair = async (primary: Endpoint, password: string) => {
     const { logged } = await withConnection(
-      { at: primary, tls: remoteTls, user: DEFAULT_REPLICATION_USER, password: () => password, takesKey: false },
+      { ...remote(primary), user: DEFAULT_REPLICATION_USER, password: () => password, takesKey: false },
       (connection) => connection.queryOne("SELECT @@global.gtid_binlog_pos AS logged", TIMEOUT_MS),
     );
     const [row] = await query(
@@ -106,7 +110,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
           `${passwordFile} has another line for [${DEFAULT_REPLICATION_USER}] below setup's: remove that`,
         );
     },
-    isAcceptedAt: (server, password) => isAccepted({ at: server, tls: remoteTls }, password),
+    isAcceptedAt: (server, password) => isAccepted(remote(server), password),
     inspect: async (password) => {
       if (serverProcesses(dataDirectory).length === 0) return null;
       const [[row], found] = [await query("SELECT @@global.read_only AS value"), await listAccounts()];

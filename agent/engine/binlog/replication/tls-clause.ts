@@ -1,6 +1,6 @@
 /** The TLS options with which a replica logs in to its primary. */
 import { columnText, type Row, quoteString } from "../connection/connection.ts";
-import { VERIFY_SERVER_CERT, type TlsOptions, verifiesServerCert } from "../connection/tls.ts";
+import { VERIFY_SERVER_CERT, type TlsOptions, verifiesByPassword, verifiesServerCert } from "../connection/tls.ts";
 
 /** Each client option, with its keyword in `CHANGE MASTER` and its column in `SHOW SLAVE STATUS`. */
 const TLS_OPTION_NAMES = [
@@ -12,6 +12,14 @@ const TLS_OPTION_NAMES = [
   ["ssl-crl", "master_ssl_crl", "Master_SSL_Crl"],
   ["ssl-crlpath", "master_ssl_crlpath", "Master_SSL_Crlpath"],
 ] as const;
+
+/** The file in the data directory by which a replica verifies its upstream, unless the operator names a CA. */
+export const UPSTREAM_CA_FILE = "interrex.upstream-ca.pem";
+
+/** Whether a replica's options name none of the operator's files. */
+export function isChosenByAgent(tls: TlsOptions | null): boolean {
+  return TLS_OPTION_NAMES.every(([option]) => tls?.get(option)?.endsWith(`/${UPSTREAM_CA_FILE}`) !== false);
+}
 
 /**
  * Returns the TLS options to append to a `CHANGE MASTER` statement. If the operator has configured none, the result is
@@ -32,14 +40,11 @@ export function parseReplicaTls(replica: Row | undefined): TlsOptions | null {
 }
 
 /**
- * Returns the replica's TLS options as lines for the password file, or no lines if they match the defaults of a new
- * replica. From 11.4 on, MariaDB defaults to TLS and verifies the server through the password. From 9.5 on, MySQL
- * defaults to TLS without verification.
+ * Returns the operator's TLS options of a replica as lines for the password file. From 11.4 on, MariaDB verifies the server
+ * by default, through the password.
  */
 export function formatReplicaTlsLines(replica: Row | undefined, version: string): string[] {
-  const tls = [...(parseReplicaTls(replica) ?? [])];
-  const [since, defaults] = version.includes("MariaDB") ? ["11.4", ["ssl", VERIFY_SERVER_CERT]] : ["9.5", ["ssl"]];
-  const isByDefault = version.localeCompare(since, "en", { numeric: true }) >= 0;
-  if (isByDefault && tls.every(([option]) => defaults.includes(option))) return [];
-  return tls.map(([option, value]) => `${option} = ${value}`);
+  const tls = parseReplicaTls(replica);
+  if (tls === null || (isChosenByAgent(tls) && (!verifiesServerCert(tls) || verifiesByPassword(version)))) return [];
+  return [...tls].map(([option, value]) => `${option} = ${value}`);
 }

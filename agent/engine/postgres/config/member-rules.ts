@@ -1,6 +1,6 @@
 /**
- * Adds `pg_hba.conf` rules for the replication logins of members that setup's rules do not cover, for example after a
- * host has moved to another network. Nothing is written if replicas log in through the operator's own rules.
+ * Adds `pg_hba.conf` rules for the replication logins of the members that setup's rules do not cover: without `--allow`,
+ * all but this one. Nothing is written if replicas log in through the operator's own rules.
  * Spec: HOSTS-4
  */
 import { BlockList, isIP } from "node:net";
@@ -20,11 +20,21 @@ const TITLE = "members in other networks";
 /** Each other member's address; null while it is not known. */
 export type MemberAddresses = ReadonlyMap<string, string | null>;
 
+/** What is known of the other members' addresses. */
+export interface Admissions {
+  /** Null if it is not known which members there are. No line is then removed. */
+  members: MemberAddresses | null;
+  /** The address from which a member's connections arrive. Behind NAT, or on a host with several, it is another. */
+  sources?: ReadonlyMap<string, string>;
+}
+
+const OUTGOING = ", outgoing";
+
 /**
  * Returns the `pg_hba.conf` lines for the members that setup's rules do not cover. A member whose address is unknown
  * keeps its existing lines. `rules` is the text of `pg_hba.conf`. `ownNetwork` is the network that `samenet` means.
  */
-export function linesForMembers(rules: string, members: MemberAddresses, ownNetwork: string | null): string[] {
+export function linesForMembers(rules: string, { members, sources }: Admissions, ownNetwork: string | null): string[] {
   const setupRules = getBlockLines(rules, REPLICA_RULES_TITLE)
     .map((line) => line.split(" "))
     .filter((fields) => fields.length === 5);
@@ -36,11 +46,19 @@ export function linesForMembers(rules: string, members: MemberAddresses, ownNetw
     if (isIP(address) !== 0 && bits !== undefined) covered.addSubnet(address, Number(bits), addressFamily(address));
   }
   const before = getBlockLines(rules, TITLE);
-  return [...members].flatMap(([member, address]) => {
-    if (address === null) return before.filter((line) => line.endsWith(` # ${member}`));
+  const toLines = (label: string, address: string | null): string[] => {
+    if (address === null) return before.filter((line) => line.endsWith(` # ${label}`));
     if (isIP(address) === 0 || isLoopbackAddress(address) || covered.check(address, addressFamily(address))) return [];
     const network = `${address}/${isIP(address) === 4 ? 32 : 128}`;
-    return ["replication", "postgres"].map((name) => `${type} ${name} ${user} ${network} ${method} # ${member}`);
+    return ["replication", "postgres"].map((name) => `${type} ${name} ${user} ${network} ${method} # ${label}`);
+  };
+  const written = before.flatMap((line) => / # ([^\s,]+)/.exec(line)?.[1] ?? []);
+  const names = members ? [...members.keys()] : [...written, ...(sources?.keys() ?? [])];
+  return [...new Set(names)].toSorted().flatMap((member) => {
+    const [address = null, source = null] = [members?.get(member), sources?.get(member)];
+    const own = toLines(member, address);
+    const isSame = own.some((line) => line.includes(` ${source}/`));
+    return isSame ? own : own.concat(toLines(member + OUTGOING, source));
   });
 }
 
@@ -50,16 +68,16 @@ function addressFamily(address: string): "ipv4" | "ipv6" {
 
 type Place = Pick<ServerConfig, "config_file" | "data_directory" | "host">;
 
-export function planMemberRules(server: Place, members: MemberAddresses): Change[] {
+export function planMemberRules(server: Place, admissions: Admissions): Change[] {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
   const path = findSettingValue(readSettingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
-  const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, findNetwork(server.host));
+  const lines = linesForMembers(readIfExistsForSetup(path) ?? "", admissions, findNetwork(server.host));
   return lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
 }
 
 /** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
-export function admitMembers(server: Place, members: MemberAddresses): string[] | null {
-  const [change] = planMemberRules(server, members);
+export function admitMembers(server: Place, admissions: Admissions): string[] | null {
+  const [change] = planMemberRules(server, admissions);
   if (!change) return null;
   void change.apply();
   const postmaster = findRunningPostmaster(server.data_directory);

@@ -2,7 +2,10 @@
 import { Socket } from "node:net";
 import { homedir } from "node:os";
 import { join } from "node:path";
+import type { TLSSocket } from "node:tls";
 import { Client, type ClientConfig } from "pg";
+import { readChain } from "#shared/net/chain.ts";
+import type { Chain } from "../../server-key.ts";
 import { withTimeout } from "../../../os/deadline.ts";
 import {
   createSocketAs,
@@ -250,13 +253,16 @@ export class ServerConnection {
       let clearestError: unknown;
       const loginTarget = { ...this.#target, order: this.#tls.order };
       for (let method: LoginMethod | null = firstLoginMethod(loginTarget); method && this.#generation === generation;) {
+        const [seen, hadTls]: [Seen, boolean] = [{ chain: [], isBound: false }, method.tls];
         try {
-          const open = await this.#connect(method);
+          const open = await this.#connect(method, seen);
           if (this.#generation === generation) this.#isUp = true;
           return open;
         } catch (error) {
           clearestError = pickClearerError(clearestError, error);
           method = nextLoginMethod(loginTarget, method, error);
+          // Anybody can refuse TLS, so only the member's own server may lead to a login without it.
+          if (hadTls && method?.tls === false) await this.#tls.guard?.verify(seen.chain);
         }
       }
       throw clearestError ?? new Error("the connection was abandoned before it was established");
@@ -266,7 +272,10 @@ export class ServerConnection {
     }
   }
 
-  async #connect(method: LoginMethod): Promise<OpenConnection> {
+  async #connect(method: LoginMethod, seen: Seen): Promise<OpenConnection> {
+    const { guard } = this.#tls;
+    let verified: Promise<void> | undefined;
+    const verify = async (): Promise<void> => (method.tls ? (verified ??= guard?.verify(seen.chain)) : undefined);
     const generation = this.#generation;
     const socket = await this.#createSocket(method);
     if (this.#generation !== generation) {
@@ -275,15 +284,18 @@ export class ServerConnection {
     }
     const open: OpenConnection = {
       socket,
-      client: new Client(this.#buildConfig(socket, method)) as Driver,
+      client: new Client(this.#buildConfig(socket, method, verify)) as Driver,
       prepared: new Map(),
     };
     this.#current = open;
     this.#socket = socket;
     open.client.on("error", () => this.#handleLost(open));
     open.client.on("end", () => this.#handleLost(open));
+    if (guard) watchLogin(open.client, seen);
     try {
       await open.client.connect();
+      if (guard) await verify();
+      guard?.recordBinding(method.replication ?? "database", seen.isBound);
       return open;
     } catch (error) {
       socket.destroy();
@@ -304,7 +316,7 @@ export class ServerConnection {
     this.#onLost();
   }
 
-  #buildConfig(socket: Socket, { tls, replication }: LoginMethod): ClientConfig {
+  #buildConfig(socket: Socket, { tls, replication }: LoginMethod, verify: () => Promise<void>): ClientConfig {
     const { host, port, user, database, password, passwordFile, applicationName, options } = this.#target;
     return {
       host,
@@ -316,7 +328,8 @@ export class ServerConnection {
       keepAlive: true,
       keepAliveInitialDelayMillis: 1_000,
       stream: () => socket,
-      password: () => {
+      password: async () => {
+        await verify();
         const query = { host, port, database, user };
         if (passwordFile !== null) return readPassword(passwordFile, query);
         return password || findDefaultPassword(query);
@@ -325,6 +338,22 @@ export class ServerConnection {
       ...(options && { options: options() }),
     };
   }
+}
+
+/** What a server has shown during one login. */
+interface Seen {
+  chain: Chain;
+  isBound: boolean;
+}
+
+function watchLogin({ connection }: Client, seen: Seen): void {
+  connection.once("sslconnect", () => {
+    const stream = connection.stream as TLSSocket;
+    stream.once("secureConnect", () => (seen.chain = readChain(stream)));
+  });
+  connection.once("authenticationSASL", ({ mechanisms }: { mechanisms: string[] }) => {
+    seen.isBound = mechanisms.includes("SCRAM-SHA-256-PLUS");
+  });
 }
 
 /**

@@ -2,7 +2,10 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
+import { isBound } from "../../known-keys.ts";
+import { isVerifiedByAgent } from "./tls.ts";
 import {
+  getServerHome,
   saveUpstreamPassword,
   saveConninfoParams,
   readSavedConninfoParams,
@@ -29,6 +32,8 @@ const TIMEOUT_PARAMS = {
  * may be slower, and keep the operator's timeout.
  */
 const SENDER_TIMEOUT_OPTION = "-c wal_sender_timeout=5s";
+
+const BINDING = "channel_binding";
 
 /**
  * Returns the `primary_conninfo` for `upstream`: the operator's parameters, with the agent's defaults for those that
@@ -71,7 +76,27 @@ function buildParams(upstream: Endpoint, identity: StreamIdentity): ConninfoPara
   // This name is unique among the members, because synchronous replication identifies standbys by it.
   params.set("application_name", identity.applicationName);
   for (const [key, value] of [...Object.entries(TIMEOUT_PARAMS), ...others]) params.set(key, value);
+  if (needsBinding(upstream, identity) !== false) params.set(BINDING, "require");
   return params;
+}
+
+/**
+ * Whether the server must prove with the password that its TLS key is its own. Unlike a check of the certificate, that
+ * holds through an expiry and a rotation without any agent. Returns undefined if the upstream has TLS, and no login has
+ * shown yet whether it can give that proof. Spec: TLS-6
+ */
+export function needsBinding(upstream: Endpoint, { keys, dataDirectory, runAs }: StreamIdentity): boolean | undefined {
+  if (!keys?.find(upstream)?.hash) return false;
+  const params = readSavedConninfoParams(dataDirectory);
+  if (params.get(BINDING) === "disable" || !isVerifiedByAgent(params, getServerHome(runAs))) return false;
+  const sighting = keys.findSighting(upstream);
+  return sighting?.bindings.size ? isBound(sighting) : undefined;
+}
+
+/** Whether the agent has made `conninfo` require that proof. Returns undefined if the operator has. */
+export function hasOwnBinding(dataDirectory: string, conninfo: string): boolean | undefined {
+  if (parseConninfo(conninfo).get(BINDING) !== "require") return false;
+  return getOperatorConninfoParams(dataDirectory, conninfo).get(BINDING) === "require" ? undefined : true;
 }
 
 /**
@@ -96,7 +121,7 @@ function withSenderTimeout(options: string): string {
 
 /** Saves the operator's parameters from the server's `primary_conninfo` before it is replaced. */
 export function saveOperatorConninfo(dataDirectory: string, conninfo: string): void {
-  const params = parseConninfo(conninfo);
+  const params = withoutOwnBinding(parseConninfo(conninfo), dataDirectory);
   if (isWrittenByOperator(params, dataDirectory)) saveConninfoParams(dataDirectory, params);
 }
 
@@ -105,7 +130,7 @@ export function saveOperatorConninfo(dataDirectory: string, conninfo: string): v
  * operator wrote it, otherwise the saved ones.
  */
 export function getOperatorConninfoParams(dataDirectory: string, conninfo: string): ConninfoParams {
-  const params = parseConninfo(conninfo);
+  const params = withoutOwnBinding(parseConninfo(conninfo), dataDirectory);
   return isWrittenByOperator(params, dataDirectory) ? params : readSavedConninfoParams(dataDirectory);
 }
 
@@ -115,8 +140,22 @@ export function getOperatorConninfoParams(dataDirectory: string, conninfo: strin
  */
 function isWrittenByOperator(params: ConninfoParams, dataDirectory: string): boolean {
   if (params.size === 0) return false;
-  const isComposed = Object.keys(TIMEOUT_PARAMS).every((key) => params.has(key)) && !params.has("password");
-  return !isComposed || formatOperatorParams(params) !== formatOperatorParams(readSavedConninfoParams(dataDirectory));
+  return (
+    !isComposed(params) || formatOperatorParams(params) !== formatOperatorParams(readSavedConninfoParams(dataDirectory))
+  );
+}
+
+function isComposed(params: ConninfoParams): boolean {
+  return Object.keys(TIMEOUT_PARAMS).every((key) => params.has(key)) && !params.has("password");
+}
+
+/** The agent's `channel_binding` must not become the operator's, because the next upstream may have no TLS. */
+function withoutOwnBinding(params: ConninfoParams, dataDirectory: string): ConninfoParams {
+  if (params.get(BINDING) !== "require" || !isComposed(params)) return params;
+  const saved = readSavedConninfoParams(dataDirectory).get(BINDING);
+  if (saved === undefined) params.delete(BINDING);
+  else params.set(BINDING, saved);
+  return params;
 }
 
 function formatOperatorParams(params: ConninfoParams): string {

@@ -4,12 +4,14 @@ import { isIP } from "node:net";
 import { join } from "node:path";
 import { checkServerIdentity, type ConnectionOptions, type PeerCertificate } from "node:tls";
 import type { ConninfoParams } from "./conninfo-params.ts";
+import type { KeyGuard } from "../../known-keys.ts";
 
 export interface PostgresTls {
   /** The kinds of connection to try, in order. The second is tried if the first is rejected. */
   order: ("plain" | "tls")[];
   /** Reads the certificates. An unreadable one is omitted, and the server then reports what is missing. */
   options: () => ConnectionOptions;
+  guard?: KeyGuard | undefined;
 }
 
 const ORDERS: Record<string, PostgresTls["order"]> = {
@@ -21,9 +23,19 @@ const ORDERS: Record<string, PostgresTls["order"]> = {
 /**
  * `home` is the home directory of the server's account, where certificates are looked up if no parameter names them.
  */
-export function buildTls(params: ConninfoParams, home: string | null): PostgresTls {
+export function buildTls(params: ConninfoParams, home: string | null, guard?: KeyGuard): PostgresTls {
   const mode = params.get("sslmode") ?? "prefer";
-  return { order: ORDERS[mode] ?? ["tls"], options: () => buildTlsOptions(params, { mode, home }) };
+  return {
+    order: ORDERS[mode] ?? ["tls"],
+    options: () => buildTlsOptions(params, { mode, home }),
+    guard: isVerifiedByAgent(params, home) ? guard : undefined,
+  };
+}
+
+/** False if the operator verifies the servers by a CA, or has chosen to do without TLS. Spec: TLS-5 */
+export function isVerifiedByAgent(params: ConninfoParams, home: string | null): boolean {
+  const root = params.get("sslrootcert") ?? (home === null ? "" : join(home, ".postgresql", "root.crt"));
+  return /^(?:prefer|require)$/.test(params.get("sslmode") ?? "prefer") && root !== "system" && !existsSync(root);
 }
 
 function buildTlsOptions(

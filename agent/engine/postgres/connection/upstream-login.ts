@@ -30,7 +30,7 @@ export const PER_UPSTREAM_PARAMS = [
 
 export type StreamIdentity = Pick<
   PostgresOptions,
-  "dataDirectory" | "replicationUser" | "passwordFile" | "applicationName" | "streamTag" | "runAs"
+  "dataDirectory" | "replicationUser" | "passwordFile" | "applicationName" | "streamTag" | "runAs" | "keys"
 >;
 
 const INVALID_PASSWORD = "28P01";

@@ -73,6 +73,7 @@ import {
   diagnoseStandbyNames,
 } from "./problems.ts";
 import { ReplacedProgramWatch } from "../../replaced-program.ts";
+import type { KnownKeys } from "../../known-keys.ts";
 
 /** How long to wait before trying a replication connection again after one was rejected. */
 const REPLICATION_RETRY_MS = 10_000;
@@ -133,6 +134,7 @@ export class Probe {
     dataDirectory: string;
     target: ConnectionTarget;
     timeoutMs: number;
+    keys?: KnownKeys | undefined;
     onLost: () => void;
     /** Whether the probe may run a test commit. The default is true. */
     mayCommit?: boolean;
@@ -143,7 +145,7 @@ export class Probe {
     this.#deadLog = new WalEndScanner(options.dataDirectory);
     this.#extent = new LogExtent(options.dataDirectory);
     this.#archiver = new ArchiveBacklog(options.dataDirectory);
-    this.#certificate = new ServerCertificate(options.dataDirectory);
+    this.#certificate = new ServerCertificate(options.dataDirectory, options.keys);
     this.#wraparound = new WraparoundWatch(options.target);
     this.#restores = new RestoreWatch(options.dataDirectory);
     this.#rest = new ReplayIdleTimer(options.dataDirectory);

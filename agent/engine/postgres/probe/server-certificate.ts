@@ -1,4 +1,4 @@
-/** Watches the expiry of the TLS certificate that the server presents to clients and replicas. */
+/** Watches the key and the expiry of the TLS certificate that the server presents to clients and replicas. */
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -7,6 +7,9 @@ import { resolve } from "node:path";
 import { connect as connectTls } from "node:tls";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { pluralize } from "#shared/domain/plural.ts";
+import { readChain } from "#shared/net/chain.ts";
+import type { KnownKeys } from "../../known-keys.ts";
+import type { Chain } from "../../server-key.ts";
 import type { Row } from "../connection/connection.ts";
 import { problemReport } from "../../engine.ts";
 import { SSL_REQUEST } from "./commit-watch.ts";
@@ -20,6 +23,7 @@ const WILDCARDS: Record<string, string> = { "*": "127.0.0.1", "0.0.0.0": "127.0.
 
 export class ServerCertificate {
   readonly #dataDirectory: string;
+  readonly #keys: KnownKeys | undefined;
   #lastRead: { path: string; loaded: unknown; atMs: number; validTo: string | null } | null = null;
   /**
    * The expiry of the certificate in the last TLS handshake. A server that cannot load a renewed file keeps serving the
@@ -27,14 +31,20 @@ export class ServerCertificate {
    */
   #servedValidTo: string | null = null;
 
-  constructor(dataDirectory: string) {
+  constructor(dataDirectory: string, keys?: KnownKeys) {
     this.#dataDirectory = dataDirectory;
+    this.#keys = keys;
   }
 
   /** Reports a certificate that expires soon or has expired. `row` is the result of PROBE_SQL. */
   checkExpiry(row: Row): ProblemReport | null {
     const { ssl, ssl_cert_file: file, loaded } = row;
-    if (ssl !== "on" || typeof file !== "string" || file === "") return null;
+    if (this.#keys) this.#keys.readOwn = () => readServedChain(row);
+    if (ssl !== "on" || typeof file !== "string" || file === "") {
+      this.#lastRead = null;
+      this.#keys?.recordOwn([]);
+      return null;
+    }
     const path = resolve(this.#dataDirectory, file);
     const nowMs = Date.now();
     if (
@@ -57,26 +67,35 @@ export class ServerCertificate {
     ]);
   }
 
-  /** Makes a TLS handshake with the server to read the certificate that it serves. Never rejects. */
-  async #readServed({ listen_addresses: addresses, port }: Row): Promise<void> {
+  /** Never rejects. After a failure the last result is kept, and the handshake is repeated soon. */
+  async #readServed(row: Row): Promise<void> {
     const read = this.#lastRead;
-    const address = typeof addresses === "string" ? addresses.split(",")[0]?.trim() : "";
-    if (!address) return;
-    const signal = AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS);
-    const socket = connect({ host: WILDCARDS[address] ?? address, port: Number(port), signal }).unref();
-    try {
-      socket.on("error", () => {}).write(SSL_REQUEST);
-      if (String(await once(socket, "data", { signal })) !== "S") return;
-      // Verification is off because an expired certificate must be readable too. No data is sent over this connection.
-      const secure = connectTls({ socket, rejectUnauthorized: false }).on("error", () => {});
-      await once(secure, "secureConnect", { signal });
-      if (this.#lastRead === read) this.#servedValidTo = secure.getPeerX509Certificate()?.validTo ?? null;
-      await once(secure.end().resume(), "close", { signal });
-    } catch {
-      // The result of the last successful handshake is kept.
-    } finally {
-      socket.destroy();
-    }
+    const chain = await readServedChain(row).catch(() => null);
+    if (read === null || this.#lastRead !== read) return;
+    if (chain === null) return void (read.atMs -= READ_EVERY_MS - 2 * HANDSHAKE_TIMEOUT_MS);
+    this.#servedValidTo = chain[0]?.validTo ?? this.#servedValidTo;
+    this.#keys?.recordOwn(chain);
+  }
+}
+
+/** Makes a TLS handshake with this host's server, which has no TLS on its Unix socket. */
+export async function readServedChain({ listen_addresses: addresses, port }: Row): Promise<Chain> {
+  const address = typeof addresses === "string" ? addresses.split(",")[0]?.trim() : "";
+  if (!address) return [];
+  const signal = AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS);
+  const socket = connect({ host: WILDCARDS[address] ?? address, port: Number(port), signal });
+  try {
+    socket.on("error", () => {}).write(SSL_REQUEST);
+    const response = String(await once(socket, "data", { signal }));
+    if (response === "N") return [];
+    // Verification is off because an expired certificate must be readable too. No data is sent over this connection.
+    const secure = connectTls({ socket, rejectUnauthorized: false }).on("error", () => {});
+    await once(secure, "secureConnect", { signal });
+    const chain = readChain(secure);
+    await once(secure.end().resume(), "close", { signal }).catch(() => {});
+    return chain;
+  } finally {
+    socket.destroy();
   }
 }
 

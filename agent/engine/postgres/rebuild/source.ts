@@ -180,7 +180,8 @@ export function createSourceConnection(
     options: () => sessionOptions(readMajorVersion(options.dataDirectory)),
   };
   // This uses the stream's TLS settings, because the source may require a client certificate.
-  const tls = buildTls(readSavedConninfoParams(options.dataDirectory), getServerHome(options.runAs));
+  const { dataDirectory, runAs, keys } = options;
+  const tls = buildTls(readSavedConninfoParams(dataDirectory), getServerHome(runAs), keys?.guard(upstream));
   return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session, ...overrides });
 }
 

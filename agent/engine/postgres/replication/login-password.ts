@@ -43,7 +43,7 @@ export function postgresLogin(options: PostgresOptions): ReplicationLogin {
         user: DEFAULT_REPLICATION_USER,
         password,
         passwordFile: null,
-        tls: buildTls(readSavedConninfoParams(dataDirectory), home),
+        tls: buildTls(readSavedConninfoParams(dataDirectory), home, options.keys?.guard(server)),
       };
       return new ServerConnection({
         ...server,

@@ -35,7 +35,7 @@ export function remoteTarget(
     port,
     ...login,
     database: options.database,
-    tls: buildTls(others, home),
+    tls: buildTls(others, home, options.keys?.guard({ host, port })),
     applicationName: buildApplicationName(options.applicationName, purpose),
     options: () => withSessionOptions(others, options.dataDirectory),
   };

@@ -15,6 +15,7 @@ import {
   KNOWS_DRAIN_ROUNDS,
   KNOWS_INSTALLATIONS,
   KNOWS_LOST_ACKS,
+  KNOWS_SERVER_KEYS,
   KNOWS_ORDERS,
   KNOWS_UPGRADES,
   KNOWS_WATCH,
@@ -161,6 +162,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...reachOrdersFor(ctx, poll.host),
     ...barredFor(ctx, poll),
     ...profileOrder(ctx, poll),
+    ...(poll.protocol >= KNOWS_SERVER_KEYS && listServerKeys(ctx)),
     call,
     peers: listPeers(ctx, poll.host),
   };
@@ -422,6 +424,15 @@ function readOnlyRoute(ctx: StepContext, protocol: number): Route {
   });
   const { maxLatencyMs, ttlMs: validMs } = settings;
   return { service: "read-only", epoch, targets, maxLatencyMs, validMs };
+}
+
+/** Spec: TLS-5 */
+function listServerKeys({ live, durable }: StepContext): Pick<ReplyBody, "serverKeys"> {
+  const serverKeys = Object.keys(durable.members).flatMap((name) => {
+    const { server, serverKey } = live.hosts[name]?.poll ?? {};
+    return server && serverKey ? [{ member: name, ...server.endpoint, ...serverKey }] : [];
+  });
+  return serverKeys.length > 0 ? { serverKeys } : {};
 }
 
 /** The other agents that are not silent and have a peer channel. */

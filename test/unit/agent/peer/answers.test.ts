@@ -2,18 +2,19 @@
  * What comes back from a peer's address: a promise or a route only when the peer has signed it, and always an end.
  * Spec: NET-2
  */
-import { createServer, type IncomingMessage, type RequestListener } from "node:http";
-import { createServer as createRawServer, type Server, type Socket } from "node:net";
+import type { IncomingMessage, RequestListener } from "node:http";
+import { createServer } from "node:https";
+import { createServer as createRawServer } from "node:tls";
+import type { Server, Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
-import { HELLO } from "../../../../agent/member/peer/requests.ts";
 import {
   RESPONSE_SIGNATURE_HEADER,
   readClaim,
   signResponse,
   SIGNATURE_HEADER,
 } from "../../../../agent/member/peer/signature.ts";
-import { KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
+import { asAgent, KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
 
 const opened: { close: () => unknown }[] = [];
 afterEach(async () => {
@@ -61,17 +62,19 @@ function answerOf(request: IncomingMessage, { key = KEY, status = 200, body = ""
 function saying(status: number, body: string, signing: Signing | null): RequestListener {
   return (request, response) => {
     request.resume();
-    // Like an agent of an earlier version, which is spoken to in plain HTTP.
-    if (request.url === HELLO.path)
-      return void response.writeHead(404, { [RESPONSE_SIGNATURE_HEADER]: answerOf(request, { status: 404 }) }).end();
     const header = signing && { [RESPONSE_SIGNATURE_HEADER]: answerOf(request, { status, body, ...signing }) };
     response.writeHead(status, header ?? {}).end(body);
   };
 }
 
-const web = (listener: RequestListener) => listen(createServer(listener));
+const web = (listener: RequestListener) => listen(createServer(asAgent("db2"), listener));
 const raw = (bytes: string, after: (socket: Socket) => void = () => {}) =>
-  listen(createRawServer((socket) => void socket.once("data", () => socket.write(bytes, () => after(socket)))));
+  listen(
+    createRawServer(
+      asAgent("db2"),
+      (socket) => void socket.once("data", () => socket.write(bytes, () => after(socket))),
+    ),
+  );
 
 async function deadPort(): Promise<number> {
   const server = createRawServer();

@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import type { AddressInfo, Server, Socket } from "node:net";
 import type { PromiseRequest, Route } from "#shared/domain/messages.ts";
+import { buildServerOptions } from "../../../../agent/member/peer/tls.ts";
 
 export const KEY = "the key of alpha";
 export const REQUEST: PromiseRequest = { holder: "db1", epoch: 3, bindsMs: 7_000 };
@@ -28,3 +29,6 @@ export async function listenOn(server: Server): Promise<{ port: number; close: (
   };
   return { port: (server.address() as AddressInfo).port, close };
 }
+
+/** The options with which a server of a test completes the handshake in the name of an agent. */
+export const asAgent = (name: string) => buildServerOptions(name, () => [KEY]);

@@ -1,5 +1,4 @@
 /** The peer channel over real sockets. Spec: PEER-1 */
-import { once } from "node:events";
 import { connect } from "node:net";
 import { request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
@@ -7,14 +6,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { TUNNEL } from "../../../../agent/member/peer/signed-request.ts";
 import { secure } from "../../../../agent/member/peer/tls.ts";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
-import {
-  isSigned,
-  isTimely,
-  readClaim,
-  sign,
-  SIGNATURE_HEADER,
-  TOLERANCE_MS,
-} from "../../../../agent/member/peer/signature.ts";
+import { isSigned, readClaim, sign, SIGNATURE_HEADER } from "../../../../agent/member/peer/signature.ts";
 
 const KEY = "the key of alpha";
 const SPACING_MS = 20;
@@ -69,7 +61,8 @@ function acquaint(...all: { name: string; heard: Heard }[]): void {
 }
 
 /** A request by hand; settles with its status. */
-function post(port: number, headers: Record<string, string>, options: { path?: string; body?: string } = {}) {
+async function post(port: number, headers: Record<string, string>, options: { path?: string; body?: string } = {}) {
+  const socket = await secure(connect(port, "127.0.0.1"), { to: "db1", key: KEY });
   return new Promise<number>((resolve, reject) => {
     const outgoing = request(
       {
@@ -78,7 +71,7 @@ function post(port: number, headers: Record<string, string>, options: { path?: s
         method: "POST",
         path: options.path ?? "/nudge",
         headers,
-        agent: false,
+        createConnection: () => socket,
         signal: AbortSignal.timeout(DEADLINE_MS),
       },
       (response) => {
@@ -94,7 +87,7 @@ function post(port: number, headers: Record<string, string>, options: { path?: s
 const signedNudge = { method: "POST", path: "/nudge", from: "db2", to: "db1", body: "" };
 
 test.each([90_000, -86_400_000])(
-  "a peer whose clock is %i ms off is accepted over TLS, but not without it",
+  "a peer whose clock is %i ms off is accepted over TLS, and nobody without TLS",
   async (offMs) => {
     const { channel } = await open("db1");
     channel.learn({ peers: [], peerKey: KEY });
@@ -105,14 +98,16 @@ test.each([90_000, -86_400_000])(
       socket.write(
         `${signed.method} ${signed.path} HTTP/1.1\r\nhost: db1\r\n${SIGNATURE_HEADER}: ${sign(KEY, signed)}\r\n\r\n`,
       );
-      const answer = String(await Promise.race([once(socket, "data"), once(socket, "close")]));
+      const answer = await new Promise((resolve) =>
+        socket.on("data", resolve).on("error", resolve).on("close", resolve),
+      );
       socket.destroy();
-      return Number(answer.split(" ")[1]);
+      return Number(/^HTTP\S+ (\d+)/.exec(String(answer))?.[1] ?? 0);
     };
-    expect([await statusOf(true), await statusOf(false), await statusOf(true, { to: "db3" })]).toEqual([204, 401, 401]);
+    expect([await statusOf(true), await statusOf(false), await statusOf(true, { to: "db3" })]).toEqual([204, 0, 401]);
     // This channel knows no coordinator, and closes a tunnel that it accepts.
     expect(await statusOf(true, TUNNEL)).not.toBe(401);
-    expect(await statusOf(false, TUNNEL)).toBe(401);
+    expect(await statusOf(true, { ...TUNNEL, to: "db3" })).toBe(401);
   },
 );
 
@@ -147,9 +142,9 @@ describe("a nudge, which asks other agents to poll at once,", () => {
     const { channel, nudgedAtMs } = await open("db1");
     channel.nudge(["db2"]);
     const header = sign("", { ...signedNudge, atWallMs: Date.now() });
-    expect(await post(channel.endpoint.port, { [SIGNATURE_HEADER]: header })).toBe(401);
+    await expect(post(channel.endpoint.port, { [SIGNATURE_HEADER]: header })).rejects.toThrow("handshake failure");
     channel.learn({ peers: [], peerKey: "" });
-    expect(await post(channel.endpoint.port, { [SIGNATURE_HEADER]: header })).toBe(401);
+    await expect(post(channel.endpoint.port, { [SIGNATURE_HEADER]: header })).rejects.toThrow("handshake failure");
     expect(nudgedAtMs).toEqual([]);
   });
 
@@ -185,11 +180,6 @@ describe("the peer channel rejects", () => {
     ["a request without a signature header", () => ({})],
     ["junk", () => ({ [SIGNATURE_HEADER]: "v1 db2 db1 now mac" })],
     ["a request signed with another key", () => ({ [SIGNATURE_HEADER]: sign("another key", good) })],
-    ["an old request", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, atWallMs: Date.now() - 61_000 }) })],
-    [
-      "a request dated in the future",
-      () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, atWallMs: Date.now() + 61_000 }) }),
-    ],
     ["a request for another host", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, to: "db3" }) })],
     ["a signature for another path", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, path: "/other" }) })],
     ["a signature for another method", () => ({ [SIGNATURE_HEADER]: sign(KEY, { ...good, method: "PUT" }) })],
@@ -229,7 +219,7 @@ describe("the peer channel rejects", () => {
 });
 
 describe("the signature of a request between agents", () => {
-  test("is valid only for exactly what was signed, and for a minute", () => {
+  test("is valid only for exactly what was signed", () => {
     const signed = { ...signedNudge, atWallMs: 1_000_000 };
     const claim = readClaim(sign(KEY, signed));
     if (!claim) throw new Error("no claim");
@@ -240,9 +230,5 @@ describe("the signature of a request between agents", () => {
     const question = readClaim(sign(KEY, asked)) ?? claim;
     expect(isSigned(KEY, question, asked)).toBe(true);
     expect(isSigned(KEY, question, { ...asked, body: "the epoch is 4" })).toBe(false);
-    expect(isTimely(claim, "db1", 1_000_000 + TOLERANCE_MS)).toBe(true);
-    expect(isTimely(claim, "db1", 1_000_001 + TOLERANCE_MS)).toBe(false);
-    expect(isTimely(claim, "db1", 999_999 - TOLERANCE_MS)).toBe(false);
-    expect(isTimely(claim, "db2", 1_000_000)).toBe(false);
   });
 });

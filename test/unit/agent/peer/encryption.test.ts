@@ -2,18 +2,11 @@
  * What can be read between two agents, seen by a relay that records it.
  * Spec: PEER-4
  */
-import { createServer as createHttpServer, type Server as HttpServer } from "node:http";
 import { connect, createServer, type Server } from "node:net";
 import { once } from "node:events";
 import { afterEach, expect, test, vi } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { PeerChannel, type PeerChannelOptions } from "../../../../agent/member/peer/channel.ts";
-import {
-  RESPONSE_SIGNATURE_HEADER,
-  readClaim,
-  signResponse,
-  SIGNATURE_HEADER,
-} from "../../../../agent/member/peer/signature.ts";
 import type { TailRequest } from "../../../../agent/member/peer/tail.ts";
 import { KEY, listenOn, REQUEST } from "./asking.ts";
 
@@ -67,17 +60,6 @@ async function relayTo(target: Endpoint, { breaksTls = false } = {}) {
   return Object.assign(relay, { endpoint: await listen(server) });
 }
 
-/** Answers as released agents do. Their real code runs in `test/servers/released-versions`. */
-function olderAgent(): HttpServer {
-  return createHttpServer((request, response) => {
-    request.resume();
-    const answer =
-      request.url === "/tail" ? { status: 200, body: PIECE.toString("base64") } : { status: 404, body: "" };
-    const signature = signResponse(KEY, readClaim(request.headers[SIGNATURE_HEADER])?.mac ?? "", answer);
-    response.writeHead(answer.status, { [RESPONSE_SIGNATURE_HEADER]: signature }).end(answer.body);
-  });
-}
-
 test("traffic between agents is encrypted: a piece of a dead primary's log, a promise and a relayed poll are unreadable on the wire", async () => {
   const coordinator = await listen(createServer((socket) => socket.pipe(socket)));
   const relay = await relayTo((await open("db2", { coordinator: () => coordinator })).endpoint);
@@ -95,31 +77,12 @@ test("traffic between agents is encrypted: a piece of a dead primary's log, a pr
     expect(relay.seen()).not.toContain(text);
 });
 
-test("a handshake that is corrupted on the wire does not downgrade two current agents to plain text", async () => {
+test("a handshake that is corrupted on the wire does not lead to a request in plain text", async () => {
   const relay = await relayTo((await open("db2")).endpoint, { breaksTls: true });
   const db1 = await open("db1");
   const fetched = db1.fetchTail({ host: "db2", endpoint: relay.endpoint }, WANTED, WITHIN_MS);
-  await expect(fetched).rejects.toThrow("'db2' encrypts, but the TLS handshake failed");
-  expect(relay.seen()).toContain("POST /hello");
-  expect(relay.seen()).not.toContain("/tail");
-});
-
-test("an agent falls back to plain text for a peer that was downgraded, and returns to TLS after its upgrade, without the coordinator", async () => {
-  const before = await open("db2");
-  const relay = await relayTo(before.endpoint);
-  const db1 = await open("db1");
-  const plainTails = async () => {
-    expect(await db1.fetchTail({ host: "db2", endpoint: relay.endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
-    return relay.seen().split(PIECE.toString("base64")).length - 1;
-  };
-  expect(await plainTails()).toBe(0);
-  const older = olderAgent();
-  relay.target = await listen(older);
-  await before.close();
-  expect(await plainTails()).toBe(1);
-  relay.target = (await open("db2")).endpoint;
-  older.closeAllConnections();
-  expect(await plainTails()).toBe(1);
+  await expect(fetched).rejects.toThrow("the TLS handshake with 'db2' failed");
+  expect(relay.seen()).toBe("");
 });
 
 test("the connection to a peer is opened in advance and reused", async () => {

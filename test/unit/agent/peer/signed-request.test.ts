@@ -1,7 +1,8 @@
 /** Questions between agents whose answers count, and polls that a peer carries, over real sockets. */
 import { createServer, request, type RequestListener, type Server } from "node:http";
 import { once } from "node:events";
-import type { AddressInfo } from "node:net";
+import { createServer as createSecureServer } from "node:https";
+import { type AddressInfo, connect } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
 import { buildRouterPoll } from "#shared/core/member/poll.ts";
 import { freshDurable, freshLive, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
@@ -11,7 +12,8 @@ import { PeerChannel, type PeerChannelOptions } from "../../../../agent/member/p
 import { sign, SIGNATURE_HEADER } from "../../../../agent/member/peer/signature.ts";
 import { resolveTunnelDestination } from "../../../../agent/member/peer/tunnel.ts";
 import { EMPTY_REPLY, onPoll, signedWith } from "../reply.ts";
-import { KEY, REQUEST, ROUTE } from "./asking.ts";
+import { asAgent, KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
+import { secure } from "../../../../agent/member/peer/tls.ts";
 
 const opened: { close: () => unknown }[] = [];
 afterEach(async () => {
@@ -106,7 +108,10 @@ describe("a promise requested from a peer", () => {
 
   // Spec: ALONE-4
   test("is not counted as given if it is not signed with the key that the agents share", async () => {
-    const { port } = await serve((_, response) => response.writeHead(200).end());
+    const { port, close } = await listenOn(
+      createSecureServer(asAgent("db2"), (_, response) => response.writeHead(200).end()),
+    );
+    opened.push({ close });
     const { channel, failures } = await open("db1");
     channel.learn({ peers: [{ host: "db2", endpoint: { host: "127.0.0.1", port } }], peerKey: KEY });
     let count = 0;
@@ -231,7 +236,8 @@ describe("a poll of the coordinator", () => {
     ];
     for (const { path, signature } of tries) {
       const headers = { [SIGNATURE_HEADER]: signature };
-      const outgoing = request({ ...two.channel.endpoint, method: "CONNECT", path, headers, agent: false });
+      const secured = await secure(connect(two.channel.endpoint), { to: "db2", key: KEY });
+      const outgoing = request({ method: "CONNECT", path, headers, createConnection: () => secured });
       outgoing.end();
       const [response, socket] = await once(outgoing, "connect");
       expect(response.statusCode).toBe(401);

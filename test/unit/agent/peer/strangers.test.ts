@@ -1,5 +1,4 @@
 /** Whoever has no key holds nothing of the peer channel: no connection, and not its end. */
-import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
@@ -30,21 +29,23 @@ async function open(self: string): Promise<PeerChannel> {
   return channel;
 }
 
-/** Asks, hears what is answered, and never ends its own side. */
+/** Asks without TLS, hears what is answered, and never ends its own side. */
 async function stranger(at: Endpoint, words: string): Promise<{ socket: Socket; heard: string }> {
   const socket = connect({ ...at, allowHalfOpen: true });
   sockets.push(socket);
   socket.on("error", () => socket.destroy());
   socket.write(words);
-  const [data] = (await once(socket, "data")) as [Buffer];
-  return { socket, heard: data.toString().split("\r\n")[0] ?? "" };
+  let heard = "";
+  socket.on("data", (data) => (heard += String(data)));
+  await new Promise((resolve) => socket.once("end", resolve).once("close", resolve));
+  return { socket, heard };
 }
 
 // Spec: PEER-3
 describe("a client of an agent's peer port that lacks the agents' shared key", () => {
-  test.each(Object.entries(REQUESTS))("is refused when it sends a request %s", async (_, words) => {
+  test.each(Object.entries(REQUESTS))("gets no answer when it sends a request %s", async (_, words) => {
     const { endpoint } = await open("db1");
-    expect((await stranger(endpoint, words)).heard).toMatch(/^HTTP\/1\.1 4(01|17) /);
+    expect((await stranger(endpoint, words)).heard).not.toContain("HTTP");
   });
 
   test.each(Object.entries(REQUESTS))(

@@ -1,10 +1,11 @@
 /** The end of a dead server's log, asked for over real sockets. */
-import { createServer, type Server } from "node:http";
+import { createServer, type Server } from "node:https";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
 import type { TailRequest } from "../../../../agent/member/peer/tail.ts";
+import { buildServerOptions } from "../../../../agent/member/peer/tls.ts";
 
 const KEY = "the key of alpha";
 const WITHIN_MS = 2_000;
@@ -48,7 +49,7 @@ describe("a piece of a dead primary's log that is requested from its agent", () 
   });
 
   test("times out if the sending agent answers nothing", async () => {
-    const silent = createServer().on("clientError", () => {});
+    const silent = createServer(buildServerOptions("db1", () => [KEY]));
     await new Promise<void>((resolve) => silent.listen(0, "127.0.0.1", resolve));
     opened.push({ close: async () => silent.close().closeAllConnections() });
     const endpoint = { host: "127.0.0.1", port: (silent.address() as AddressInfo).port };
@@ -68,10 +69,10 @@ describe("a piece of a dead primary's log that is requested from its agent", () 
     const stranger = await open("db2", nothing);
     stranger.learn({ peers: [], peerKey: "another key" });
     const asDb1 = { host: "db1", endpoint: dead.endpoint };
-    await expect(stranger.fetchTail(asDb1, WANTED, WITHIN_MS)).rejects.toThrow("HTTP 401");
+    await expect(stranger.fetchTail(asDb1, WANTED, WITHIN_MS)).rejects.toThrow("the TLS handshake with");
     const successor = await open("db2", nothing);
     const asDb3 = { host: "db3", endpoint: dead.endpoint };
-    await expect(successor.fetchTail(asDb3, WANTED, WITHIN_MS)).rejects.toThrow("HTTP 401");
+    await expect(successor.fetchTail(asDb3, WANTED, WITHIN_MS)).rejects.toThrow("the TLS handshake with");
   });
 
   test("is refused if the request exceeds the size limit", async () => {
@@ -83,10 +84,13 @@ describe("a piece of a dead primary's log that is requested from its agent", () 
   });
 
   test("is rejected if the response is not signed", async () => {
-    const impostor: Server = createServer((request, response) => {
-      request.resume();
-      response.end(Buffer.alloc(WANTED.bytes));
-    });
+    const impostor: Server = createServer(
+      buildServerOptions("db1", () => [KEY]),
+      (request, response) => {
+        request.resume();
+        response.end(Buffer.alloc(WANTED.bytes));
+      },
+    );
     await new Promise<void>((resolve) => impostor.listen(0, "127.0.0.1", resolve));
     opened.push({ close: () => new Promise((resolve) => impostor.close(resolve)) });
     const { port } = impostor.address() as AddressInfo;

@@ -54,7 +54,7 @@ test("an agent exits on SIGTERM even if a refused client keeps its connection op
   sockets.push(stranger);
   stranger.on("error", () => stranger.destroy());
   stranger.write("CONNECT coordinator:0 HTTP/1.1\r\nhost: x\r\n\r\n");
-  await once(stranger, "data");
+  await new Promise((resolve) => stranger.resume().once("end", resolve).once("close", resolve));
   const ended = once(agent!, "exit");
   agent?.kill("SIGTERM");
   expect(await ended).toEqual([0, null]);
