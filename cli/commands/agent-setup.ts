@@ -43,7 +43,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--replication-user <name>", summary: "setup: replicas log in with this account of yours" },
   {
     flags: "--allow <networks>",
-    summary: "setup: networks from which PostgreSQL accepts the replication login (default samenet)",
+    summary: "setup: networks from which PostgreSQL accepts the replication login, besides the members",
   },
   {
     flags: "--own-settings <names>",

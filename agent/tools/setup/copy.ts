@@ -27,6 +27,8 @@ import { type AgentConfig, readConfig } from "../../config/config.ts";
 import { engineForCopy } from "./engine-for-copy.ts";
 import { pollWhilePending, until } from "../../os/wait.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
+import { KnownKeys } from "../../engine/known-keys.ts";
+import { announceToMembers } from "../../member/peer/announce.ts";
 
 /** The timeout for each step, and for a copy that makes no progress. */
 const STEP_TIMEOUT_MS = 600_000;
@@ -69,6 +71,11 @@ export function copyPrimary(host: Host, { found, values, token, view, readView, 
     if (!primary) throw new SetupError(["the dataservice has no primary just now: run this command again"]);
     // Without systemd, the new replica writes its error log to the state directory, which no agent has created yet.
     mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
+    const current = await readView();
+    await announceToMembers(current);
+    KnownKeys.of(config.state_directory).learn(
+      current.members.flatMap(({ member, server, key }) => (server && key ? [{ member, ...server, ...key }] : [])),
+    );
     const release = await software.holdLog(config, primary);
     await setAside(host, found, unit)
       .then(adopted.write)

@@ -21,7 +21,7 @@ import { inheritStanza, getInheritedOptions } from "./inherit.ts";
 import { caFile, type Host } from "./host.ts";
 import { acceptsConnections } from "./new-address.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
-import { findServer, planSetup, buildConfigValues } from "./setup.ts";
+import { findServer, planSetup, planTls, buildConfigValues } from "./setup.ts";
 import { SOFTWARE_BY_ENGINE, findServers, getSoftware } from "./software.ts";
 import { fetchViewForJoin } from "./trial.ts";
 import { watchKeys } from "./watch.ts";
@@ -198,8 +198,11 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
     throw new SetupError([`${options.host} is a member, and needs a server: leave --without-server out`]);
   const software = getSoftware(found.server);
   const isCopied = !isPrimary && (await needsCopy(host, found));
+  // This throws if the operator must supply `--address`, so it comes before any change.
+  const { tables } = buildConfigValues(host, options, { found, configured: null });
   const arrangement: Arrangement = {
     member: options.host ?? "",
+    address: String(tables["server"]?.["host"]),
     streamTag: view.streamTag,
     isPrimary,
     isCopied,
@@ -219,9 +222,7 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
     ...(options.rebuild && { rebuild: options.rebuild }),
   };
   const values = () => buildConfigValues(host, fullOptions, { found, configured: null });
-  // This throws if the operator must supply `--address`, so it comes before any change.
-  values();
-  // So does this, if the storage is not mounted or the backup tool is missing.
+  // This throws if the storage is not mounted or the backup tool is missing.
   const storage =
     options.backups === undefined
       ? []
@@ -242,8 +243,10 @@ async function planMember(host: Host, context: JoinContext, view: HostView): Pro
   const changes = [
     ...files(),
     ...(adopted?.hasRules ? [] : await software.restrictSocket(host, found, restrictsSocket)),
-    // The archive's settings come first, so that one restart puts all settings into effect.
+    // The archive's settings and the certificate come first, so that one restart puts all settings into effect.
     ...(isCopied ? [] : storage),
+    // A server that can reload gets its certificate later, when the primary's configuration has replaced its own.
+    ...(isCopied && software.canReload ? [] : await planTls(host, found, values())),
     ...arranged.changes,
     ...(role?.changes ?? []),
     ...stanza,

@@ -156,6 +156,10 @@ export interface Software {
     found: FoundServer,
     agent: { table: ConfigTable; view: HostView | null },
   ) => Promise<Change[]>;
+  /** Returns null unless setup has written a line that says where the server listens. */
+  findListenLine: (host: Host, found: FoundServer) => ListenLine | null;
+  /** Plans to give the server a certificate if it has none. */
+  certify: (host: Host, found: FoundServer) => Promise<Change[]>;
   /** Plans to create or correct the replication account. Returns no change if the account is already correct. */
   makeAccount: (found: FoundServer, login: AccountLogin) => Promise<Change[]>;
   storePassword: (host: Host, found: FoundServer, login: { file: string; name: string; password: string }) => Change[];
@@ -182,6 +186,12 @@ export interface Software {
   tasksAfter: (found: FoundServer, isBootstrapped: boolean, isLast: boolean) => Task[];
 }
 
+export interface ListenLine {
+  path: string;
+  line: string;
+  replace: (line: string) => Change[];
+}
+
 export interface RemovalContext {
   member: string;
   before: OriginalState | null;
@@ -200,6 +210,8 @@ export interface Inheritance {
 
 export interface Arrangement {
   member: string;
+  /** Where the other hosts reach this one. */
+  address: string;
   streamTag?: string | undefined;
   isPrimary: boolean;
   /** Whether this server's data is about to be replaced by a copy of the primary. */

@@ -22,6 +22,8 @@ import { isWatching, planWatch } from "./watch.ts";
 import { isOwnUnit } from "./unit-files.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
 import type { Plan } from "./changes.ts";
+import { isLoopbackAddress } from "../../os/networks.ts";
+import { offerNarrowing, planNewListening } from "./listening.ts";
 
 /**
  * Inspects the host and plans the setup. Changes nothing. Throws a SetupError if the operator must decide something
@@ -54,6 +56,13 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
     return { found: [], changes: rules, tasks: [], next };
   }
   const isManaged = found !== null && configured !== null && !isWatching(configured);
+  const listenLine = isManaged ? getSoftware(found.server).findListenLine(host, found) : null;
+  const old = String(configured?.tables["server"]?.["host"]);
+  const moved = found && (await planNewListening(host, found, listenLine, { old, address: options.address ?? old }));
+  if (moved) {
+    const next = { what: "give the agent the new address", plan: () => planSetup(host, options) };
+    return { found: [], ...moved, ...(moved.tasks.length === 0 && { next }) };
+  }
   // Repairs depend on the host's address, so a lost one is replaced first.
   const mayRepair = isManaged && addressTasks(configured).length === 0;
   const repairs = mayRepair ? await planRepairs(host, options, { found, configured }) : { changes: [], tasks: [] };
@@ -88,7 +97,9 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
   const blockingChecks = checks.filter(({ level }) => !isCopy || level !== "warning");
   if (found && !isBootstrapped) software?.assertManageable(host, found, blockingChecks);
   const replicationTasks = (found && software?.tasks(found, values.tables["server"] ?? {}, checks)) ?? [];
-  const preparations = (found && software?.prepare(found, checks)) ?? [];
+  const preparations = found
+    ? [...getSoftware(found.server).prepare(found, checks), ...(await planTls(host, found, values))]
+    : [];
   return {
     found: [
       ...(found === null ? [NO_SERVER] : describeServer(found, values, addresses)),
@@ -98,6 +109,7 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
     tasks: [
       ...repairs.tasks,
       ...addressTasks(values),
+      ...(await offerNarrowing(host, listenLine, options.address ?? old)),
       ...(configured === null && options.legacy ? inherit(host, options.legacy).tasks : []),
       ...service.tasks,
       ...replicationTasks,
@@ -115,6 +127,11 @@ export async function planSetup(host: Host, options: SetupOptions): Promise<Plan
       if (isBootstrapped && options.address !== undefined) await waitUntilAddressKnown(host, values, found);
     },
   };
+}
+
+/** A server whose address is loopback has no traffic with other hosts. Spec: TLS-8 */
+export async function planTls(host: Host, found: FoundServer, { tables }: ConfigValues): Promise<Change[]> {
+  return isLoopbackAddress(String(tables["server"]?.["host"])) ? [] : getSoftware(found.server).certify(host, found);
 }
 
 const NO_SERVER = "No database server: this host gets only a connector.";

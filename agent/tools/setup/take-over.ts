@@ -44,6 +44,7 @@ export async function planTakeOver(host: Host, options: SetupOptions): Promise<P
   const found = { server, facts: { ...detected.facts, ...(inherited && { passwordFile: inherited.passwordFile }) } };
   const arranged = await software.arrange(host, found, {
     member: view.host,
+    address: String(configured.tables["server"]?.["host"]),
     streamTag: view.streamTag,
     isPrimary,
     isCopied: false,

@@ -18,6 +18,7 @@ import type { SetupDialect, GlobalVariables } from "./dialect.ts";
 import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
 import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
+import { CERTIFICATE_FILE } from "../../../engine/server-key.ts";
 
 /**
  * The option file for the primary's options. The server reads option files in the order of their names. This name sorts
@@ -170,7 +171,7 @@ function chooseKeyOptions(
 ): ReturnType<typeof chooseKeyFiles> {
   const stripFilePrefix = (value: string | null | undefined) => value?.replace(/^FILE:/, "") ?? "";
   const named = [...primaryValues].filter(
-    ([name, value]) => KEY_FILES.test(name) && isAbsolute(stripFilePrefix(value)),
+    ([name, value]) => KEY_FILES.test(name) && isAbsolute(stripFilePrefix(value)) && !value?.endsWith(CERTIFICATE_FILE),
   );
   const paths = named.map(([name, value]) => [name, stripFilePrefix(value)] as const);
   const found = chooseKeyFiles(input, paths, (name) => stripFilePrefix(own.get(name)));

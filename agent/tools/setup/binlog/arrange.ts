@@ -1,10 +1,11 @@
 /** Plans the changes that a MariaDB or MySQL server needs so that any member can replicate from any other. */
+import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
-import type { Arranged, Arrangement, FoundServer, ServerFacts, Software } from "../server.ts";
+import type { Arranged, Arrangement, FoundServer, ListenLine, ServerFacts, Software } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { isEnabled } from "../../../engine/binlog/connection/connection.ts";
 import { replicaServerId } from "../../../engine/binlog/replication/server-id.ts";
@@ -20,6 +21,7 @@ import { SetupError, type Change } from "../../../os/file-changes.ts";
 import { isLoopbackAddress } from "../../../os/networks.ts";
 import { readServerOptions } from "./find.ts";
 import { formatTasks } from "../tasks.ts";
+import { chooseListening } from "../listening.ts";
 
 /** The accounts that the servers and their packages create. */
 const BUILT_IN_ACCOUNTS =
@@ -73,7 +75,7 @@ export async function arrange(
     ...(isCopied || !isEnabled(variables?.["log_bin"])
       ? [`server_id = ${computeServerId(dialect, member, streamTag)}`]
       : []),
-    ...(listensOnlyLocally(facts) ? ["bind-address = 0.0.0.0"] : []),
+    ...(listensOnlyLocally(facts) ? [await buildListenLine(dialect, host, found, wanted.address)] : []),
     ...own.afterRestart,
   ];
   const changes = writeOptions(dialect, openOptionFile(dialect, host, facts), lines, own.others);
@@ -99,6 +101,30 @@ function computeServerId({ engine }: SetupDialect, member: string, streamTag: st
   return replicaServerId(1, engine === "mariadb" ? buildStreamName(member, streamTag) : member);
 }
 
+/** MariaDB takes a list of addresses only from 10.11 on. */
+async function buildListenLine(
+  { engine, program }: SetupDialect,
+  host: Host,
+  { server }: FoundServer,
+  address: string,
+): Promise<string> {
+  const { stdout } = await host.run(join(server.binDirectory ?? "", program), ["--no-defaults", "--version"]);
+  const takesList = engine === "mysql" || !/Ver 10\.(?:\d|10)\./.test(stdout);
+  return `bind-address = ${(takesList && (await chooseListening(host, address))?.replace("localhost", "127.0.0.1")) || "0.0.0.0"}`;
+}
+
+export function locateListenLine(dialect: SetupDialect, host: Host, { facts }: FoundServer): ListenLine | null {
+  const file = openOptionFile(dialect, host, facts);
+  const line = file.settings.findLast((each) => each.startsWith("bind-address"));
+  const replace = (next: string) =>
+    putOptions(
+      dialect,
+      file,
+      file.settings.map((each) => (each === line ? next : each)),
+    );
+  return line === undefined ? null : { path: file.path, line, replace };
+}
+
 function openOptionFile(dialect: SetupDialect, host: Host, facts: ServerFacts): ManagedOptionFile {
   return new ManagedOptionFile(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
 }
@@ -107,7 +133,10 @@ function writeOptions(dialect: SetupDialect, file: ManagedOptionFile, lines: str
   const live = liveSettings(dialect).map(({ line }) => line);
   // Keep the lines that an interrupted setup has written. They may be in effect by now, and so no longer appear to be
   // missing.
-  const settings = [...new Set([...file.settings, ...lines, ...live, ...others])];
+  return putOptions(dialect, file, [...new Set([...file.settings, ...lines, ...live, ...others])]);
+}
+
+function putOptions(dialect: SetupDialect, file: ManagedOptionFile, settings: string[]): Change[] {
   const header = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
   return file.put([header, `[${dialect.program}]`, ...settings], { what: `write ${file.path}`, details: settings });
 }
@@ -131,7 +160,9 @@ export async function repairOptions(
     ...(view && !options.has("server-id")
       ? [`server_id = ${computeServerId(dialect, view.host, view.streamTag)}`]
       : []),
-    ...(isLocal && !isLoopbackAddress(String(table["host"])) ? ["bind-address = 0.0.0.0"] : []),
+    ...(isLocal && !isLoopbackAddress(String(table["host"]))
+      ? [await buildListenLine(dialect, host, { server, facts }, String(table["host"]))]
+      : []),
     ...own.afterRestart,
   ];
   return writeOptions(dialect, file, lines, own.others);

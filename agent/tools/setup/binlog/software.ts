@@ -11,7 +11,7 @@ import { buildServiceStatements, findServiceFault } from "../../../engine/binlog
 import { makeAccount, runLogged } from "./account.ts";
 import { ADMINISTRATOR, queryAsAdmin, formatClientCommand } from "./administrator.ts";
 import { adopt } from "./adopt.ts";
-import { arrange, isUnused, queryUsage, repairOptions, storePassword } from "./arrange.ts";
+import { arrange, isUnused, locateListenLine, queryUsage, repairOptions, storePassword } from "./arrange.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { gatherBinlogFacts } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
@@ -22,6 +22,7 @@ import { deleteRoleFile, writeRoleFile, restorePlainReplication } from "./plain.
 import { restrictSocket, hasOwnDirectory, unrestrictSocket } from "./socket.ts";
 import { deleteFile, type Change, hostPath } from "../../../os/file-changes.ts";
 import type { EngineCheck } from "../../../engine/requirements.ts";
+import { planCertificate } from "./certificate.ts";
 
 /** The files that the agent keeps in the data directory. */
 const AGENT_DATA_FILES = ["interrex.json", "interrex-init.sql"];
@@ -61,6 +62,8 @@ export function softwareFor(dialect: SetupDialect): Software {
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
+    certify: (host, found) => planCertificate(dialect, host, found),
+    findListenLine: (host, found) => locateListenLine(dialect, host, found),
     repairTable: (host, found) => repairServiceTable(dialect, host, found),
     repairFiles: (...args) => repairOptions(dialect, ...args),
     makeAccount: ({ facts }, login) => makeAccount(dialect, facts, login),

@@ -28,6 +28,7 @@ import {
 } from "./adopted-files.ts";
 import { putFile, readIfExistsForSetup, hostPath } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
+import { CERTIFICATE_FILE } from "../../../engine/server-key.ts";
 
 type SettingValues = Map<string, string>;
 
@@ -177,7 +178,9 @@ function planHostSettings(
 ): ReturnType<typeof chooseKeyFiles> & { withheld: string[] } {
   const { primary, keeps } = input;
   const set = [...wanted].filter(([name, value]) => value !== "" && !keeps(name));
-  const isUsed = (name: string) => name === "krb_server_keyfile" || primary.running["ssl"] === "on";
+  const hasOwnTls =
+    primary.running["ssl"] === "on" && !primary.files.some(({ text }) => text.includes(CERTIFICATE_FILE));
+  const isUsed = (name: string) => name === "krb_server_keyfile" || hasOwnTls;
   const keys = set.filter(([name]) => /^(?:ssl_\w+_(?:file|dir)|krb_server_keyfile)$/.test(name) && isUsed(name));
   const found = chooseKeyFiles(
     input,

@@ -5,6 +5,8 @@ import type { Configuration } from "../../../engine/configuration.ts";
 import { parseSettings, SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
 import { isIncluded, mapFileReferences, type FileReference } from "../../../engine/postgres/files/references.ts";
 import { putFile, SetupError } from "../../../os/file-changes.ts";
+import { withoutBlock } from "../../../os/file-blocks.ts";
+import { CERTIFICATE_TITLE } from "../certificate.ts";
 
 export const MAIN_FILE = "postgresql.conf";
 /** The subdirectory for files that the primary keeps outside its configuration directory. */
@@ -24,7 +26,7 @@ export interface AdoptedFiles {
 
 /**
  * Relocates the primary's files below one directory, where they refer to each other by relative paths. Settings for
- * which `isOwn` is true are commented out.
+ * which `isOwn` is true are commented out. The lines for setup's certificate are left out, because each host gets its own.
  */
 export function adoptedFiles({ running, files }: Configuration, isOwn: (name: string) => boolean): AdoptedFiles {
   const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
@@ -52,7 +54,7 @@ export function adoptedFiles({ running, files }: Configuration, isOwn: (name: st
     }
     const file = files.find((each) => each.path === path);
     if (file === undefined || adopted.texts.has(relativePath)) continue;
-    const text = mapFileReferences({ path, kind }, file.text, (reference, written) => {
+    const text = mapFileReferences({ path, kind }, withoutBlock(file.text, CERTIFICATE_TITLE), (reference, written) => {
       wanted.push(reference);
       const name = relative(join("/", dirname(relativePath)), join("/", toRelativePath(reference.path))) || ".";
       return join(name, "/") === join(written, "/") ? written : name;

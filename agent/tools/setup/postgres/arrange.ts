@@ -13,7 +13,7 @@ import { deleteBlock, getBlockLines, putBlock } from "../../../os/file-blocks.ts
 import { networksFile, socketNoteFile } from "../before.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import type { Host } from "../host.ts";
-import type { AccountLogin, Arranged, Arrangement, FoundServer, Software } from "../server.ts";
+import type { AccountLogin, Arranged, Arrangement, FoundServer, ListenLine, Software } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
 import { REWIND_FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
@@ -31,6 +31,8 @@ import { REPLICA_RULES_TITLE } from "../../../engine/postgres/config/member-rule
 import { computeScramVerifier, isVerifierOf } from "../../../engine/postgres/connection/verifier.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, readIfExistsForSetup, type Change, hostPath, writeFile } from "../../../os/file-changes.ts";
+import { KnownKeys } from "../../../engine/known-keys.ts";
+import { chooseListening } from "../listening.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 export const SETTINGS_TITLE = "for replicas and their rewind";
@@ -78,7 +80,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const isUnreachable = LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses);
   const willRestart = isIdle || isUnreachable || (wanted.hasBackups === true && state?.["archives"] === false);
   const lines = [
-    ...(isUnreachable ? ["listen_addresses = '*'"] : []),
+    ...(isUnreachable ? [`listen_addresses = '${(await chooseListening(host, wanted.address)) ?? "*"}'`] : []),
     // pg_rewind needs data checksums or wal_log_hints. A server that is about to be replaced by a copy always gets
     // wal_log_hints, because it will have the primary's checksum setting, not its current one.
     ...(isCopied || (willRestart && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
@@ -110,6 +112,15 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
     checks: await evaluateRequirements([OTHER_MANAGER], server),
     options: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
+}
+
+export function findListenLine(host: Host, found: FoundServer): ListenLine | null {
+  const path = findConfigFiles(host, found)?.settings ?? "";
+  const lines = getBlockLines(readIfExistsForSetup(path) ?? "", SETTINGS_TITLE).filter(Boolean);
+  const line = lines.find((each) => each.startsWith("listen_addresses"));
+  const replace = (next: string) =>
+    putBlock(path, { title: SETTINGS_TITLE, lines: lines.map((each) => (each === line ? next : each)), place: "last" });
+  return line === undefined ? null : { path, line, replace };
 }
 
 export const storePassword: Software["storePassword"] = (host, { facts }, { file, name, password }) => {
@@ -148,7 +159,8 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
           .filter(([type, , user]) => type?.startsWith("host") && user === "interrex")
       : [];
   const listNetworks = (database: string) => rules.filter((rule) => rule[1] === database).map((rule) => rule[3] ?? "");
-  const noted = readIfExistsForSetup(networksFile(host))?.match(/\S+/g) ?? ["samenet"];
+  // The agent adds the other members. A container's network is private, and its address changes with each start.
+  const noted = readIfExistsForSetup(networksFile(host))?.match(/\S+/g) ?? [host.container ? "samenet" : "samehost"];
   // A network that was not noted is the operator's choice, or has come with the primary's file.
   const edited = ["replication", "postgres"].map(listNetworks).find((each) => each.some((one) => !noted.includes(one)));
   const networks = allow ?? edited ?? noted;
@@ -240,7 +252,8 @@ export async function makeRole({ facts }: FoundServer, { name, password, existin
  * Creates this member's replication slot on the primary before the copy begins. Otherwise the checkpoint that another
  * host's copy triggers would remove WAL that this host needs. Returns a function that drops the slot.
  */
-export async function holdLog({ host: member, server }: AgentConfig, primary: Endpoint): Promise<() => Promise<void>> {
+export async function holdLog(config: AgentConfig, primary: Endpoint): Promise<() => Promise<void>> {
+  const { host: member, server } = config;
   const user = server?.replication_user ?? "";
   const passwordFile = server?.password_file ?? null;
   const target = {
@@ -251,8 +264,8 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
     replication: "true",
     applicationName: "rex agent setup",
   } as const;
-  const query = (sql: string) =>
-    new ServerConnection({ ...target, tls: buildTls(new Map(), null) }).queryOnce(sql, QUERY_TIMEOUT_MS);
+  const tls = buildTls(new Map(), null, KnownKeys.of(config.state_directory).guard(primary));
+  const query = (sql: string) => new ServerConnection({ ...target, tls }).queryOnce(sql, QUERY_TIMEOUT_MS);
   try {
     await query(`CREATE_REPLICATION_SLOT ${memberSlotName(member)} PHYSICAL RESERVE_WAL`);
   } catch (error) {
@@ -271,7 +284,7 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
       ]);
     throw new SetupError([
       `the primary at ${address} does not let ${user} in: ${(error as Error).message}`,
-      "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
+      "The primary's agent admits a member that reaches its port. To admit a network instead, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
       "If the members log in with a role of yours, give --replication-user, and write its password into ~postgres/.pgpass.",
     ]);
   }

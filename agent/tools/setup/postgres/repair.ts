@@ -14,6 +14,7 @@ import {
   withReload,
 } from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
+import { chooseListening } from "../listening.ts";
 
 const QUERY_TIMEOUT_MS = 10_000;
 
@@ -44,16 +45,18 @@ export const repairFiles: Software["repairFiles"] = async (host, found, { table,
   const addresses = new Map(others.map(({ member, agent }) => [member, agent?.host ?? null]));
   const changes = admit(host, found, undefined);
   // The agent writes these lines only when an address changes. They depend on setup's, so they wait for its next round.
-  if (changes.length === 0 && view !== null) changes.push(...withReload(found, planMemberRules(place, addresses)));
+  if (changes.length === 0 && view !== null)
+    changes.push(...withReload(found, planMemberRules(place, { members: addresses })));
   // The socket's rules repeat the method with which the administrator logs in, so that must work first.
   if (facts.queryError === null && table["kernel_door"] !== "off")
     changes.push(...(await repairSocketRules(host, found, files.rules)));
   const hasSettings = getBlockLines(readIfExistsForSetup(files.settings) ?? "", SETTINGS_TITLE).length > 0;
   if (hasSettings || facts.role === "down" || facts.queryError !== null) return changes;
+  const listening = (await chooseListening(host, address)) ?? "*";
   const lines = (await connectionTo(facts).queryOnce(UNWRITTEN_SQL, QUERY_TIMEOUT_MS)).flatMap(({ name, setting }) => {
     if (name === "wal_log_hints") return setting === "on" ? ["wal_log_hints = on"] : [];
     if (!LOCAL_ONLY_ADDRESSES.test(String(setting))) return [`listen_addresses = '${String(setting)}'`];
-    return isLoopbackAddress(address) ? [] : ["listen_addresses = '*'"];
+    return isLoopbackAddress(address) ? [] : [`listen_addresses = '${listening}'`];
   });
   return [...changes, ...withReload(found, putBlock(files.settings, { title: SETTINGS_TITLE, lines, place: "last" }))];
 };

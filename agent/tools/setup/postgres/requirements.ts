@@ -28,7 +28,7 @@ export const AT_SETUP: (RequirementInfo & { judge(found: FoundServer, table: Con
       if (!LOCAL_ONLY_ADDRESSES.test(written))
         return buildRestartTask(server.starter.kind === "nobody" ? null : server.starter.unit);
       const why = `The other hosts cannot reach the server: it listens to this host alone. In ${file}, before its next restart`;
-      return { why, lines: [`listen_addresses = '*'`] };
+      return { why, lines: [`listen_addresses = 'localhost,${String(host)}'`] };
     },
   },
   {

@@ -13,6 +13,7 @@ import { adopt } from "./adopt.ts";
 import {
   admit,
   arrange,
+  findListenLine,
   restrictSocket,
   holdLog,
   isUnused,
@@ -29,6 +30,7 @@ import { admitAgent, repairFiles } from "./repair.ts";
 import { replicationTasks } from "./requirements.ts";
 import { readIfExistsForSetup, hostPath } from "../../../os/file-changes.ts";
 import { unfitError } from "../tasks.ts";
+import { planCertificate } from "./certificate.ts";
 
 export const POSTGRES: Software = {
   title: "PostgreSQL",
@@ -87,6 +89,8 @@ export const POSTGRES: Software = {
   arrange,
   repair: admitAgent,
   repairFiles,
+  findListenLine,
+  certify: planCertificate,
   makeAccount: makeRole,
   storePassword,
   adopt,

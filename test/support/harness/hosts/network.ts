@@ -4,7 +4,7 @@
  */
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { notYet, until } from "../until.ts";
 import { ip, type Machine, type Site } from "./machine.ts";
@@ -82,6 +82,14 @@ export class Network {
       await this.stop();
       for (const link of ["near", "far", "slow"]) runIp(`link del ${link}`);
     };
+  }
+
+  /** Records every packet between the hosts. Returns a function that reads all of them so far, as text. */
+  async capture(): Promise<() => string> {
+    const file = join(this.#site.directory, "capture");
+    this.#start("tcpdump", "-i", "br0", "-Z", "root", "-B", "65536", "--packet-buffered", "-w", file);
+    await until("tcpdump", { deadlineMs: 60_000, everyMs: 50 }, () => existsSync(file) || notYet(file));
+    return () => readFileSync(file, "latin1");
   }
 
   /** Gives the bridge itself an address, which no fault cuts off. Returns its network namespace. */

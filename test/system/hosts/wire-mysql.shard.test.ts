@@ -1,0 +1,3 @@
+import { testWire } from "./wire.ts";
+
+testWire("mysql");
