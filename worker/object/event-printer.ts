@@ -38,6 +38,7 @@ const WARNING_KINDS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "member-strayed",
   "login-refused",
   "founding-blocked",
+  "change-undone",
   "watched-loss",
   "adoption-withdrawn",
   "coordinator-superseded",
@@ -99,7 +100,7 @@ export class EventPrinter {
 function getLogLevel(event: LoggedEvent): LogLevel | null {
   if (event.kind === "possible-loss" && event.isUnacknowledged) return null;
   if (ERROR_KINDS.has(event.kind)) return "error";
-  if (event.kind === "change-undone" || (event.kind === "standby-changed" && event.to === "missing")) return "warn";
+  if (event.kind === "standby-changed" && event.to === "missing") return "warn";
   if (event.kind === "failover-started" && event.cause === "switch") return null;
   return WARNING_KINDS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed")
     ? "warn"
